@@ -146,6 +146,7 @@ class Watching:
                 assert last < mods[0], "a revision is never split over two responses"
                 last = mods[-1]
                 assert last <= rev <= self.model.rev
+                assert not [kv for _, kv, _ in want if last < kv[2] <= rev], "the header does not overtake events"
             if watch_id in ended:
                 missed = [kv[2] for _, kv, _ in want[len(got) :]]
                 assert not missed or missed[0] >= watched.first

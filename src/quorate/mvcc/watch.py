@@ -3,7 +3,7 @@
 (etcd: server/storage/mvcc/watchable_store.go, watcher.go.) Contract, for each watcher:
 - events come in revision order, each once; all events of one revision come in one call of the sink;
 - a synced watcher gets one call for each revision, during the transaction's end or, behind many others, soon after;
-- one that is behind gets calls of up to 1,000 revisions, with the revision that was current when they were sent;
+- one that is behind gets calls of up to 1,000 revisions, with the last revision that they cover as the header;
 - what happens between `watch` and the first delivery is not lost, and no sink is called from inside `watch`;
 - when its next revision was compacted before it came it gets `compacted`, once, and nothing after.
 
@@ -352,13 +352,13 @@ class WatchHub:
 
     def _serve(self, sweep: Sweep) -> None:
         """Send events, as many as a step may, or those of one watcher."""
-        current, end = self.history.current_rev, self._spent + self._sent_at_once
+        end = self._spent + self._sent_at_once
         measured = Sending(self.sent, self._loop)
         while sweep.told and self._spent < end:
             _, watcher = sweep.told.popitem()  # the last one: to find the first costs as much as many are gone
             if watcher.sink.ready():
                 watcher.min_rev = sweep.next
-                self._send(watcher, current)
+                self._send(watcher, sweep.next - 1)
             else:
                 self._spent += _RESPONSE_COST
                 self._leave(watcher, sweep)

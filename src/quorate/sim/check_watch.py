@@ -1,9 +1,10 @@
 """What a watcher must be sent: exactly the events of its range, each revision whole, in order, once.
 
-For each watcher the log says what it should have heard from its first revision on. What it was sent must be a beginning
-of that (ordered, unique, atomic, reliable, filtered); an announced revision must have everything up to it before it
-(bookmarkable); a watcher whose stream lives at the end has heard everything; successors begin where predecessors ended
-(resumable), as watchers of their own. The previous value may be missing only where it had been compacted.
+The log determines what each watcher should receive from its first revision on. What it received must be a prefix of
+that (ordered, unique, atomic, reliable, filtered). The header of an event response or progress notification must not
+name a revision with undelivered events (bookmarkable). A watcher whose stream is open at the end must have received
+everything. A resumed watch starts after the last header and is checked as a watcher of its own (resumable). The
+previous value may be missing only if it had been compacted.
 """
 
 from __future__ import annotations
@@ -68,7 +69,11 @@ class _Replay:
             if problem:
                 return problem
         last = received.events[-1].kv.mod_revision
-        return "" if received.rev >= last else f"a header of {received.rev} over events at {last}"
+        if received.rev < last:
+            return f"a header of {received.rev} over events at {last}"
+        if self.next < len(self.expected) and self.expected[self.next][0] <= received.rev:
+            return f"a header of {received.rev} before the events at {self.expected[self.next][0]}"
+        return ""
 
     def _compare(self, rev: int, events: list[Event], expected: list[Event], when_ns: int) -> str:
         if len(events) != len(expected):

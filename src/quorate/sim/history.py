@@ -68,11 +68,8 @@ class Watched:
         self.alive = True
 
     def next_rev(self) -> int:
-        """Return where a successor has to begin."""
-        if not self.received:
-            return self.start_rev
-        last = self.received[-1]
-        return 1 + (last.events[-1].kv.mod_revision if last.events else last.rev)
+        """Return the revision at which a client resumes this watch: the one after the last header."""
+        return self.received[-1].rev + 1 if self.received else self.start_rev
 
     def __repr__(self) -> str:
         return f"watch of {self.client}@{self.node} {_short(self.request)}"
