@@ -16,6 +16,7 @@ from quorate.ports import NullLog
 from quorate.proto.rpc_pb2 import LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse
 from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import MSG_HEARTBEAT, Message
+from quorate.server.apply import UNSAVED_MAX
 from quorate.server.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.config import ServerConfig
 from quorate.server.core import Server
@@ -447,6 +448,24 @@ def test_a_leader_that_has_stalled_renews_nothing_before_it_has_asked(world: Wor
     leader.leasing.renew(5, lambda *outcome: outcomes.append(outcome))
     world.loop.run_until(lambda: len(outcomes) == 2)
     assert outcomes[1][1] is not None
+
+
+def test_a_new_leader_with_an_apply_backlog_renews_a_lease_granted_in_that_backlog(world: World) -> None:
+    old, (new, other) = world.leader(), world.followers()
+    new.applier.machine.part_keys = 1  # two entries per loop iteration
+    new.backend.suspend()  # the database commits nothing, so that applying stops
+    new.applier._unsaved = UNSAVED_MAX + 1
+    world.wait(world.put(other, b"backlog", b""))
+    old.transfers.move(new.member_id, lambda error: None)
+    world.loop.run_until(lambda: new.raft.leading)
+    world.wait(*[world.put(other, b"k", b"") for _ in range(10)])
+    world.wait(grant(other, 600))
+    outcomes: list[tuple[int, RpcError | None]] = []
+    other.leasing.renew(5, lambda *outcome: outcomes.append(outcome))
+    assert not new.lessor.exists(5)
+    new.backend.resume()
+    world.loop.run_until(lambda: bool(outcomes))
+    assert outcomes == [(600, None)]
 
 
 def test_who_has_lost_the_lead_passes_renewals_on(world: World) -> None:

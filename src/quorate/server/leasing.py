@@ -115,14 +115,14 @@ class Leasing:
     # -- Leadership
 
     def term_begun(self) -> None:
-        """We lead, and our state is complete."""
+        """This member leads and has applied the entries of all earlier terms."""
         self._doubtful = False
         self._lessor.promote(self._config.election_ns, self._loop.monotonic_ns())
         self._settle()
         early = self._early
         self._early = []
         for renewal in early:
-            self._renew_verified(renewal)
+            self._renew_leading(renewal)  # its grant may be among the committed entries that follow
 
     def _settle(self) -> None:
         """Give some leases their times, and the others when our turn comes again."""
