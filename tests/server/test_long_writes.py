@@ -334,6 +334,7 @@ def test_a_write_is_done_although_its_response_takes_too_much_memory() -> None:
 def test_no_more_is_applied_than_the_databases_disk_can_take(part: int) -> None:
     node = Node(config=ServerConfig(write_part_keys=part)).start()
     node.loop.work_ns = 200 * MS
+    node.loop.sync = lambda job, done: node.loop.later(MS, lambda: done(job(), None))  # the WAL is on a fast disk
     backend, answers, most = node.server.backend, [Answer() for _ in range(100)], 0
     for number, answer in enumerate(answers):
         puts = [PutRequest(key=b"%d/%d" % (number, place), value=bytes(1 << 19)) for place in range(2)]
@@ -343,7 +344,7 @@ def test_no_more_is_applied_than_the_databases_disk_can_take(part: int) -> None:
         assert node.loop.step()
         waiting = sum(len(value or b"") for batch in backend.uncommitted() for value in batch.revisions.values())
         most = max(most, waiting >> 20)
-    assert 8 <= most <= 2 * 17
+    assert 16 <= most <= 2 * 17
     assert all(answer.error is None for answer in answers)
 
 
