@@ -12,6 +12,7 @@ from typing import ParamSpec
 from mypy_extensions import mypyc_attr
 
 from quorate.errors import CorruptError, RpcError
+from quorate.sched.scheduler import Scheduler
 
 P = ParamSpec("P")
 
@@ -91,6 +92,9 @@ class Timer:
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Loop:
     """The owner of all state: one thread that calls one function at a time, plus workers for what blocks."""
+
+    def __init__(self) -> None:
+        self.scheduler = Scheduler(self.monotonic_ns, self.soon, self.later, self.fatal)
 
     def monotonic_ns(self) -> int:
         """Return a clock that never goes back (origin unspecified)."""

@@ -16,7 +16,7 @@ from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member
 from quorate.membership.version import V3_6
 from quorate.mvcc.store import Store, StoreOptions
-from quorate.mvcc.watch import WatchHub
+from quorate.mvcc.watch.hub import WatchHub
 from quorate.ports import Completion, NullLog
 from quorate.proto import rpc_pb2 as pb
 from quorate.server import entry
@@ -26,10 +26,8 @@ from quorate.server.authorizer import Authorizer
 from quorate.server.config import ServerConfig
 from quorate.server.core import Server
 from quorate.server.encode import Headers
-from quorate.server.jobs import Jobs
 from quorate.server.leaselists import LeaseView, key_fields
 from quorate.server.leasing import Leasing
-from quorate.server.memory import KEYS_BYTES, Memory
 from quorate.server.quota import Quota, cost_of_txn
 from quorate.server.responses import Responses
 from quorate.server.revision_times import RevisionTimes
@@ -63,8 +61,7 @@ class FakeCall(ServerCall):
         self.connection = [self]  # the calls on it
         self.patient = True  # the client can be made to keep its messages
         self.kept: list[bytes] | None = None  # which it does now
-        self.pieces: list[Piece] = []  # of the last long message,
-        self.put_together = 0  # and how many of them were, when they came
+        self.pieces: list[Piece] = []  # of the last message with events
 
     def metadata(self, name):
         return self.headers.get(name)
@@ -93,7 +90,6 @@ class FakeCall(ServerCall):
 
     def send_pieces(self, head, rest):
         self.pieces = rest
-        self.put_together = sum(piece.data != b"" for piece in rest)
         super().send_pieces(head, rest)
 
     def finish(self):
@@ -103,7 +99,7 @@ class FakeCall(ServerCall):
     def queued_bytes(self):
         return self.waiting
 
-    def crowded(self):
+    def backpressured(self):
         return sum(call.waiting for call in self.connection) > CONNECTION_BYTES
 
     def pause(self):
@@ -226,7 +222,8 @@ class FakeServer(Server):
         self.backend = FakeFile(self.loop)
         self.lessor = Lessor(self.backend, self.config.min_lease_ttl_s, self.config.request_timeout_ns)
         self.lessor.promote(0, self.loop.monotonic_ns())
-        self.watch_hub = WatchHub()
+        self.budgets = self.config.budgets()
+        self.watch_hub = WatchHub(self.budgets, part_bytes=self.config.fragment_bytes)
         self.store = Store(self.backend, self.lessor, self.watch_hub, StoreOptions(), self.loop, self.log)
         self.store.restore()
         self.alarms = Alarms(self.backend)
@@ -245,21 +242,19 @@ class FakeServer(Server):
         self.passwords = Passwords(self.loop, 4)
         self.auth = AuthStore(self.loop, self.log, self.backend, self.tokens, 4)
         self.auth.recover()
-        self.access = Access(self.auth, self.tokens)
+        self.access = Access(self.auth, self.tokens, self.budgets.token_waits)
         self.authorizer = self._authorizer = Authorizer(self.auth, self.access, self.lessor)
         quota = Quota(self.backend, -1)
         self.machine = StateMachine(
             self.loop, self.config, self.store, self.lessor, self.alarms, quota, self.headers, self.auth
         )
-        self.jobs = Jobs(self.loop, lambda: False)
-        self.long_keys = Memory(KEYS_BYTES)
         slow = SlowLog(self.loop, self.log, 1 << 60, self.stats)
-        parts = SimpleNamespace(loop=self.loop, stats=self.stats, config=self.config)
-        self.responses = self._responses = Responses(parts, self.jobs, slow)
+        parts = SimpleNamespace(loop=self.loop, stats=self.stats, config=self.config, budgets=self.budgets)
+        self.responses = self._responses = Responses(parts, slow)
         self.times = RevisionTimes()
         self.raft = self.applier = self.proposer = self.reads = self.members = self.versions = self.transfers = self
         self.leasing = self._applier = self
-        self._jobs, self._lessor = self.jobs, self.lessor
+        self._loop, self._lessor = self.loop, self.lessor
         self.hold = False
         self.held = []
         self.logged: list[bytes] = []  # the bytes of the requests that went into the log
@@ -363,7 +358,7 @@ class FakeServer(Server):
 
     all_leases = Leasing.all_leases
 
-    def time_to_live(self, lease_id, keys, asker, then):
+    def time_to_live(self, lease_id, keys, client, then):
         lease = self.lessor.lookup(lease_id)
         view = None
         if lease is not None:

@@ -70,7 +70,7 @@ def test_streams_that_need_a_leader_end_without_one(path):
     over = bench.stream(path, metadata=NEEDS_LEADER)
     over.reset()
     bench.turns()
-    watchers = bench.server.watch_hub.streams
+    watchers = len(bench.server.watch_hub.streams)
     for call in bench.server.no_leader_calls:
         call()
     assert needing.error is errors.NO_LEADER
@@ -78,7 +78,7 @@ def test_streams_that_need_a_leader_end_without_one(path):
     assert over.error is None
     bench.turns()
     if path == WATCH:
-        assert bench.server.watch_hub.streams == watchers - 1
+        assert len(bench.server.watch_hub.streams) == watchers - 1
 
 
 def test_ended_streams_that_needed_a_leader_are_forgotten():

@@ -6,12 +6,13 @@ import pytest
 
 from quorate.api.steps import NextEvent, Task
 from quorate.api.watch import _WatchCall
-from quorate.mvcc.watcher import Watcher
+from quorate.mvcc.watch.watcher import Watcher
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto import v3election_pb2, v3lock_pb2
+from quorate.sched.limits import Limits
 from quorate.wire import frames
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import encode_fields
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.rpc import ServerCall
 from quorate.wire.server import ServerConnection
 from tests.api.fakes import Bench

@@ -24,8 +24,7 @@ from quorate.proto.v3election_pb2 import (
     ResignResponse,
 )
 from quorate.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest, UnlockResponse
-from quorate.server.jobs import STEPS_MAX
-from quorate.server.memory import KEYS_TOO_LONG
+from quorate.sched.limits import UNTIMED_STEPS
 from quorate.wire.rpc import Router
 from tests.api.fakes import CONNECTION_BYTES, Bench
 
@@ -96,7 +95,7 @@ def test_waiters_go_in_order(bench):
     unlock(bench, b"name/2")
     bench.turns()
     assert got(third).header.revision == 6
-    assert (bench.server.watch_hub.watchers, bench.server.watch_hub.streams) == (0, 0)
+    assert (bench.server.watch_hub.watchers(), len(bench.server.watch_hub.streams)) == (0, 0)
 
 
 def test_a_waiter_in_the_middle_goes_away(bench):
@@ -109,7 +108,7 @@ def test_a_waiter_in_the_middle_goes_away(bench):
     unlock(bench, b"name/1")
     bench.turns()
     assert got(third).key == b"name/3"
-    assert bench.server.watch_hub.streams == 0
+    assert len(bench.server.watch_hub.streams) == 0
 
 
 def test_a_waiter_whose_lease_ends(bench):
@@ -290,7 +289,7 @@ def test_what_many_leave_who_give_up_together_is_cleaned_up_by_few_requests_at_a
     for call in waiting:
         call.reset()
     bench.turns(1)
-    assert bench.server.watch_hub.streams == len(names) - STEPS_MAX
+    assert len(bench.server.watch_hub.streams) == len(names) - UNTIMED_STEPS
     bench.turns()
     assert len(bench.server.held) == CLEANING_MAX
     if outcome is not None:
@@ -302,7 +301,7 @@ def test_what_many_leave_who_give_up_together_is_cleaned_up_by_few_requests_at_a
     bench.server.hold = False
     left = [key for name in names for key in keys(bench, name + b"/")]
     assert (left == [name + b"/1" for name in names]) == (outcome is None)
-    assert bench.server.jobs.waiting() == 0
+    assert bench.server.loop.scheduler.waiting() == 0
 
 
 # Election
@@ -405,7 +404,7 @@ def test_observe_follows_the_leaders(bench):
     call.reset()
     late.reset()
     bench.turns()
-    assert (bench.server.watch_hub.streams, bench.server.watch_hub.watchers) == (0, 0)
+    assert (len(bench.server.watch_hub.streams), bench.server.watch_hub.watchers()) == (0, 0)
 
 
 def test_observe_of_a_slow_client(bench):
@@ -455,7 +454,7 @@ def test_observers_take_turns(bench):
     while told[-1] < len(calls):
         bench.server.loop.turn()
         told.append(sum(len(call.messages) for call in calls))
-    assert max(after - before for before, after in pairwise(told)) <= STEPS_MAX
+    assert max(after - before for before, after in pairwise(told)) <= UNTIMED_STEPS
 
 
 @pytest.mark.parametrize(
@@ -467,18 +466,19 @@ def test_observers_take_turns(bench):
     ],
 )
 def test_long_names_that_are_waited_for_take_bounded_memory(bench, path, request_):
-    memory = bench.server.long_keys
-    memory.limit = 30_000
+    memory = bench.server.budgets.long_keys
+    memory.limit = 4 * 30_000  # a client may use a quarter
     lock(bench, 1, b"n" * 9000)
     ask = bench.stream if path.endswith("Observe") else bench.call
     calls = [ask(path, request_) for _ in range(4)]
     bench.turns()
     assert [call.error for call in calls[:3]] == [None] * 3
-    assert calls[3].error.text == KEYS_TOO_LONG.text
+    assert 'memory budget "long_keys"' in calls[3].error.text
+    assert memory.rejections == 1
     for call in calls:
         call.reset()
     bench.turns()
-    assert memory.held == 0
+    assert memory.used == 0
 
 
 def test_observe_ends_quietly_when_it_cannot_read(bench):

@@ -5,13 +5,12 @@ from itertools import pairwise
 import pytest
 
 from quorate import errors
-from quorate.api.watch import SLOW_BYTES
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limits import BACKLOG_BYTES, Limits
 from quorate.server.config import ServerConfig
-from quorate.server.memory import KEYS_TOO_LONG
 from quorate.wire import frames
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import encode_fields
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.server import ServerConnection
 from tests.api.fakes import Bench
 from tests.wire.rig import Clock, grpc_message, request_fields
@@ -232,6 +231,7 @@ def test_fragments():
     take(whole)
     take(parts)
     bench.call("/etcdserverpb.KV/Txn", request)
+    bench.turns()
     (one,) = take(whole)
     sizes = [len(message) for message in parts.messages]
     fragments = take(parts)
@@ -250,21 +250,24 @@ def test_an_event_larger_than_the_limit_travels_alone():
     big = pb.RequestOp(request_put=pb.PutRequest(key=b"k0", value=b"v" * 3000))
     small = pb.RequestOp(request_put=pb.PutRequest(key=b"k1"))
     bench.call("/etcdserverpb.KV/Txn", pb.TxnRequest(success=[big, small]))
+    bench.turns()
     assert [(len(response.events), response.fragment) for response in take(call)] == [(1, True), (1, False)]
     bench.put(b"k0", b"v" * 3000)
+    bench.turns()
     assert [(len(response.events), response.fragment) for response in take(call)] == [(1, False)]
 
 
-def test_the_events_of_a_large_revision_are_put_together_only_as_they_leave():
+def test_the_events_of_a_large_revision_are_sent_in_parts():
     bench = Bench(ServerConfig(max_request_bytes=1000 - 512 * 1024))
     calls = [bench.stream(PATH, create(range_end=b"l", watch_id=number)) for number in (0, 200)]
     puts = [pb.RequestOp(request_put=pb.PutRequest(key=b"k%d" % n, value=b"v" * 290)) for n in range(7)]
     bench.call("/etcdserverpb.KV/Txn", pb.TxnRequest(success=puts))
+    bench.turns()
     for call in calls:
         _, response = take(call)
         assert [event.kv.key for event in response.events] == [put.request_put.key for put in puts]
-        assert (call.put_together, len(call.pieces)) == (0, 3)
-        assert max(piece.size for piece in call.pieces) < 1000
+        assert len(call.pieces) == 3
+        assert max(len(piece.data) for piece in call.pieces) < 1000
 
 
 def test_an_event_is_framed_once_for_all(bench):
@@ -276,29 +279,29 @@ def test_an_event_is_framed_once_for_all(bench):
 
 
 def test_long_keys_that_are_watched_take_bounded_memory(bench):
-    memory = bench.server.long_keys
-    memory.limit = 1_000_000
+    memory = bench.server.budgets.long_keys
+    memory.limit = 4 * 1_000_000  # a client may use a quarter
     long = create(b"k" * 300_000, range_end=b"l")
     call = bench.stream(PATH, long, create(b"z" * 9000, range_end=b"a"), long, long, long, create())
     reasons = [response.cancel_reason for response in take(call)]
-    assert reasons == ["", "mvcc: watcher range is empty", "", "", KEYS_TOO_LONG.text, ""]
+    assert reasons == ["", "mvcc: watcher range is empty", "", "", memory.reject().text, ""]
     call.receive(cancel(0))
     call.receive(long)
     assert [response.created for response in take(call)] == [False, True]
-    assert 890_000 < memory.held < 900_000
+    assert 890_000 < memory.used < 900_000
     call.reset()
     bench.turns()
-    assert memory.held == 0
+    assert memory.used == 0
 
 
 def test_a_slow_client_misses_nothing(bench):
     call = bench.stream(PATH, create(b"k"))
     call.slow = True
     take(call)
-    values = [b"%d" % number + b"v" * (SLOW_BYTES // 4) for number in range(12)]
+    values = [b"%d" % number + b"v" * (BACKLOG_BYTES // 4) for number in range(12)]
     for value in values:
         bench.put(b"k", value)
-    assert call.waiting < 2 * SLOW_BYTES
+    assert call.waiting < 2 * BACKLOG_BYTES
     seen = []
     for _ in range(40):
         seen += [event.kv.value for response in take(call) for event in response.events]
@@ -325,30 +328,87 @@ def test_what_many_watch_and_do_not_read_is_kept_once(bench):
         bench.put(b"k", bytes(200_000))
     bench.turns()
     assert min(conn.queued_bytes for conn in conns) > 400_000
-    assert 800_000 < stats.queued_bytes < 810_000
+    assert 800_000 < stats.unsent.used < 810_000
 
 
-def test_a_large_revision_waits_once_for_clients_that_do_not_read_whatever_their_ranges():
-    bench = Bench(ServerConfig(max_request_bytes=5000 - 512 * 1024))
-    stats = TransportStats()
-    requests = [create(b"k%03d" % number, range_end=b"l", fragment=number % 2 == 0) for number in range(20)]
-    conns = [watch_and_do_not_read(bench, stats, request) for request in requests]
-    puts = [pb.RequestOp(request_put=pb.PutRequest(key=b"k%03d" % n, value=bytes(500))) for n in range(120)]
-    bench.call("/etcdserverpb.KV/Txn", pb.TxnRequest(success=puts))
+def write_a_large_revision(bench):
+    txn = bench.server.store.begin()
+    for number in range(120):
+        txn.put(b"k%03d" % number, bytes(20_000), 0, False)
+    txn.end()
+    bench.server.loop.run()
+
+
+def test_a_large_revision_is_held_once_for_all_clients_of_a_range():
+    bench = Bench(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
+    budgets = bench.server.budgets
+    stats = TransportStats(budgets)
+    bench.put(b"other")
+    requests = [create(range_end=b"l", fragment=number % 2 == 0, start_revision=number % 4) for number in range(20)]
+    conns = [watch_and_do_not_read(bench, stats, request) for request in requests[:10]]
+    write_a_large_revision(bench)
+    conns += [
+        watch_and_do_not_read(bench, stats, request)
+        for request in requests[10:]
+        if request.create_request.start_revision
+    ]
     bench.turns()
-    assert min(conn.queued_bytes for conn in conns) > 50_000
-    assert stats.queued_bytes < 70_000 + 20 * 5000
+    assert min(conn.queued_bytes for conn in conns) > 2_400_000
+    assert 2_400_000 < budgets.watch_revisions.used < 2_500_000
+    assert budgets.unsent.used < 5000
     for conn in conns:
         conn.lost()
-    assert stats.queued_bytes == 0
+    assert (budgets.unsent.used, budgets.watch_revisions.used) == (0, 0)
+
+
+def test_large_revisions_wait_for_their_budget_and_nothing_else_does():
+    bench = Bench(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
+    budget = bench.server.budgets.watch_revisions
+    budget.limit = 3_000_000
+    stats = TransportStats(bench.server.budgets)
+    stalled = [watch_and_do_not_read(bench, stats, create(b"k%03d" % number, range_end=b"l")) for number in range(2)]
+    write_a_large_revision(bench)
+    assert 4_700_000 < budget.used < 5_000_000
+    call = bench.stream(PATH, create(range_end=b"l", start_revision=1), create(b"k007", start_revision=1), create(b"x"))
+    bench.turns()
+    bench.put(b"x")
+    for _ in range(10):
+        bench.server.loop.turn()
+    assert [(response.watch_id, len(response.events)) for response in take(call)[3:]] == [(1, 1), (2, 1)]
+    assert (budget.rejections, budget.used < 5_000_000) == (1, True)
+    for _ in range(12):
+        stalled[0].clock.now_ns += SECOND
+        stalled[0].tick(stalled[0].clock.now_ns)
+    assert 'memory budget "watch_revisions"' in stalled[0].close_text
+    bench.server.loop.run()
+    assert [(response.watch_id, len(response.events)) for response in take(call)] == [(0, 120)]
+
+
+def test_requests_are_served_behind_a_backlog_of_events(bench):
+    call = bench.stream(PATH, create(watch_id=1))
+    take(call)
+    call.slow, call.waiting = True, 100 << 20
+    for request in (PROGRESS, cancel(1), create(watch_id=2), create(watch_id=3)):
+        call.receive(request)
+    assert [response.watch_id for response in take(call)] == [-1, 1, 2, 3]
+
+
+def unread_replies(call, size):
+    """Make each message to a client count as so many unread bytes."""
+    send = call.send
+
+    def counted(message):
+        send(message)
+        call.waiting += size
+
+    call.send = counted
 
 
 def test_a_client_that_asks_and_does_not_read_is_heard_when_it_has_read(bench):
     call = bench.stream(PATH)
-    call.slow = True
+    unread_replies(call, 64 << 10)
     for number in range(12_000):
         call.receive(create(b"/some/key", watch_id=number + 1))
-        call.waiting += 64 * 1024
     assert not call.ended
     answered = len(call.messages)
     assert answered < 100
@@ -359,36 +419,35 @@ def test_a_client_that_asks_and_does_not_read_is_heard_when_it_has_read(bench):
 
 def test_a_client_that_asks_and_cannot_be_made_to_wait_is_ended(bench):
     call = bench.stream(PATH)
-    call.slow = True
+    unread_replies(call, 64 << 10)
     call.patient = False
-    streams = bench.server.watch_hub.streams
+    streams = len(bench.server.watch_hub.streams)
     for number in range(10_000_000):
         call.receive(create(watch_id=number + 1))
         if call.ended:
             break
-        call.waiting += 64 * 1024
     assert call.error.code == errors.RESOURCE_EXHAUSTED
     assert number < 100
     bench.turns()
-    assert bench.server.watch_hub.streams == streams - 1
+    assert len(bench.server.watch_hub.streams) == streams - 1
 
 
 def test_requests_that_waited_are_answered_in_order(bench):
     call = bench.stream(PATH)
-    call.waiting = 100 << 20
+    unread_replies(call, 3 << 20)
     for number in range(1, 5):
         call.receive(create(watch_id=number))
-    assert [response.watch_id for response in take(call)] == [1]
+    assert [response.watch_id for response in take(call)] == [1, 2]
     call.drain()
-    assert [response.watch_id for response in take(call)] == [2, 3, 4]
+    assert [response.watch_id for response in take(call)] == [3, 4]
 
 
 def test_the_end_of_a_call_ends_its_watchers(bench):
     call = bench.stream(PATH, create(), create(b"x", start_revision=1))
-    assert bench.server.watch_hub.watchers == 2
+    assert bench.server.watch_hub.watchers() == 2
     call.reset()
     bench.turns()
-    assert (bench.server.watch_hub.watchers, bench.server.watch_hub.streams) == (0, 0)
+    assert (bench.server.watch_hub.watchers(), len(bench.server.watch_hub.streams)) == (0, 0)
     bench.put(b"k")
     bench.turns()
 
@@ -398,12 +457,13 @@ def test_a_client_with_very_many_watchers_leaves_in_parts_and_hears_no_more(benc
     call = bench.stream(PATH, *(create(b"k%04d" % number, range_end=b"\0") for number in range(count)))
     take(call)
     hub = bench.server.watch_hub
+    bench.server.loop.one_step_per_turn()
     call.reset()
-    left = [count, hub.watchers]
+    left = [count, hub.watchers()]
     bench.put(b"z")
-    while hub.streams:
+    while len(hub.streams):
         bench.server.loop.turn()
-        left.append(hub.watchers)
+        left.append(hub.watchers())
     assert left[-1] == hub.slow_watchers() == 0
     assert max(before - after for before, after in pairwise(left)) < count / 2
     assert take(call) == []

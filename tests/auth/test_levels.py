@@ -450,8 +450,9 @@ def test_when_too_many_calls_wait_who_has_the_most_is_refused(monkeypatch: pytes
         assert 3900 < len(left) < 4000
         assert left == strangers[: len(left)]
         assert not any(call.ended for call in users)
+        assert all('memory budget "token_waits"' in call.error.text for call in strangers[len(left) :])
         world.loop.advance(9_000_000_000)
-        assert {call.error for call in strangers + users} == {errors.INVALID_AUTH_TOKEN}
+        assert {call.error for call in left + users} == {errors.INVALID_AUTH_TOKEN}
 
 
 # Authenticate

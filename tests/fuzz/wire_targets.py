@@ -12,12 +12,13 @@ from google.protobuf.message import DecodeError
 from quorate.errors import RpcError
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.protowire import BYTES, VARINT, FieldScanner, bytes_field, signed, varint_field
+from quorate.sched.limits import Limits
 from quorate.wire import frames, grpc
 from quorate.wire.client import ClientConnection
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.frames import Http2Error
 from quorate.wire.headers import HeaderDecoder, encode_fields
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.web import STREAMED, FunctionHandler
 from tests.fuzz.target import Cutter, cut, piece, target
 from tests.wire.rig import Clock, Server, grpc_message

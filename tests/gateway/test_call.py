@@ -13,7 +13,7 @@ from quorate.api.watch import WatchService
 from quorate.gateway import lines as lines_module
 from quorate.gateway.call import GatewayCall, Places, Shared
 from quorate.gateway.encode import to_json
-from quorate.gateway.lines import LONG_BYTES, STEP_BYTES, Lines, split
+from quorate.gateway.lines import STEP_BYTES
 from quorate.gateway.routes import ROUTES, Route
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import (
@@ -29,9 +29,9 @@ from quorate.proto.rpc_pb2 import (
     WatchRequest,
     WatchResponse,
 )
+from quorate.protowire import message_field
+from quorate.sched.budget import Budgets
 from quorate.server.config import ServerConfig
-from quorate.server.jobs import Jobs
-from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Method, ServerCall
 from quorate.wire.web import Field, HttpReply
 from tests.server.world import MS, SECOND, FakeLoop, Node
@@ -61,7 +61,7 @@ class Reply(HttpReply):
     def queued_bytes(self) -> int:
         return self.waiting
 
-    def crowded(self) -> bool:
+    def backpressured(self) -> bool:
         return self.full
 
     def read(self) -> None:
@@ -80,12 +80,11 @@ LOOP = FakeLoop()
 
 
 def call_of(
-    route: Route, jobs: Jobs | None = None, peer: str = "somebody", places: Places | None = None
+    route: Route, loop: FakeLoop = LOOP, peer: str = "somebody", places: Places | None = None
 ) -> tuple[GatewayCall, Reply, list[Exception]]:
     reply, failures = Reply(), []
     method = Method(route.rpc_path, "unary", None, None)
-    jobs = jobs or Jobs(LOOP, lambda: False)
-    shared = Shared(lambda: 0, lambda: jobs, places or Places(1), lambda path, error: failures.append(error))
+    shared = Shared(loop, Budgets(), places or Places(1), lambda path, error: failures.append(error))
     return GatewayCall(route, method, reply, [], {}, peer, shared), reply, failures
 
 
@@ -160,12 +159,12 @@ def test_the_keys_of_a_lease_take_less_and_less_memory_while_they_are_read() -> 
     keys = [b"%02d" % number + b"k" * 50_000 for number in range(40)]
     for key in keys:
         node.put(key, b"", lease=7)
-    call, reply, _ = call_of(ROUTES["/v3/lease/timetolive"], node.server.jobs)
+    call, reply, _ = call_of(ROUTES["/v3/lease/timetolive"], node.loop)
     LeaseService(node.server).time_to_live(call, LeaseTimeToLiveRequest(ID=7, keys=True))
     node.loop.advance(SECOND)
     held = []
     while not reply.ended:
-        held.append(node.server.reads.responses.memory.held)
+        held.append(node.server.reads.responses.memory.used)
         reply.read()
         node.loop.advance(SECOND)
     assert held == sorted(held, reverse=True)
@@ -180,7 +179,7 @@ def test_a_transaction_has_its_memory_until_the_client_has_read_it() -> None:
     for number in range(40):
         node.put(b"k%02d" % number, b"v" * 10_000)
     request = TxnRequest(success=[RequestOp(request_range=RangeRequest(key=b"k", range_end=b"l"))])
-    calls = [call_of(ROUTES["/v3/kv/txn"], node.server.jobs, f"c:{number}") for number in range(5)]
+    calls = [call_of(ROUTES["/v3/kv/txn"], node.loop, f"c:{number}") for number in range(5)]
     for call, _, _ in calls:
         node.server.reads.txn(request, call)
         node.loop.advance(SECOND)
@@ -191,7 +190,7 @@ def test_a_transaction_has_its_memory_until_the_client_has_read_it() -> None:
         calls[1][1].read()
         node.loop.advance(MS)
     node.loop.advance(SECOND)
-    assert node.server.reads.responses.memory.held == 0
+    assert node.server.reads.responses.memory.used == 0
 
 
 def test_calls_wait_for_their_places() -> None:
@@ -247,72 +246,71 @@ def test_calls_that_end_at_once_let_any_number_in() -> None:
     assert all(call.ended for call in others)
 
 
-def watch_response(watch_id: int, value: bytes) -> WatchResponse:
-    event = Event(kv=KeyValue(key=b"<k>", value=value, mod_revision=2))
-    return WatchResponse(header=ResponseHeader(revision=2), watch_id=watch_id, cancel_reason="<&>", events=[event])
-
-
-def test_events_that_many_watchers_get_are_made_into_json_once() -> None:
-    lines = Lines(lambda: Jobs(LOOP, lambda: False))
-
-    def line(response: WatchResponse) -> tuple[bytes, Piece]:
-        head, end = lines.line(WatchResponse, *split(WatchResponse, response.SerializeToString()))
-        assert end is not None
-        return head, end
-
-    ends = []
-    for watch_id in range(6):
-        response = watch_response(watch_id, b"v" * 800_000)
-        head, end = line(response)
-        assert json.loads(head + end.data) == {"result": json.loads(to_json(response))}
-        assert b"<" not in head + end.data
-        ends.append(end)
-    assert ends == [ends[0]] * 6
-    assert not lines.is_busy()
-    for value in (b"w", b"x"):
-        line(watch_response(0, value * 800_000))
-    assert lines.is_busy(), "these were others"
-    LOOP.settle()
-    assert not lines.is_busy()
-    assert lines.line(WatchResponse, b"", b"") == (b'{"result":{}}\n', None)
-
-
-def test_only_so_many_long_messages_wait_to_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lines_module, "LONG_TOTAL_BYTES", 1_000_000)
-    node = Node().start()
-    service = WatchService(node.server)
-    shared = Shared(node.loop.monotonic_ns, lambda: node.server.jobs, Places(100))
-    for number in range(4):
-        node.put(b"k%d" % number, b"v" * 1_000_000)
+def watch_through(node: Node, count: int, **fields: object) -> list[tuple[GatewayCall, Reply]]:
+    """Start so many watches, each with a call of its own, and read their `created`."""
+    method = Method(b"", "", None, WatchService(node.server).watch)
+    shared = Shared(node.loop, node.server.budgets, Places(0))
     calls = []
-    for _ in range(8):
-        method = Method(b"", "", None, service.watch)
-        call = GatewayCall(ROUTES["/v3/watch"], method, Reply(), [], {}, "somebody", shared)
+    for number in range(count):
+        reply = Reply()
+        call = GatewayCall(ROUTES["/v3/watch"], method, reply, [], {}, f"c:{number}", shared)
         call.begin(None)
-        create = WatchCreateRequest(key=b"k", range_end=b"l", start_revision=1)
-        call.take(WatchRequest(create_request=create).SerializeToString())
-        calls.append(call)
-    most = 0
-    while not all(call.queued_bytes() > 5_000_000 for call in calls):
-        assert node.loop.step()
-        most = max(most, shared.lines.long_bytes)
-    assert 4_000_000 < most < 5_000_000
-    for call in calls:
-        call.lost()
+        call.take(WatchRequest(create_request=WatchCreateRequest(**fields)).SerializeToString())
+        reply.read()
+        reply.said.clear()
+        calls.append((call, reply))
+    return calls
+
+
+@pytest.mark.parametrize("size", [1, 40_000, 1_400_000])
+@pytest.mark.parametrize("count", [1, 5])
+def test_each_message_is_one_write(size: int, count: int) -> None:
+    node = Node().start()
+    for number in range(count):
+        node.put(b"<k%d>" % number, b"v" * size)
+    ((_, reply),) = watch_through(node, 1, key=b"<", range_end=b"=", prev_kv=True)
+    txn = node.server.store.begin()
+    txn.delete_range(b"<", b"=", False)
+    txn.end()
     node.loop.advance(SECOND)
-    assert shared.lines.long_bytes == 0
+    (line,) = reply.said
+    assert line.count(b"\n") == 1
+    assert [len(b64decode(event["prev_kv"]["value"])) for event in json.loads(line)["result"]["events"]] == [
+        size
+    ] * count
+    assert (node.server.budgets.unsent.used, node.server.budgets.watch_revisions.used) == (0, 0)
+
+
+def test_events_that_many_watchers_get_are_translated_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Node().start()
+    calls = watch_through(node, 6, key=b"k")
+    translated = []
+    monkeypatch.setattr(lines_module, "to_json", lambda message: translated.append(message) or to_json(message))
+    node.put(b"k", b"v" * 800_000)
+    node.loop.advance(SECOND)
+    assert [len(reply.said) for _, reply in calls] == [1] * 6
+    assert sum(len(message.events) for message in translated) == 1
+
+
+def test_messages_that_wait_for_translation_are_charged_once_and_freed_with_their_calls() -> None:
+    node = Node().start()
+    txn = node.server.store.begin()
+    for number in range(6):
+        txn.put(b"k%d" % number, b"v" * 1_000_000, 0, False)
+    txn.end()
+    calls = watch_through(node, 8, key=b"k", range_end=b"l", start_revision=1)
+    budget = node.server.budgets.watch_revisions
+    while not all(call.queued_bytes() > 6_000_000 for call, _ in calls):
+        assert node.loop.step()
+    assert 6_000_000 < budget.used < 15_000_000
+    for call, _ in calls:
+        call.lost()
+    assert budget.used == 0
 
 
 def test_watchers_of_long_values_take_turns() -> None:
     node = Node().start()
-    service = WatchService(node.server)
-    shared = Shared(node.loop.monotonic_ns, lambda: node.server.jobs, Places(100))
-    replies = [Reply() for _ in range(40)]
-    for reply in replies:
-        call = GatewayCall(ROUTES["/v3/watch"], Method(b"", "", None, service.watch), reply, [], {}, "somebody", shared)
-        call.begin(None)
-        call.take(WatchRequest(create_request=WatchCreateRequest(key=b"k")).SerializeToString())
-        reply.read()
+    replies = [reply for _, reply in watch_through(node, 40, key=b"k")]
     node.put(b"k", b"v" * 300_000)
     told = [0]
     while told[-1] < len(replies):
@@ -321,12 +319,14 @@ def test_watchers_of_long_values_take_turns() -> None:
     assert max(after - before for before, after in pairwise(told)) < 35
 
 
-def test_a_very_long_message_of_a_stream_is_written_in_steps() -> None:
+def test_a_very_long_message_of_a_stream_is_translated_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     events = [Event(type="DELETE", prev_kv=KeyValue(key=b"%d" % number, value=b"v" * 9000)) for number in range(500)]
     responses = [
         WatchResponse(header=ResponseHeader(revision=2), events=events),
         WatchResponse(watch_id=3, canceled=True),
     ]
+    sizes = []
+    monkeypatch.setattr(lines_module, "to_json", lambda message: sizes.append(message.ByteSize()) or to_json(message))
     call, reply, _ = call_of(ROUTES["/v3/watch"])
     for response in responses:
         call.send(response.SerializeToString())
@@ -337,22 +337,20 @@ def test_a_very_long_message_of_a_stream_is_written_in_steps() -> None:
     LOOP.settle()
     assert reply.ended
     assert reply.said[0] == 200
-    written = [piece for piece in reply.said[1:] if isinstance(piece, bytes)]
-    assert max(map(len, written)) < STEP_BYTES + 20_000
-    lines = b"".join(written).splitlines()
-    assert lines == [b'{"result":%s}' % to_json(response).encode() for response in responses]
+    assert max(sizes) < STEP_BYTES + 10_000
+    assert reply.said[1:] == [b'{"result":%s}\n' % to_json(response).encode() for response in responses]
 
 
 def test_a_very_long_message_that_is_no_json_ends_its_stream() -> None:
     call, reply, failures = call_of(ROUTES["/v3/watch"])
-    call.send(bytes(LONG_BYTES + 1))
+    call.send(message_field(WatchResponse.EVENTS_FIELD_NUMBER, bytes(3 << 20)))
     LOOP.settle()
-    assert reply.ended
+    assert (call.ended, reply.said[0]) == (True, 500)
     assert len(failures) == 1
 
 
-def test_a_stream_is_crowded_when_its_connection_is() -> None:
+def test_a_stream_is_backpressured_when_its_connection_is() -> None:
     call, reply, _ = call_of(ROUTES["/v3/watch"])
-    assert not call.crowded()
+    assert not call.backpressured()
     reply.full = True
-    assert call.crowded()
+    assert call.backpressured()

@@ -10,7 +10,7 @@ import pytest
 from quorate.gateway import base64, decode
 from quorate.gateway.handler import Gateway
 from quorate.proto.rpc_pb2 import TxnRequest, WatchRequest
-from quorate.server.jobs import Jobs
+from quorate.sched.budget import Budgets
 from quorate.units import MILLISECOND
 from quorate.wire.rpc import Router, ServerCall
 from quorate.wire.web import HttpRequest
@@ -45,8 +45,7 @@ class World:
         router = Router()
         router.stream("/etcdserverpb.Watch/Watch", "bidi_stream", self._watch)
         router.unary("/etcdserverpb.KV/Txn", lambda call, message: self.got.append(message))
-        jobs = Jobs(self.loop, lambda: False)
-        self.gateway = Gateway(router, self.loop, lambda: jobs, 2 << 20, 100)
+        self.gateway = Gateway(router, self.loop, Budgets(), 2 << 20, 100)
 
     def _watch(self, call: ServerCall) -> None:
         def take(message: bytes) -> None:

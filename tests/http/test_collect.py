@@ -72,7 +72,7 @@ def test_a_page_is_made_in_steps_and_is_no_older_than_the_question(
         loop.now_ns += 2 * MS
         return loop.now_ns
 
-    monkeypatch.setattr(loop, "monotonic_ns", tick)
+    monkeypatch.setattr(loop.scheduler, "_clock", tick)
     world.ask(1)
     while not pages:
         assert loop.step()

@@ -8,11 +8,14 @@ from collections.abc import Callable
 from quorate.mvcc.loading import Loading
 from quorate.mvcc.record import decode_event, key_value_fields
 from quorate.mvcc.store import KeyLeases, Store, StoreOptions
-from quorate.mvcc.watch import WatchHub
-from quorate.mvcc.watcher import WatchSink
+from quorate.mvcc.watch.hub import WatchHub
+from quorate.mvcc.watch.watcher import WatchSink
 from quorate.ports import Loop, NullLog, Timer
+from quorate.protowire import FieldScanner
+from quorate.sched.budget import Budgets
 from quorate.storage.backend import Backend
 from quorate.storage.view import ReadView
+from quorate.wire.pieces import Piece
 
 Rows = list[tuple[bytes, bytes]]
 
@@ -23,7 +26,7 @@ class Buckets:
     def __init__(self) -> None:
         self.values: dict[bytes, dict[bytes, bytes]] = {}
         self.order: dict[bytes, list[bytes]] = {}
-        self.rows_read = 0  # by `part`
+        self.rows_read = 0  # of the `key` bucket
 
     def put(self, bucket: bytes, key: bytes, value: bytes) -> None:
         values = self.values.setdefault(bucket, {})
@@ -37,6 +40,7 @@ class Buckets:
             del order[bisect_left(order, key)]
 
     def get(self, bucket: bytes, key: bytes) -> bytes | None:
+        self.rows_read += bucket == b"key"
         return self.values.get(bucket, {}).get(key)
 
     def range(self, bucket: bytes, start: bytes, end: bytes, limit: int = 0) -> Rows:
@@ -128,11 +132,18 @@ class FakeLoop(Loop):
     """Calls happen when the test says `turn` or `run`; the clock moves to the next timer."""
 
     def __init__(self) -> None:
+        super().__init__()
         self.now_ns = 1_000
+        self.tick_ns = 0  # how far the clock moves whenever it is read
         self.calls: list[Callable[[], None]] = []
         self.timers: list[FakeTimer] = []
 
+    def one_step_per_turn(self) -> None:
+        """Make the clock so fast that one step of a job uses up the scheduler's slice."""
+        self.tick_ns = 2_000_000
+
     def monotonic_ns(self) -> int:
+        self.now_ns += self.tick_ns
         return self.now_ns
 
     def time_ns(self) -> int:
@@ -202,7 +213,7 @@ class Member:
         self.loop = FakeLoop()
         self.backend = FakeBackend(self.loop, content)
         self.leases = FakeLeases()
-        self.hub = hub or WatchHub()
+        self.hub = hub or WatchHub(Budgets())
         self.store = Store(self.backend, self.leases, self.hub, self.options, self.loop, NullLog())
         self.store.restore()
 
@@ -223,6 +234,7 @@ class Sink(WatchSink):
 
     def __init__(self) -> None:
         self.calls: list[tuple[int, int, list[bytes]]] = []
+        self.parts: list[list[Piece]] = []  # of each call
         self.ended: list[tuple[int, int]] = []
         self.room = -1
         self.waiting = 0
@@ -233,8 +245,12 @@ class Sink(WatchSink):
     def waiting_bytes(self) -> int:
         return self.waiting
 
-    def events(self, watch_id: int, rev: int, events: list[bytes]) -> None:
+    def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:
         assert self.room != 0
+        events, fields = [], FieldScanner(b"".join(part.data for part in parts))
+        while fields.next():
+            events.append(fields.content())
+        self.parts.append(parts)
         assert events
         self.room -= self.room > 0
         self.calls.append((watch_id, rev, events))

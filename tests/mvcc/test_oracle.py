@@ -15,7 +15,7 @@ import pytest
 
 from quorate.mvcc.record import decode_event
 from quorate.mvcc.select import Selection
-from quorate.mvcc.watch_stream import WatchStream
+from quorate.mvcc.watch.hub import WatchStream
 from quorate.proto import kv_pb2, rpc_pb2
 from tests.mvcc.fakes import Member, Sink
 from tests.oracle import running

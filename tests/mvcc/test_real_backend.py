@@ -11,9 +11,10 @@ import pytest
 
 from quorate.mvcc.record import key_value_fields
 from quorate.mvcc.store import Store, StoreOptions
-from quorate.mvcc.watch import WatchHub
+from quorate.mvcc.watch.hub import WatchHub
 from quorate.ports import NullLog
 from quorate.runtime.disk import OsDisk
+from quorate.sched.budget import Budgets
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, META
 from tests.fakes.disk import PowerCut, SimDisk
@@ -45,7 +46,7 @@ class Machine:
         for name in BUCKETS:
             self.backend.create_bucket(name)
         options = StoreOptions(cache_bytes=2000, compaction_batch_limit=7, hash_batch=5)
-        self.store = Store(self.backend, FakeLeases(), WatchHub(), options, self.loop, NullLog())
+        self.store = Store(self.backend, FakeLeases(), WatchHub(Budgets()), options, self.loop, NullLog())
         self.store.restore()
         applied = int.from_bytes(self.backend.get(META, CONSISTENT_INDEX) or b"", "big")
         model = self.model(applied)
@@ -153,7 +154,7 @@ def test_large_values_take_little_memory_at_start_in_hashes_and_in_compactions(t
         backend = Backend(loop, OsDisk(), path, NullLog(), BackendOptions(unsafe_no_fsync=True))
         for name in BUCKETS:
             backend.create_bucket(name)
-        store = Store(backend, FakeLeases(), WatchHub(), StoreOptions(cache_bytes=0), loop, NullLog())
+        store = Store(backend, FakeLeases(), WatchHub(Budgets()), StoreOptions(cache_bytes=0), loop, NullLog())
         store.restore()
         return loop, store
 

@@ -36,7 +36,7 @@ def scanned(member: Member, prefix: bytes) -> Told:
     """Return keys, size, history and the largest value of each level, from all that is stored."""
     store = member.store
     found: Told = {prefix: (0, 0, 0, 0)}
-    for revision, record in store.revisions(revision_key(0, 0), 1 << 30)[0]:
+    for revision, record in store.backend.range(b"key", revision_key(0, 0), revision_key(store.current_rev + 1, 0)):
         key, value = key_and_value_length(record)
         if not key.startswith(prefix):
             continue

@@ -13,12 +13,12 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from quorate.mvcc.pins import PATIENCE_NS
 from quorate.mvcc.record import encode_key_value
 from quorate.mvcc.store import StoreOptions
-from quorate.mvcc.watch import STUCK_NS, WatchHub
-from quorate.mvcc.watch_group import prefix_end
-from quorate.mvcc.watch_stream import WatchError, WatchStream
+from quorate.mvcc.watch.group import prefix_end
+from quorate.mvcc.watch.hub import WatchError, WatchHub, WatchStream
+from quorate.sched.budget import Budgets
+from quorate.sched.limits import COMPACTION_WAIT_NS, STALLED_WATCH_NS, WATCH_BATCH_BYTES
 from tests.mvcc.fakes import Buckets, FakeBackend, Member, Seen, Sink, see
 from tests.mvcc.model import Model
 
@@ -87,11 +87,13 @@ def content(member: Member) -> Buckets:
 class Watching:
     """A store under watch beside the model that knows what should be seen."""
 
-    def __init__(self, window: int) -> None:
-        self.member = Member(StoreOptions(compaction_batch_limit=3, cache_bytes=500), hub=WatchHub(window, 2))
+    def __init__(self, window: int, part_bytes: int) -> None:
+        self.member = Member(
+            StoreOptions(compaction_batch_limit=3, cache_bytes=500), hub=WatchHub(Budgets(), window, part_bytes)
+        )
         self.model = Model()
         self.sink = Sink()
-        self.stream = WatchStream(self.member.hub, self.sink)
+        self.stream = WatchStream(self.member.hub, self.sink, "client")
         self.watched: dict[int, Watched] = {}
         self.next_id = 1
 
@@ -158,9 +160,9 @@ class Watching:
 
 
 @settings(derandomize=True, max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-@given(st.lists(STEP, min_size=5, max_size=40), st.integers(2, 5))
-def test_what_watchers_see_is_the_history(steps: list[Any], window: int) -> None:
-    watching = Watching(window)
+@given(st.lists(STEP, min_size=5, max_size=40), st.sampled_from([2, 5, 30, 5000]), st.sampled_from([10, 60, 1 << 20]))
+def test_what_watchers_see_is_the_history(steps: list[Any], window: int, part_bytes: int) -> None:
+    watching = Watching(window, part_bytes)
     for step in steps:
         watching.do(step)
     watching.sink.room = -1
@@ -170,7 +172,7 @@ def test_what_watchers_see_is_the_history(steps: list[Any], window: int) -> None
 
 def start(member: Member) -> tuple[Sink, WatchStream]:
     sink = Sink()
-    return sink, WatchStream(member.hub, sink)
+    return sink, WatchStream(member.hub, sink, "client")
 
 
 def watch(
@@ -242,9 +244,9 @@ def test_an_event_is_encoded_once_for_all_who_share_its_shape() -> None:
     for key, end in ((b"a", b""), (b"a", b"b"), (b"\x00", b"\x00"), (b"A", b"aa")):
         watch(stream, key, end)
     member.store.put(b"a", b"1", 0, False)
-    first = sink.calls[0][2][0]
+    first = sink.parts[0][0]
     assert len(sink.calls) == 4
-    assert all(call[2][0] is first for call in sink.calls)
+    assert all(parts[0] is first for parts in sink.parts)
 
 
 def test_a_watch_from_the_compacted_past_is_ended_and_keeps_its_id() -> None:
@@ -262,7 +264,7 @@ def test_a_watch_from_the_compacted_past_is_ended_and_keeps_its_id() -> None:
     assert watch(stream, b"a") == 2
     assert stream.cancel(0)
     assert stream.progress_all()
-    assert member.hub.watchers == 2
+    assert member.hub.watchers() == 2
 
 
 def test_a_watch_from_the_compact_revision_sees_the_deletion_there() -> None:
@@ -312,7 +314,7 @@ def test_a_starved_watcher_that_a_compaction_overtook_is_told_when_it_can_hear()
     begun_ns = member.loop.monotonic_ns()
     while member.store.compactor.busy():
         member.loop.turn()
-    assert STUCK_NS < member.loop.monotonic_ns() - begun_ns < 2 * STUCK_NS
+    assert STALLED_WATCH_NS <= member.loop.monotonic_ns() - begun_ns < 2 * STALLED_WATCH_NS
     assert sink.ended == []
     sink.room = -1
     member.loop.run()
@@ -345,7 +347,7 @@ def test_a_compaction_waits_for_a_watcher_that_is_only_late() -> None:
 def test_who_takes_something_does_not_speak_for_who_takes_nothing() -> None:
     member = Member()
     asleep, awake = Sink(), Sink()
-    streams = [WatchStream(member.hub, asleep), WatchStream(member.hub, awake)]
+    streams = [WatchStream(member.hub, asleep, "client"), WatchStream(member.hub, awake, "client")]
     for stream in streams:
         watch(stream, b"a")
     asleep.room = 0
@@ -356,7 +358,7 @@ def test_who_takes_something_does_not_speak_for_who_takes_nothing() -> None:
     while member.store.compactor.busy():
         member.store.put(b"a", b"", 0, False)
         member.loop.turn()
-    assert member.loop.monotonic_ns() - begun_ns < 2 * STUCK_NS
+    assert member.loop.monotonic_ns() - begun_ns < 2 * STALLED_WATCH_NS
     member.store.compact(8, None)
     late = watch(streams[0], b"a", rev=8)
     for _ in range(5):
@@ -378,12 +380,13 @@ def test_a_compaction_waits_for_who_reads_slowly() -> None:
     for n in range(6):
         member.store.put(b"a", b"%d" % n, 0, False)
     member.store.compact(6, None)
-    until_ns = member.loop.monotonic_ns() + 3 * STUCK_NS
+    until_ns = member.loop.monotonic_ns() + 3 * STALLED_WATCH_NS
     while member.loop.monotonic_ns() < until_ns:
-        sink.waiting = 10 - (member.loop.monotonic_ns() // (STUCK_NS // 2)) % 10
+        sink.waiting = 10 - (member.loop.monotonic_ns() // (STALLED_WATCH_NS // 2)) % 10
         member.loop.turn()
     assert member.store.compactor.busy()
     sink.room = -1
+    stream.wake()
     member.loop.run()
     assert len(sink.seen(0)) == 6
 
@@ -399,7 +402,7 @@ def test_compactions_wait_for_readers_together() -> None:
         member.store.compact(rev, lambda: done.append(member.loop.monotonic_ns() - begun_ns))
     member.loop.run(100_000)
     assert len(done) == 3
-    assert PATIENCE_NS <= done[0] <= done[-1] < PATIENCE_NS * 1.1
+    assert COMPACTION_WAIT_NS <= done[0] <= done[-1] < COMPACTION_WAIT_NS * 1.1
 
 
 def test_watches_that_a_client_creates_one_by_one_read_the_history_together() -> None:
@@ -536,8 +539,8 @@ def test_an_idle_watcher_survives_a_snapshot_that_is_compacted_below_what_it_has
     assert len(sink.seen(0)) == 1
 
 
-def test_a_transaction_larger_than_a_window_is_not_split() -> None:
-    member = Member()
+def test_a_transaction_larger_than_a_batch_is_not_split() -> None:
+    member = Member(hub=WatchHub(Budgets(), part_bytes=30_000))
     txn = member.store.begin()
     for n in range(2500):
         txn.put(b"%05d" % n, b"", 0, False)
@@ -547,11 +550,12 @@ def test_a_transaction_larger_than_a_window_is_not_split() -> None:
     sink, stream = start(member)
     watch(stream, b"0", b"\x00", rev=1)
     member.loop.run()
-    assert [len(call[2]) for call in sink.calls] == [2500, 2501]
+    assert [len(call[2]) for call in sink.calls] == [2500, 1, 2500]
 
 
 def test_a_large_transaction_is_read_in_several_turns() -> None:
     member = Member()
+    member.loop.one_step_per_turn()
     txn = member.store.begin()
     for n in range(9000):
         txn.put(b"%05d" % n, b"", 0, False)
@@ -575,6 +579,7 @@ def test_a_large_transaction_is_read_in_several_turns() -> None:
 
 def test_a_large_transaction_that_is_compacted_while_it_is_read_is_not_sent_in_part() -> None:
     member = Member()
+    member.loop.one_step_per_turn()
     txn = member.store.begin()
     for n in range(5000):
         txn.put(b"%05d" % n, b"", 0, False)
@@ -584,15 +589,16 @@ def test_a_large_transaction_that_is_compacted_while_it_is_read_is_not_sent_in_p
     watch(stream, b"0", b"\x00", rev=2)
     member.loop.turn()
     member.store.compact(3, None)
-    member.store.pins.hold(3, PATIENCE_NS)
+    member.loop.now_ns += COMPACTION_WAIT_NS
     member.loop.run()
     assert (sink.calls, sink.ended) == ([], [(0, 3)])
 
 
-def test_who_comes_while_a_transaction_is_paused_sends_nobody_else_to_the_history() -> None:
+def test_a_paused_transaction_is_read_once_and_only_by_the_watchers_of_its_keys() -> None:
     member = Member()
     sink, stream = start(member)
     early = watch(stream, b"0", b"\x00")
+    other = watch(stream, b"!")
     txn = member.store.begin()
     txn.put(b"1", b"", 0, False)
     txn.pause()
@@ -601,11 +607,13 @@ def test_who_comes_while_a_transaction_is_paused_sends_nobody_else_to_the_histor
     txn.put(b"2", b"", 0, False)
     txn.pause()
     stream.cancel(gone)
+    member.loop.turn()
+    assert stream.progress_all()
     txn.put(b"3", b"", 0, False)
     txn.end()
-    assert [(call[0], len(call[2])) for call in sink.calls] == [(early, 3)]
-    assert stream.in_sync(early)
+    assert [stream.in_sync(each) for each in (early, late, other)] == [False, False, True]
     member.loop.run()
+    assert member.backend.rows_read == 3
     assert [(call[0], len(call[2])) for call in sink.calls] == [(early, 3), (late, 3)]
     member.store.put(b"4", b"", 0, False)
     assert [call[0] for call in sink.calls[2:]] == [early, late]
@@ -630,6 +638,7 @@ def test_who_comes_while_much_is_paused_for_many_hears_of_it_once() -> None:
 
 def test_much_for_many_is_sent_in_steps_and_a_compaction_takes_none_of_it() -> None:
     member = Member()
+    member.loop.one_step_per_turn()
     sink, stream = start(member)
     for _ in range(9):
         watch(stream, b"0", b"\x00")
@@ -637,17 +646,18 @@ def test_much_for_many_is_sent_in_steps_and_a_compaction_takes_none_of_it() -> N
     for n in range(3000):
         txn.put(b"%05d" % n, b"", 0, False)
     txn.end()
-    assert len(sink.calls) == 2
+    assert len(sink.calls) <= 2
     member.store.put(b"x", b"", 0, False)
     member.store.put(b"x", b"", 0, False)
     member.store.compact(4, None)
-    sent = [member.hub.sent.events]
+    sent = [member.hub.events]
     while member.hub.slow_watchers():
         assert member.loop.turn()
-        sent.append(member.hub.sent.events)
+        sent.append(member.hub.events)
     assert max(after - before for before, after in pairwise(sent)) < 7000
     for watch_id in range(9):
-        assert len(next(call[2] for call in sink.calls if call[0] == watch_id)) == 3000
+        assert len(next(call[2] for call in sink.calls if call[0] == watch_id)) >= 3000
+        assert [fields[2] for _, fields, _ in sink.seen(watch_id)[:3000]] == [2] * 3000
         assert [fields[2] for _, fields, _ in sink.seen(watch_id)[3000:]] == [3, 4]
     assert sink.ended == []
 
@@ -655,6 +665,7 @@ def test_much_for_many_is_sent_in_steps_and_a_compaction_takes_none_of_it() -> N
 @pytest.mark.parametrize(("size", "most"), [(1, 500), (1_000_000, 6)])
 def test_many_hear_of_one_write_in_steps(size: int, most: int) -> None:
     member = Member()
+    member.loop.one_step_per_turn()
     sink, stream = start(member)
     watchers = [watch(stream, b"a") for _ in range(4 * most)]
     told = [0]
@@ -680,13 +691,14 @@ class CountingSink(Sink):
         return super().ready()
 
 
-def test_many_whose_client_does_not_read_are_put_off_and_looked_at_in_steps() -> None:
-    member = Member(hub=WatchHub(at_once=10, sent_at_once=100))
+def test_many_whose_client_does_not_read_cost_nothing_while_they_wait() -> None:
+    member = Member(hub=WatchHub(Budgets(), 100))
+    member.loop.one_step_per_turn()
     sink = CountingSink()
-    stream = WatchStream(member.hub, sink)
+    stream = WatchStream(member.hub, sink, "client")
     watchers = [watch(stream, b"a") for _ in range(1000)]
     sink.room = 0
-    asked, synced = [0], [1000]
+    asked = [0]
     for turn in range(500):
         if turn % 5:
             assert member.loop.turn()
@@ -695,10 +707,9 @@ def test_many_whose_client_does_not_read_are_put_off_and_looked_at_in_steps() ->
             assert stream.cancel(watchers.pop(turn))
             assert stream.cancel(watchers.pop())
         asked.append(sink.asked)
-        synced.append(member.hub.synced.size)
     assert max(after - before for before, after in pairwise(asked)) <= 30
-    assert max(before - after for before, after in pairwise(synced)) <= 120
-    assert member.hub.slow_watchers() == member.hub.watchers == len(watchers) == 800
+    assert member.hub.synced.size == 0
+    assert member.hub.slow_watchers() == member.hub.watchers() == len(watchers) == 800
     sink.room = -1
     member.loop.run()
     assert {call[0] for call in sink.calls} == set(watchers)
@@ -707,7 +718,7 @@ def test_many_whose_client_does_not_read_are_put_off_and_looked_at_in_steps() ->
     assert (member.hub.slow_watchers(), member.hub.synced.size) == (0, 800)
 
 
-def test_keys_that_many_watch_are_deleted_in_small_parts() -> None:
+def test_deleting_keys_that_many_watch_buffers_nothing_for_them() -> None:
     member = Member()
     sink, stream = start(member)
     txn = member.store.begin()
@@ -717,13 +728,10 @@ def test_keys_that_many_watch_are_deleted_in_small_parts() -> None:
     for _ in range(500):
         watch(stream, b"0", b"\x00")
     txn = member.store.begin()
-    deletion = txn.deletion(b"0", b"\x00", False)
-    left = [300]
-    while left[-1]:
-        left.append(deletion.step(2000))
-        txn.pause()
+    txn.delete_range(b"0", b"\x00", False)
+    assert (member.hub.events, member.hub.synced.size) == (0, 0)
+    assert not any(watcher.pending for watcher in stream.watchers.values())
     txn.end()
-    assert max(before - after for before, after in pairwise(left)) * 500 <= 20_000
     member.loop.run()
     assert [len(call[2]) for call in sink.calls] == [300] * 500
 
@@ -747,15 +755,113 @@ def test_a_compaction_that_spares_a_large_transaction_does_not_interrupt_who_rea
     assert len(sink.calls[0][2]) == 9000
 
 
-def test_large_values_make_the_window_small() -> None:
+@pytest.mark.parametrize("sizes", [[1 << 18], [10, 1_500_000], [400_000, 1_500_000, 1_500_000, 10]])
+def test_revisions_are_never_merged_beyond_the_batch_limit(sizes: list[int]) -> None:
     member = Member()
-    for n in range(200):
-        member.store.put(b"a%02d" % n, bytes(1 << 18), 0, False)
+    for n in range(40):
+        member.store.put(b"a", bytes(sizes[n % len(sizes)]), 0, False)
     sink, stream = start(member)
-    watch(stream, b"a", b"b", rev=1)
+    watch(stream, b"a", b"b", rev=1, prev_kv=True)
     member.loop.run()
-    assert len(sink.seen(0)) == 200
-    assert max(sum(len(event) for event in call[2]) for call in sink.calls) <= 17 << 20
+    assert [fields[2] for _, fields, _ in sink.seen(0)] == list(range(2, 42))
+    assert all(len(events) == 1 or sum(map(len, events)) <= WATCH_BATCH_BYTES for _, _, events in sink.calls)
+
+
+def test_a_response_has_at_most_1000_revisions_and_names_the_last_one_that_it_covers() -> None:
+    member = Member()
+    for _ in range(1500):
+        member.store.put(b"a", b"", 0, False)
+        member.store.put(b"b", b"", 0, False)
+    sink, stream = start(member)
+    watch(stream, b"a", rev=1)
+    member.loop.run()
+    assert [(rev, len(events)) for _, rev, events in sink.calls] == [(2001, 1000), (3001, 500)]
+
+
+@pytest.mark.parametrize("watched", [b"unrelated", b"k007"])
+def test_a_deletion_reads_only_the_previous_values_that_a_watcher_wants(watched: bytes) -> None:
+    member = Member(StoreOptions(cache_bytes=0))
+    for n in range(100):
+        member.store.put(b"k%03d" % n, b"v", 0, False)
+    sink, stream = start(member)
+    watch(stream, watched, prev_kv=True)
+    before = member.backend.rows_read
+    delete(member, b"k", b"l")
+    assert member.backend.rows_read - before == len(sink.seen(0)) == (watched == b"k007")
+
+
+def test_a_deletion_does_not_hold_the_previous_values_of_a_large_range() -> None:
+    member = Member(StoreOptions(cache_bytes=0))
+    for n in range(100):
+        member.store.put(b"k%03d" % n, bytes(500_000), 0, False)
+    sink, stream = start(member)
+    watch(stream, b"k", b"l", prev_kv=True)
+    before = member.backend.rows_read
+    delete(member, b"k", b"l")
+    assert member.backend.rows_read - before < 10
+    member.loop.run()
+    assert [len(call[2]) for call in sink.calls] == [100]
+
+
+def test_a_quiet_watcher_does_not_wait_for_a_lagging_crowd() -> None:
+    member = Member()
+    member.loop.one_step_per_turn()
+    crowd = WatchStream(member.hub, Sink(), "crowd")
+    for _ in range(3000):
+        watch(crowd, b"busy")
+    for _ in range(100):
+        member.store.put(b"busy", b"", 0, False)
+    sink, stream = start(member)
+    watch(stream, b"quiet", rev=50)
+    member.store.put(b"quiet", b"", 0, False)
+    for _ in range(2):
+        member.loop.turn()
+    assert (len(sink.calls), stream.progress_all()) == (1, True)
+    assert member.hub.slow_watchers() > 2000
+
+
+def test_long_scans_do_not_starve_an_older_watcher() -> None:
+    member = Member(hub=WatchHub(Budgets(), 100))
+    member.loop.one_step_per_turn()
+    member.store.put(b"old", b"", 0, False)
+    for n in range(2000):
+        member.store.put(b"k%04d" % n, b"", 0, False)
+    for n in range(20):
+        watch(WatchStream(member.hub, Sink(), "scanner"), b"k%04d" % n, b"l", rev=100 * n + 3)
+    sink, stream = start(member)
+    watch(stream, b"old", rev=1)
+    for _ in range(2):
+        member.loop.turn()
+    assert (len(sink.calls), stream.progress_all(), member.hub.slow_watchers()) == (1, True, 20)
+
+
+@pytest.mark.parametrize("keys", [1, 400, 3000])
+def test_a_watcher_gets_in_sync_while_writes_continue(keys: int) -> None:
+    member = Member()
+    member.loop.one_step_per_turn()
+    for n in range(keys):
+        member.store.put(b"k%04d" % n, b"", 0, False)
+    sink, stream = start(member)
+    watch(stream, b"k", b"l", rev=1)
+    for _ in range(30):
+        for _ in range(500):
+            member.store.put(b"other", b"", 0, False)
+        member.loop.turn()
+    assert (len(sink.seen(0)), member.hub.slow_watchers()) == (keys, 0)
+
+
+def test_watchers_of_small_ranges_do_not_each_scan_a_large_revision() -> None:
+    member = Member()
+    txn = member.store.begin()
+    for n in range(5000):
+        txn.put(b"%04d" % n, b"", 0, False)
+    txn.end()
+    sink, stream = start(member)
+    for n in range(50):
+        watch(stream, b"%02d" % n, b"%02d~" % n, rev=2)
+    member.loop.run()
+    assert [len(call[2]) for call in sink.calls] == [100] * 50
+    assert member.backend.rows_read < 3 * 5000
 
 
 def test_one_pass_stops_at_a_sink_that_fills_up() -> None:
@@ -767,7 +873,7 @@ def test_one_pass_stops_at_a_sink_that_fills_up() -> None:
         watch(stream, b"a", rev=2)
     sink.room = 2
     member.loop.turn()
-    assert not member.hub.sync_some(), "there is nothing more that could be done now"
+    assert not member.loop.calls, "there is nothing more that could be done now"
     assert len(sink.calls) == 2
     assert member.hub.slow_watchers() == 3
     sink.room = -1
@@ -782,10 +888,15 @@ def test_closing_a_stream_ends_its_watchers_wherever_they_are() -> None:
     watch(stream, b"a")
     watch(stream, b"a", rev=1)
     watch(stream, b"a", b"b", rev=9)
-    assert (member.hub.streams, member.hub.watchers) == (1, 3)
+    assert (len(member.hub.streams), member.hub.watchers()) == (1, 3)
     stream.close()
     stream.close()
-    assert (member.hub.streams, member.hub.watchers, member.hub.slow_watchers(), member.hub.synced.size) == (0, 0, 0, 0)
+    assert (len(member.hub.streams), member.hub.watchers(), member.hub.slow_watchers(), member.hub.synced.size) == (
+        0,
+        0,
+        0,
+        0,
+    )
     member.store.put(b"a", b"", 0, False)
     member.loop.run()
     assert sink.calls == []
@@ -796,8 +907,8 @@ class ClosingSink(Sink):
 
     stream: WatchStream
 
-    def events(self, watch_id: int, rev: int, events: list[bytes]) -> None:
-        super().events(watch_id, rev, events)
+    def events(self, watch_id: int, rev: int, parts: list[Any]) -> None:
+        super().events(watch_id, rev, parts)
         self.stream.close()
 
 
@@ -806,7 +917,7 @@ class ClosingSink(Sink):
 def test_a_sink_may_close_its_stream_when_it_is_told(late: bool, room: int) -> None:
     member = Member()
     sink = ClosingSink()
-    sink.stream = WatchStream(member.hub, sink)
+    sink.stream = WatchStream(member.hub, sink, "client")
     member.store.put(b"a", b"", 0, False)
     for _ in range(3):
         watch(sink.stream, b"a", rev=1 if late else 0)
@@ -817,12 +928,12 @@ def test_a_sink_may_close_its_stream_when_it_is_told(late: bool, room: int) -> N
     member.loop.run()
     assert len(sink.calls) == 1
     assert [fields[2] for _, fields, _ in other.seen(0)] == ([2, 3] if late else [3])
-    assert (member.hub.watchers, member.hub.slow_watchers(), member.hub.synced.size) == (1, 0, 1)
+    assert (member.hub.watchers(), member.hub.slow_watchers(), member.hub.synced.size) == (1, 0, 1)
 
 
 def test_nobody_watching_costs_no_event() -> None:
     member = Member()
     member.store.put(b"a", b"", 0, False)
-    assert member.hub.sent.events == 0
+    assert member.hub.events == 0
     assert isinstance(member.hub, WatchHub)
     assert member.store.range(b"a", b"", 0, 0, False).kvs == [encode_key_value(b"a", 2, 2, 1, b"", 0)]

@@ -10,8 +10,8 @@ import random
 import pytest
 
 from quorate.mvcc.store import StoreOptions, WriteTxn
-from quorate.mvcc.watch import WatchHub
-from quorate.mvcc.watch_stream import WatchStream
+from quorate.mvcc.watch.hub import WatchHub, WatchStream
+from quorate.sched.budget import Budgets
 from tests.mvcc.fakes import Member, Sink, see
 from tests.mvcc.model import Model
 from tests.mvcc.test_watch import Watched, compact, content
@@ -24,9 +24,9 @@ SEEDS = 300
 class Client:
     """A stream, and what its watchers ought to see."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, number: int) -> None:
         self.sink = Sink()
-        self.stream = WatchStream(member.hub, self.sink)
+        self.stream = WatchStream(member.hub, self.sink, str(number))
         self.watched: dict[int, Watched] = {}
 
 
@@ -35,10 +35,12 @@ class History:
 
     def __init__(self, seed: int) -> None:
         self.dice = random.Random(seed)
-        hub = WatchHub(self.dice.randrange(2, 6), self.dice.choice((1, 2, 50)), self.dice.choice((1, 30, 5000)))
+        self.budgets = Budgets()
+        self.budgets.watch_revisions.limit = self.dice.choice((1, 1 << 20))
+        hub = WatchHub(self.budgets, self.dice.choice((1, 4, 30, 5000)), self.dice.choice((10, 60, 1 << 20)))
         self.member = Member(StoreOptions(compaction_batch_limit=3, cache_bytes=500), hub=hub)
         self.model = Model()
-        self.clients = [Client(self.member) for _ in range(3)]
+        self.clients = [Client(self.member, number) for number in range(3)]
         self.next_id = 1
 
     def run(self) -> None:
@@ -52,6 +54,8 @@ class History:
         self.member.loop.run()
         self.check(complete=True)
         assert not len(self.member.store.pins)
+        assert not any(budget.used for budget in self.budgets.all)
+        assert self.member.hub.slow_watchers() == 0
 
     def write(self) -> None:
         txn = self.member.store.begin()
@@ -121,6 +125,8 @@ class History:
                 got = [see(event) for call in client.sink.calls if call[0] == watch_id for event in call[2]]
                 wanted = watched.expected(self.model)
                 assert [event[:2] for event in got] == [event[:2] for event in wanted[: len(got)]]
+                headers = [call[1] for call in client.sink.calls if call[0] == watch_id]
+                assert not headers or all(event[1][2] > headers[-1] for event in wanted[len(got) :])
                 if complete and watch_id not in ended:
                     assert len(got) == len(wanted)
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from quorate.mvcc.watch_group import PREFIX_MAX, WatcherGroup, prefix_end
-from quorate.mvcc.watcher import FROM_KEY, ONE_KEY, Watcher
+from quorate.mvcc.watch.group import PREFIX_MAX, WatcherGroup, prefix_end
+from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, Watcher
 from tests.mvcc.fakes import Sink
 from tests.mvcc.model import in_range
 
@@ -66,7 +66,7 @@ def test_a_group_finds_whom_a_plain_search_finds(seed: int) -> None:
         key = some_key(chance)
         found = [one.serial for one in group.match(key)]
         assert sorted(found) == [one.serial for one in members if in_range(key, one.key, one.end)]
-        assert (group.size, group.wanting_prev) == (len(members), sum(one.prev_kv for one in members))
+        assert group.size == len(members)
     assert group.members() == members
     for member in members:
         group.remove(member)

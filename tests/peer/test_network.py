@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from quorate.errors import MEMBER_NOT_FOUND, TIMEOUT, RpcError
+from quorate.errors import MEMBER_NOT_FOUND, RESOURCE_EXHAUSTED, TIMEOUT, RpcError
 from quorate.membership.member import Member, hex_id
 from quorate.peer.exchange import Dialer, Dialled, Exchange, Field, WholeReply, request_of
 from quorate.peer.handler import PeerHandler
@@ -35,17 +35,17 @@ from quorate.proto.rpc_pb2 import (
 )
 from quorate.raft.codec import encode_message
 from quorate.raft.types import MSG_APP, MSG_SNAP, MSG_VOTE, NO_LIMIT, ConfState, Message, Snapshot
+from quorate.sched.limits import Limits
 from quorate.server.bootstrap import BootstrapOptions
 from quorate.server.config import ServerConfig
 from quorate.server.core import Server
 from quorate.server.entry import AUTH_ROLE_ADD, CLUSTER_MEMBER_ATTR_SET, PUT
 from quorate.server.leaselists import LeaseView
-from quorate.server.memory import NO_ROOM
 from quorate.server.peerhash import PeerHash
 from quorate.server.proposals import PROPOSED_BYTES
 from quorate.storage.bolt.db import Db
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
 from tests.fakes.disk import OpenFile, SimDisk
 from tests.server.test_cluster import ClusterBootstrap
@@ -150,9 +150,9 @@ class World:
         config = ServerConfig(name=name, data_dir="d")
         config.client_urls = [f"http://{name}:2379"]
         config.snapshot_count = 50
-        config.max_pending_bytes = self.max_pending_bytes
         config.snapshot_catchup_entries = 5
         options = BootstrapOptions(initial_cluster=self.urls, peer_urls=self.urls[name])
+        config.max_client_memory_bytes = 16 * self.max_pending_bytes  # proposals get a sixteenth
         parts = ClusterBootstrap(self.loop, self.disks[name], NullLog(), config, options).run()
         identity = Identity(parts.member_id, parts.cluster.cluster_id, self.urls[name])
         log = self.log if name == NAMES[0] else NullLog()
@@ -1089,7 +1089,7 @@ def test_a_look_through_a_follower_brings_the_keys_that_are_wanted(world: World)
     asked.leasing.time_to_live(77, True, "me", lambda _view, error: refused.append(error))
     world.loop.run_until(lambda: bool(refused))
     assert refused[0] is not None
-    assert (refused[0].code, refused[0].text) == (NO_ROOM.code, NO_ROOM.text)
+    assert (refused[0].code, refused[0].text) == (RESOURCE_EXHAUSTED, memory.reject().text)
     assert world.loop.now_ns - began_ns < SECOND
 
 

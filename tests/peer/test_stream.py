@@ -10,8 +10,9 @@ from quorate.peer.owner import Owner
 from quorate.peer.stream import MESSAGE, OUTPUT_BYTES, StreamWriter
 from quorate.peer.versions import Identity
 from quorate.raft.types import MSG_APP, Entry, Message
+from quorate.sched.limits import Limits
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.web import Field, FunctionHandler, HttpReply, HttpRequest
 from tests.server.world import MS, SECOND, FakeLoop
 

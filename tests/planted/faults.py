@@ -429,9 +429,9 @@ HISTORY: Final = (
         Seeds(2, "--faults cut-client"),
         (
             Edit(
-                "mvcc/watch.py",
-                "            watcher.min_rev = rev\n            self._fall_behind",
-                "            watcher.min_rev = rev + 1\n            self._fall_behind",
+                "mvcc/watch/hub.py",
+                "self._unsync([watcher], rev)",
+                "self._unsync([watcher], rev + 1)",
             ),
         ),
     ),
@@ -439,7 +439,13 @@ HISTORY: Final = (
         "progress-before-events",
         "A watch is told of a revision before its events (etcd's issue 15220).",
         Seeds(1, "--faults cut-client"),
-        (Edit("api/watch.py", "if self.ready() and self._stream.progress_all():", "if self._stream.watchers:"),),
+        (Edit("api/watch.py", "if self._stream.progress_all():", "if self._stream.watchers:"),),
+    ),
+    Fault(
+        "header-before-events",
+        "A partial response names the current revision, so a client that resumes after it misses events.",
+        Seeds(10, "--faults cut-client"),
+        (Edit("mvcc/watch/hub.py", "watcher, batch.next - 1,", "watcher, history.current_rev,"),),
     ),
     Fault(
         "watch-goes-back",
@@ -447,9 +453,9 @@ HISTORY: Final = (
         Seeds(2, "--faults left-behind"),
         (
             Edit(
-                "mvcc/watch.py",
-                "watcher.min_rev = max(watcher.min_rev, rev + 1)",
-                "watcher.min_rev = max(1, watcher.min_rev - 1)",
+                "mvcc/watch/hub.py",
+                "self._unsync(self.synced.members(), rev + 1)",
+                "self._unsync(self.synced.members(), rev - 5)",
             ),
         ),
     ),

@@ -5,8 +5,8 @@ from __future__ import annotations
 from quorate.ports import NullLog
 from quorate.runtime.links import Hub, Link
 from quorate.runtime.loop import UvLoop
+from quorate.sched.limits import Limits
 from quorate.wire.client import ClientConnection
-from quorate.wire.limits import Limits
 
 
 class Connector:

@@ -24,12 +24,12 @@ from quorate.runtime.sockets import listen_at
 from quorate.runtime.tls.contexts import ServerContext
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.serve import TlsGate
+from quorate.sched.limits import Limits
 from quorate.units import SECOND
 from quorate.wire import frames
 from quorate.wire.flow import Stream
 from quorate.wire.headers import encode_fields
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits
 from quorate.wire.rpc import Router, ServerCall
 from quorate.wire.server import ServerConnection
 from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
@@ -639,7 +639,7 @@ def test_who_vanishes_leaves_nothing_behind(secure, tmp_path):
         world.service.hanging.clear()
         world.web.open.clear()
         assert alive(*kinds) == before
-        assert world.do(lambda: world.listener.hub.stats.queued_bytes) == 0
+        assert world.do(lambda: world.listener.hub.stats.unsent.used) == 0
     finally:
         gc.enable()
         world.close()

@@ -7,10 +7,11 @@ import pytest
 from quorate.ports import NullLog
 from quorate.runtime.links import Hub, Link
 from quorate.runtime.steps import Steps
+from quorate.sched.limits import ITERATION_NS, Limits
+from quorate.sched.scheduler import Scheduler
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits
 from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
 from quorate.wire.web import FunctionHandler
@@ -50,6 +51,7 @@ class World:
         self.ends = []
         aio = SimpleNamespace(call_later=lambda delay, call: None)
         loop = SimpleNamespace(monotonic_ns=self.clock, at_turn_end=self.ends.append, steps=Steps(), aio=aio)
+        self.scheduler = loop.scheduler = Scheduler(self.clock, None, None, None)
         self.hub = Hub(loop, Limits(), NullLog())
         self.served = []
         self.links = [Link(self.hub, self.connection(kind, str(number))) for number in range(count)]
@@ -81,6 +83,7 @@ class World:
         self.ends.clear()
         for call in ends:
             call()
+        self.scheduler.next_iteration()
 
 
 def request(kind):
@@ -94,10 +97,12 @@ def request(kind):
 @pytest.mark.parametrize("kind", ["HTTP/1.1", "HTTP/2"])
 def test_all_connections_together_leave_a_turn_to_others(kind):
     world = World(kind, 40)
-    a_turn = world.hub.limits.turn_ns // WORK_NS + 1
+    a_turn = ITERATION_NS // WORK_NS + 1
     for link in world.links:
         link.data_received(request(kind))
     assert len(world.served) == a_turn
+    world.end_turn()
+    assert len(world.served) == a_turn + 1, "after the deadline, one waiting connection is still served"
     while world.ends:
         before = len(world.served)
         world.end_turn()

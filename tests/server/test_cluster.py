@@ -16,7 +16,7 @@ from quorate.ports import NullLog
 from quorate.proto.rpc_pb2 import LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse
 from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import MSG_HEARTBEAT, Message
-from quorate.server.apply import UNSAVED_MAX
+from quorate.sched.limits import UNSAVED_BYTES
 from quorate.server.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.config import ServerConfig
 from quorate.server.core import Server
@@ -454,7 +454,7 @@ def test_a_new_leader_with_an_apply_backlog_renews_a_lease_granted_in_that_backl
     old, (new, other) = world.leader(), world.followers()
     new.applier.machine.part_keys = 1  # two entries per loop iteration
     new.backend.suspend()  # the database commits nothing, so that applying stops
-    new.applier._unsaved = UNSAVED_MAX + 1
+    new.applier._unsaved = UNSAVED_BYTES + 1
     world.wait(world.put(other, b"backlog", b""))
     old.transfers.move(new.member_id, lambda error: None)
     world.loop.run_until(lambda: new.raft.leading)

@@ -6,9 +6,9 @@ from functools import partial
 
 from quorate.errors import TOO_MANY_REQUESTS, RpcError
 from quorate.proto.rpc_pb2 import LeaseRevokeRequest, PutRequest
+from quorate.sched.limits import APPLY_BACKLOG
 from quorate.server.config import ServerConfig
 from quorate.server.entry import PUT
-from quorate.server.proposer import MAX_BACKLOG
 from tests.server.world import Answer, Node
 
 
@@ -36,7 +36,7 @@ def test_a_known_lease_is_renewed_before_everything_is_applied() -> None:
 def refused(node: Node) -> list[bool]:
     """Put a key and revoke a lease behind a long backlog; tell which of both was refused."""
     found = []
-    node.server.raft.committed_index += MAX_BACKLOG + 1
+    node.server.raft.committed_index += APPLY_BACKLOG + 1
     for method, request in (
         (partial(node.server.proposer.submit, PUT), PutRequest(key=b"k")),
         (node.server.leasing.revoke, LeaseRevokeRequest(ID=5)),

@@ -157,8 +157,8 @@ def test_who_has_gone_leaves_nothing_behind() -> None:
     node.server.store.compact(node.server.store.current_rev, None)
     node.loop.advance(SECOND)
     assert not node.server.store.compactor.busy()
-    assert node.server.jobs.waiting() == 0
-    assert node.server.reads.responses.memory.held == 0
+    assert node.server.loop.scheduler.waiting() == 0
+    assert node.server.reads.responses.memory.used == 0
 
 
 def test_who_asks_for_little_does_not_wait_for_who_asks_for_much() -> None:
@@ -256,7 +256,7 @@ def test_records_that_wait_to_be_sorted_have_a_budget(in_txn: bool, limit: int) 
     assert reader.error is not None
     assert reader.error.code == RESOURCE_EXHAUSTED
     assert walked < 10, "it was refused before everything was read"
-    assert node.server.reads.responses.memory.held == 0
+    assert node.server.reads.responses.memory.used == 0
 
 
 @pytest.mark.parametrize("of_one", [True, False])
@@ -280,7 +280,7 @@ def test_lists_of_leases_and_of_their_keys_have_a_budget(of_one: bool) -> None:
     held = 0
     for _ in range(2_000):
         node.loop.step()
-        held = max(held, memory.held)
+        held = max(held, memory.used)
     assert 2 << 20 < held <= 4 << 20
     refused = [reader.error for reader in readers if reader.error is not None]
     assert 0 < len(refused) < 10
@@ -289,7 +289,7 @@ def test_lists_of_leases_and_of_their_keys_have_a_budget(of_one: bool) -> None:
         reader.read_all(node)
         if reader.error is None:
             assert reader.length == len(reader.got) > 700_000
-    assert memory.held == 0
+    assert memory.used == 0
 
 
 @pytest.mark.parametrize("order", [RangeRequest.SortOrder.ASCEND, RangeRequest.SortOrder.DESCEND])

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.errors import LEASE_NOT_FOUND, RESOURCE_EXHAUSTED, RpcError
 from quorate.membership.member import Member
-from quorate.mvcc.watch_stream import WatchStream
+from quorate.mvcc.watch.hub import WatchStream
 from quorate.proto.kv_pb2 import Event
 from quorate.proto.rpc_pb2 import (
     Compare,
@@ -157,7 +157,7 @@ def test_watchers_hear_of_all_of_it_at_once(early: bool, prev_kv: bool) -> None:
     sink = Sink()
 
     def watch() -> None:
-        stream = WatchStream(node.server.watch_hub, sink)
+        stream = WatchStream(node.server.watch_hub, sink, "client")
         stream.watch(b"k", b"l", 0, 1, (), prev_kv)
 
     if early:
@@ -166,7 +166,7 @@ def test_watchers_hear_of_all_of_it_at_once(early: bool, prev_kv: bool) -> None:
     if not early:
         watch()
     past = Sink()
-    WatchStream(node.server.watch_hub, past).watch(b"k", b"l", 2, 1, (), False)
+    WatchStream(node.server.watch_hub, past, "client").watch(b"k", b"l", 2, 1, (), False)
     node.loop.advance(MS)
     node.loop.run_until(lambda: answer.done)
     node.loop.advance(SECOND)
@@ -313,7 +313,7 @@ def test_a_long_response_to_a_write_leaves_in_parts() -> None:
     assert whole.response is not None
     assert TxnResponse.FromString(whole.response).responses[1].response_delete_range.deleted == 0
     node.loop.advance(SECOND)
-    assert node.server.reads.responses.memory.held == 0
+    assert node.server.reads.responses.memory.used == 0
 
 
 def test_a_write_is_done_although_its_response_takes_too_much_memory() -> None:
@@ -381,10 +381,11 @@ KEYS_ONLY = [RequestOp(request_range=RangeRequest(key=b"l%02d" % number, keys_on
         TxnRequest(success=AGAIN),
         TxnRequest(compare=MANY, success=AGAIN[:1]),
         TxnRequest(success=AGAIN[:1] + KEYS_ONLY),
-        DeleteRangeRequest(key=b"l", range_end=b"m"),
-        LeaseRevokeRequest(ID=7),
+        TxnRequest(
+            success=[RequestOp(request_delete_range=DeleteRangeRequest(key=b"l", range_end=b"m", prev_kv=True))]
+        ),
     ],
-    ids=["puts", "compares", "ranges", "deletion", "lease"],
+    ids=["puts", "compares", "ranges", "deletion"],
 )
 def test_large_values_are_more_work_than_small_ones(request_: TxnRequest) -> None:
     node = Node().start()
@@ -392,11 +393,21 @@ def test_large_values_are_more_work_than_small_ones(request_: TxnRequest) -> Non
     for number, value in enumerate(LARGE):
         node.put(b"l%02d" % number, value, lease=7)
     sink = Sink()
-    WatchStream(node.server.watch_hub, sink).watch(b"l", b"m", 0, 1, (), True)
+    WatchStream(node.server.watch_hub, sink, "client").watch(b"l", b"m", 0, 1, (), True)
     node.server.applier.machine.part_keys = 30
-    answer = begin(node, request_)
-    assert parts_of(node, answer) >= 3
-    if not isinstance(request_, TxnRequest):
-        events = [Event.FromString(event) for event in sink.calls[0][2]]
-        assert [event.prev_kv.value for event in events] == LARGE
-        assert node.range(b"l", b"m").count == 0
+    assert parts_of(node, begin(node, request_)) >= 3
+
+
+@pytest.mark.parametrize("request_", [DeleteRangeRequest(key=b"l", range_end=b"m"), LeaseRevokeRequest(ID=7)])
+def test_watchers_get_the_large_values_of_a_deletion_in_parts(request_: DeleteRangeRequest) -> None:
+    node = Node().start()
+    node.grant(7, 100_000)
+    for number, value in enumerate(LARGE):
+        node.put(b"l%02d" % number, value, lease=7)
+    sink = Sink()
+    WatchStream(node.server.watch_hub, sink, "client").watch(b"l", b"m", 0, 1, (), True)
+    node.server.applier.machine.part_keys = 1
+    assert parts_of(node, begin(node, request_)) >= 3
+    node.loop.advance(SECOND)
+    assert [Event.FromString(event).prev_kv.value for event in sink.calls[0][2]] == LARGE
+    assert node.range(b"l", b"m").count == 0

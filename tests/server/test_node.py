@@ -150,7 +150,8 @@ def test_limits() -> None:
 
 
 def test_large_requests_do_not_pile_up_while_nobody_leads() -> None:
-    node = Node(config=ServerConfig(max_pending_bytes=10_000))
+    node = Node()
+    node.server.budgets.proposals.limit = 10_000
 
     def ask() -> list[Answer]:
         answers = [Answer() for _ in range(30)]
@@ -168,7 +169,7 @@ def test_large_requests_do_not_pile_up_while_nobody_leads() -> None:
     answers = ask()
     node.start()
     assert answers[9].response is not None
-    assert node.server.raft.proposals._bytes == 0
+    assert node.server.raft.proposals.budget.used == 0
 
 
 def test_publication_and_versions() -> None:

@@ -16,8 +16,8 @@ from quorate.proto.rpc_pb2 import (
     RequestOp,
     TxnRequest,
 )
+from quorate.sched.limits import SHORT_RESPONSE_BYTES
 from quorate.server.listing import PART_ROWS
-from quorate.server.memory import SHORT_BYTES
 from quorate.server.range_stream import RangeStream
 from tests.server.test_long_reads import Reader, filled
 from tests.server.world import MS, SECOND, Node, interpreted_only
@@ -146,11 +146,11 @@ def test_who_does_not_read_gets_one_message_and_no_memory() -> None:
     RangeStream(node.server.reads, ALL, reader, node.config.max_request_bytes).start()
     node.loop.advance(5 * SECOND)
     assert len(reader.messages) == 1
-    assert 0 < node.server.reads.responses.memory.held < 5 * SHORT_BYTES, "one more message is ready"
-    assert node.server.jobs.waiting() == 0
+    assert 0 < node.server.reads.responses.memory.used < 5 * SHORT_RESPONSE_BYTES, "one more message is ready"
+    assert node.server.loop.scheduler.waiting() == 0
     reader.read_all(node)
     assert reader.merged() == response(node, ALL)
-    assert node.server.reads.responses.memory.held == 0
+    assert node.server.reads.responses.memory.used == 0
 
 
 def test_a_message_ends_early_where_there_is_no_memory() -> None:
@@ -189,5 +189,5 @@ def test_who_has_gone_leaves_nothing_behind() -> None:
     node.server.store.compact(node.server.store.current_rev, None)
     node.loop.advance(SECOND)
     assert not node.server.store.compactor.busy()
-    assert node.server.jobs.waiting() == 0
-    assert node.server.reads.responses.memory.held == 0
+    assert node.server.loop.scheduler.waiting() == 0
+    assert node.server.reads.responses.memory.used == 0

@@ -30,7 +30,7 @@ class Client(Reader):
     def portion(self) -> int:
         return self.size
 
-    def crowded(self) -> bool:
+    def backpressured(self) -> bool:
         return self.rng.random() < 0.1
 
     def send_part(self, fields: bytes) -> None:
@@ -157,7 +157,7 @@ def test_every_read_gives_what_it_would_have_given_at_once(seed: int) -> None:
             assert client.got == at_once, what
             assert not client.measured or client.length in (-1, len(at_once)), what
     assert any(client.error is None and client.got for client, _, _ in asked)
-    assert server.jobs.waiting() == 0
+    assert server.loop.scheduler.waiting() == 0
     assert len(server.store.pins) == 0
-    assert server.reads.responses.memory.held == 0
-    assert not server.reads.responses.memory._by
+    assert server.reads.responses.memory.used == 0
+    assert not server.reads.responses.memory.clients

@@ -48,6 +48,7 @@ class FakeLoop(Loop):
     """Virtual time. A job of the storage thread takes `work_ns`; `fatal` ends the world."""
 
     def __init__(self, seed: int = 0, work_ns: int = MS) -> None:
+        super().__init__()
         self.now_ns = 1_000 * SECOND
         self.work_ns = work_ns
         self.rng = random.Random(seed)

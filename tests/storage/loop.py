@@ -23,6 +23,7 @@ class FakeLoop(Loop):
     """`step` does one thing; `run` all that can be done without waiting; `advance` lets time pass."""
 
     def __init__(self, seed: int = 0) -> None:
+        super().__init__()
         self.now_ns = 1_000_000_000
         self.fatal_error: BaseException | None = None
         self.rng = random.Random(seed)

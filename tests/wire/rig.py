@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from quorate.errors import NOT_FOUND, RpcError
+from quorate.sched.limits import Limits
 from quorate.wire import frames
-from quorate.wire.limits import Limits, TransportStats
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.rpc import Router, ServerCall
 from quorate.wire.server import ServerConnection
 

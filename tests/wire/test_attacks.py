@@ -8,6 +8,7 @@ import gzip
 
 import pytest
 
+from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.frames import (
     CONTINUATION,
@@ -25,7 +26,6 @@ from quorate.wire.frames import (
     frame,
 )
 from quorate.wire.headers import encode_fields, encode_integer
-from quorate.wire.limits import Limits
 from tests.wire.rig import SECOND, Server, goaway_of, grpc_message, resets_of, split_frames
 
 HELLO = frames.PREFACE + frames.settings_frame([])
@@ -247,7 +247,7 @@ def test_continuation_floods_by_count_and_by_size():
         server.conn.receive(frame(CONTINUATION, 0, 1, b"\x82" * 16000))
     assert goaway_of(server.conn.take_output())[0] == frames.ENHANCE_YOUR_CALM
     assert server.conn._block is None
-    assert server.stats.held_bytes == 0
+    assert server.stats.requests.used == 0
 
 
 def test_a_large_but_civil_header_block_over_continuations():
@@ -349,7 +349,7 @@ def test_half_sent_messages_share_a_budget():
         assert server.conn.held_bytes <= 1_000_000
     out = server.conn.take_output()
     assert len(server.conn.streams) == 1_000_000 // len(half)
-    assert b"too many unfinished messages" in out
+    assert b'memory budget "requests"' in out
     server.conn.lost()
     assert server.conn.held_bytes == 0
 

@@ -7,9 +7,10 @@ import h2.settings
 import pytest
 
 from quorate import errors
+from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.client import ClientConnection
-from quorate.wire.limits import Limits, TransportStats
+from quorate.wire.endpoint import TransportStats
 from tests.wire.rig import SECOND, Clock, Server, goaway_of, grpc_message, resets_of
 
 

@@ -11,8 +11,9 @@ import h2.settings
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from quorate.sched.limits import Limits
 from quorate.wire.client import ClientConnection
-from quorate.wire.limits import Limits, TransportStats
+from quorate.wire.endpoint import TransportStats
 from tests.wire.rig import Clock, Server, grpc_message, request_fields
 
 Codes = h2.settings.SettingCodes

@@ -5,12 +5,11 @@ import gzip
 import pytest
 
 from quorate import errors
-from quorate.protowire import message_fields
+from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields
-from quorate.wire.limits import Limits
-from quorate.wire.pieces import Fields, Piece
-from tests.wire.rig import SECOND, Server, grpc_message, request_fields, split_frames
+from quorate.wire.pieces import Piece
+from tests.wire.rig import SECOND, Server, goaway_of, grpc_message, request_fields, split_frames
 
 
 def block_of(path, **more):
@@ -20,6 +19,7 @@ def block_of(path, **more):
 def test_a_request_that_waits_is_forgotten_when_it_is_reset():
     limits = Limits()
     limits.max_queued_bytes = 1000
+    limits.free_streams = 0
     server = Server(limits)
     server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
     block = block_of("/test.Echo/Big")
@@ -27,15 +27,15 @@ def test_a_request_that_waits_is_forgotten_when_it_is_reset():
         server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block))
         server.conn.receive(frames.frame(frames.DATA, 1, stream, grpc_message(b"1500")))
     assert server.method("Big").handled[0] == 1
-    assert server.stats.queued_bytes == 1505
-    assert server.stats.held_bytes > 0
+    assert server.stats.unsent.used == 1505
+    assert server.stats.requests.used > 0
     server.conn.receive(frames.rst_stream(3, frames.CANCEL))
     server.conn.receive(frames.rst_stream(1, frames.CANCEL))
     server.conn.take_output()
     assert server.method("Big").handled[0] == 2
-    assert (server.stats.held_bytes, server.method("Big").handled[1]) == (0, 1)
+    assert (server.stats.requests.used, server.method("Big").handled[1]) == (0, 1)
     server.conn.lost()
-    assert server.stats.queued_bytes == 0
+    assert server.stats.unsent.used == 0
 
 
 def test_no_connection_holds_up_the_others_for_longer_than_its_slice():
@@ -64,9 +64,9 @@ def test_no_connection_holds_up_the_others_for_longer_than_its_slice():
 
 def test_when_too_much_waits_to_be_read_who_reads_nothing_is_cut_off():
     limits = Limits()
-    limits.max_total_queued_bytes = 10_000
-    limits.share_bytes = 3000
+    limits.reserve_bytes = 3000
     servers = [Server(limits) for _ in range(2)]
+    servers[0].stats.unsent.limit = 10_000
     servers[1].conn.stats = servers[0].stats
     for server in servers:
         server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
@@ -84,9 +84,9 @@ def test_when_too_much_waits_to_be_read_who_reads_nothing_is_cut_off():
 
 def test_who_leaves_a_byte_of_each_answer_is_cut_off_for_what_these_hold():
     limits = Limits()
-    limits.max_total_queued_bytes = 10_000
-    limits.share_bytes = 3000
+    limits.reserve_bytes = 3000
     server = Server(limits)
+    server.stats.unsent.limit = 10_000
     server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 904)]))
     for stream in range(1, 41, 2):
         server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Big")))
@@ -94,12 +94,12 @@ def test_who_leaves_a_byte_of_each_answer_is_cut_off_for_what_these_hold():
         server.conn.take_output()
     answers = server.conn.queued_bytes
     assert answers > 10
-    assert server.conn.unread_bytes == server.stats.queued_bytes == answers * 905
+    assert server.conn.unread_bytes == server.stats.unsent.used == answers * 905
     for _ in range(13):
         server.clock.now_ns += SECOND
         server.conn.tick(server.clock.now_ns)
     assert server.conn.closed
-    assert (server.conn.unread_bytes, server.stats.queued_bytes) == (0, 0)
+    assert (server.conn.unread_bytes, server.stats.unsent.used) == (0, 0)
 
 
 def test_streams_that_were_given_up_do_not_pile_up_behind_a_closed_window():
@@ -117,7 +117,7 @@ def test_streams_that_were_given_up_do_not_pile_up_behind_a_closed_window():
     server.conn.receive(frames.window_update(0, 1 << 20))
     while server.conn.has_output():
         server.conn.take_output()
-    assert (len(server.conn.streams), server.conn._left, server.stats.queued_bytes) == (0, 0, 0)
+    assert (len(server.conn.streams), server.conn._left, server.stats.unsent.used) == (0, 0, 0)
 
 
 def test_a_response_leaves_while_it_is_made():
@@ -145,7 +145,7 @@ def test_a_response_leaves_while_it_is_made():
     assert output.endswith(frames.rst_stream(3, frames.INTERNAL_ERROR)), "what is incomplete must not look complete"
     method = server.method("Parts")
     assert (method.handled[0], method.handled[errors.COMPACTED.code]) == (1, 1)
-    assert server.stats.queued_bytes == 0
+    assert server.stats.unsent.used == 0
 
 
 def test_calls_that_wait_for_their_turn_are_answered_however_their_messages_came():
@@ -164,7 +164,7 @@ def test_calls_that_wait_for_their_turn_are_answered_however_their_messages_came
     while server.conn.has_output():
         server.conn.take_output()
     assert server.method("Unary").handled[0] == 40
-    assert server.stats.held_bytes == 0
+    assert server.stats.requests.used == 0
 
 
 def test_what_a_client_sends_is_taken_in_slices():
@@ -228,11 +228,11 @@ def test_messages_that_have_gathered_are_served_in_slices():
         turns += 1
     assert seen == [*sent, b"end"]
     assert turns > 4
-    assert server.stats.held_bytes == 0
+    assert server.stats.requests.used == 0
     server.conn.receive(frames.frame(frames.DATA, 0, 3, together))
     server.conn.lost()
     assert len(seen) < 250
-    assert server.stats.held_bytes == 0
+    assert server.stats.requests.used == 0
 
 
 @pytest.mark.parametrize("method", ["Bidi", "Unary"])
@@ -270,7 +270,7 @@ def test_of_long_messages_that_came_compressed_one_is_served_in_a_turn(method, t
     assert not server.conn.reading_paused
     assert server.method("Long").received == 20
     server.conn.lost()
-    assert server.stats.held_bytes == 0
+    assert server.stats.requests.used == 0
 
 
 @pytest.mark.parametrize("kind", ["unary", "server_stream"])
@@ -298,17 +298,17 @@ def test_long_requests_count_until_their_calls_are_over(kind):
 
     for stream in (1, 3, 5):
         ask(stream)
-    assert (len(calls), server.stats.held_bytes) == (3, 3_000_000)
-    assert b"too many unfinished messages" in ask(7)
-    assert (len(calls), server.stats.held_bytes) == (3, 3_000_000)
+    assert (len(calls), server.stats.requests.used) == (3, 3_000_000)
+    assert b'memory budget "requests"' in ask(7)
+    assert (len(calls), server.stats.requests.used) == (3, 3_000_000)
     calls[0].complete(b"answer")
     server.conn.receive(frames.rst_stream(3, frames.CANCEL))
     server.conn.take_output()
-    assert server.stats.held_bytes == 1_000_000
+    assert server.stats.requests.used == 1_000_000
     ask(9)
-    assert (len(calls), server.stats.held_bytes) == (4, 2_000_000)
+    assert (len(calls), server.stats.requests.used) == (4, 2_000_000)
     server.conn.lost()
-    assert server.stats.held_bytes == 0
+    assert server.stats.requests.used == 0
 
 
 def test_window_settings_cost_as_many_streams_as_they_touch():
@@ -327,10 +327,10 @@ def test_window_settings_cost_as_many_streams_as_they_touch():
 
 def test_when_too_much_waits_to_be_read_who_reads_a_byte_now_and_then_is_cut_off():
     limits = Limits()
-    limits.max_total_queued_bytes = 1_000_000
-    limits.share_bytes = 10_000
+    limits.reserve_bytes = 10_000
     trickling, reading = Server(limits), Server(limits)
     reading.conn.stats = trickling.conn.stats
+    trickling.stats.unsent.limit = 1_000_000
     for server in (trickling, reading):
         server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
         for _ in range(20):  # in which there was nothing to read
@@ -349,28 +349,6 @@ def test_when_too_much_waits_to_be_read_who_reads_a_byte_now_and_then_is_cut_off
     assert not reading.conn.closed
 
 
-def test_a_long_message_is_put_together_piece_by_piece_as_it_leaves():
-    server = Server()
-    server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 1 << 30)]))
-    server.conn.receive(frames.window_update(0, 1 << 30))
-    server.conn.receive(frames.frame(frames.HEADERS, 4, 1, block_of("/test.Echo/Bidi")))
-    (call,) = server.service.calls
-    values = [bytes([number]) * 300_000 for number in range(20)]
-    whole = message_fields(11, values)
-    size = len(whole) // 10
-    pieces = [Fields(11, values[at : at + 2], size) for at in range(0, 20, 2)]
-    call.send_pieces(b"head", pieces)
-    call.send(b"next")
-    assert server.stats.queued_bytes > 9 * size
-    output = b""
-    while server.conn.has_output():
-        assert sum(piece.data != b"" for piece in pieces) <= 1
-        output += server.conn.take_output()
-    message = b"".join(payload for kind, _, _, payload in split_frames(output) if kind == frames.DATA)
-    assert message == grpc_message(b"head" + whole) + grpc_message(b"next")
-    assert server.stats.queued_bytes == 0
-
-
 def test_what_many_are_sent_counts_once_until_the_last_of_them_has_it():
     servers = [Server() for _ in range(3)]  # of a listener each
     calls = []
@@ -380,39 +358,95 @@ def test_what_many_are_sent_counts_once_until_the_last_of_them_has_it():
         calls += server.service.calls
     rest = Piece(bytes(100_000))
     for call in calls:
-        call.send_shared(b"head", rest)
+        call.send_pieces(b"head", [rest])
     assert [call.queued_bytes() > 30_000 for call in calls] == [True] * 3
     servers[0].conn.lost()
     for server in servers[1:]:
-        assert [one.stats.queued_bytes for one in servers] == [100_000, 0, 0]
+        assert [one.stats.unsent.used for one in servers] == [100_000, 0, 0]
         output = server.conn.take_output()
         server.conn.receive(frames.window_update(0, 100_000) + frames.window_update(1, 100_000))
         output += server.conn.take_output()
         message = b"".join(payload for kind, _, _, payload in split_frames(output) if kind == frames.DATA)
         assert message == grpc_message(b"head" + rest.data)
-    assert [one.stats.queued_bytes for one in servers] == [0, 0, 0]
+    assert [one.stats.unsent.used for one in servers] == [0, 0, 0]
 
 
-def test_when_far_too_much_waits_to_be_read_nobody_is_sent_more_and_even_small_shares_are_cut_off():
-    limits = Limits()
-    limits.max_total_queued_bytes = 10_000
-    servers = [Server(limits) for _ in range(10)]
-    stats = servers[0].stats
-    stats.connections = len(servers)
-    for server in servers:
-        server.conn.stats = stats
-        server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
-        server.conn.receive(frames.frame(frames.HEADERS, 4, 1, block_of("/test.Echo/Bidi")))
-    sent = 0
-    for server in servers:
-        call = server.service.calls[0]
-        if not call.crowded():
-            call.send(bytes(4000))
-            sent += 1
-    assert sent == 5
+def open_streams(server, count, window=0):
+    """Open streaming calls whose client grants each `window` bytes; return them."""
+    server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, window)]))
+    server.conn.receive(frames.window_update(0, 1 << 30))
+    for stream in range(1, 2 * count, 2):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Bidi")))
+    return server.service.calls[:]
+
+
+def is_served(server, stream=1001):
+    """Make a unary call; tell whether the service has got it."""
+    before = server.method("Unary").handled[0]
+    server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Unary")))
+    server.conn.receive(frames.frame(frames.DATA, 1, stream, grpc_message(b"m")))
+    server.conn.take_output()
+    return server.method("Unary").handled[0] > before
+
+
+def test_an_exhausted_budget_delays_only_the_connections_that_hold_it():
+    hog, other = Server(), Server()
+    other.conn.stats = hog.stats
+    hog.stats.unsent.limit = 10_000
+    held = open_streams(hog, 4)
+    for call in held[:3]:
+        call.send(bytes(100_000))
+    assert [call.backpressured() for call in held] == [True] * 4
+    assert not is_served(hog)
+    (call,) = open_streams(other, 1)
+    call.send(bytes(100))
+    assert not call.backpressured()
+    assert is_served(other)
     for _ in range(12):
-        for server in servers:
+        for server in (hog, other):
             server.clock.now_ns += SECOND
             server.conn.tick(server.clock.now_ns)
-    assert not any(server.service.calls[0].crowded() for server in servers if not server.conn.closed)
-    assert [server.conn.closed for server in servers] == [True] * 4 + [False] * 6
+    assert (hog.conn.closed, other.conn.closed, hog.stats.unsent.rejections) == (True, False, 1)
+    assert b'memory budget "unsent_responses"' in goaway_of(hog.conn.take_output())[1]
+
+
+@pytest.mark.parametrize(
+    ("stalled", "window", "exhausted"), [(1, 0, False), (1, 0, True), (2, 10, True), (100, 10, False)]
+)
+def test_the_backlog_of_a_stream_does_not_stop_other_calls_of_its_connection(stalled, window, exhausted):
+    server = Server()
+    server.limits.max_queued_bytes = 1000
+    if exhausted:
+        server.stats.unsent.limit = 1000
+    *calls, idle = open_streams(server, stalled + 1, window)
+    for call in calls:
+        call.send(bytes(20_000))
+    assert calls[0].backpressured()
+    assert not idle.backpressured()
+    assert is_served(server)
+
+
+def test_a_backpressured_stream_still_delivers_its_requests():
+    server = Server()
+    server.limits.max_queued_bytes = 1000
+    server.limits.slice_ns = -1
+    (call,) = open_streams(server, 1)
+    call.send(bytes(20_000))
+    seen = []
+    call.on_message = seen.append
+    server.conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(b"m") * 100))
+    for _ in range(100):
+        server.conn.take_output()
+    assert len(seen) == 100
+
+
+def test_the_window_updates_and_pings_of_a_go_client_are_not_a_flood():
+    """grpc-go answers each message of 10 kB with two window updates and a ping."""
+    server = Server()
+    (call,) = open_streams(server, 1, 65535)
+    for _ in range(10_000):
+        call.send(bytes(10_000))
+        server.conn.take_output()
+        updates = frames.window_update(0, 10_005) + frames.window_update(1, 10_005)
+        server.conn.receive(updates + frames.PING_HEAD + bytes(8))
+    assert not server.conn.closed

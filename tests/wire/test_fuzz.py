@@ -5,11 +5,12 @@ import os
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.client import ClientConnection
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import encode_fields
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.web import FunctionHandler
 from tests.wire.rig import Clock, Server, grpc_message
 from tests.wire.test_attacks import fields

@@ -1,9 +1,9 @@
 """What an honest client may do, however much of it at once: it costs at most the calls that it was about."""
 
+from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.frames import FLAG_END_HEADERS, FLAG_END_STREAM
 from quorate.wire.headers import encode_fields
-from quorate.wire.limits import Limits
 from tests.wire.rig import Server, grpc_message, request_fields, resets_of, split_frames
 
 
@@ -87,7 +87,7 @@ def test_metadata_beyond_the_limit_cost_their_call():
     assert not server.conn.closed
     server.conn.receive(call(11, "/test.Echo/Unary"))
     assert server.method("Unary").handled[0] == 1
-    assert server.stats.held_bytes == 0
+    assert server.stats.requests.used == 0
 
 
 def test_a_table_goes_on_after_metadata_beyond_the_limit():
@@ -124,11 +124,11 @@ def test_messages_wait_until_the_service_wants_them():
     server.conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(b"c")[:3]))
     server.conn.receive(frames.frame(frames.DATA, FLAG_END_STREAM, 1, grpc_message(b"c")[3:]))
     assert seen == [b"a"]
-    assert server.stats.held_bytes > 0
+    assert server.stats.requests.used > 0
     for expected in (b"b", b"c", b"end"):
         calls[0].resume()
         assert seen[-1] == expected
-    assert server.stats.held_bytes == 0
+    assert server.stats.requests.used == 0
     server.conn.receive(opening(3, "/test.Echo/Picky"))
     for _ in range(server.limits.stream_window // 16384):
         server.conn.receive(frames.frame(frames.DATA, 0, 3, grpc_message(bytes(16379))))
@@ -156,5 +156,5 @@ def test_many_large_messages_may_be_under_way_at_once():
         flags = FLAG_END_STREAM if at + len(piece) == len(message) else 0
         for stream in streams:
             server.conn.receive(frames.frame(frames.DATA, flags, stream, piece))
-            assert b"unfinished messages" not in server.conn.take_output()
+            assert b"memory budget" not in server.conn.take_output()
     assert server.conn.stats.received_bytes == 100 * 1_000_000

@@ -6,8 +6,9 @@ import random
 import h11
 import pytest
 
+from quorate.sched.limits import Limits
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.web import STREAMED, HttpHandler
 from tests.wire.rig import SECOND, Clock
 

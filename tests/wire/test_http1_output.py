@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+from quorate.sched.limits import Limits
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.pieces import Piece
 from quorate.wire.web import HttpReply
 from tests.wire.rig import SECOND, Clock
 from tests.wire.test_http1 import Handler, get
 
 LIMITS = Limits()
-LIMITS.max_total_queued_bytes = 4 << 20
 PIECE = bytes(range(256)) * 4096
 
 
@@ -20,6 +20,7 @@ class Clients:
     def __init__(self, count: int) -> None:
         self.clock = Clock()
         self.stats = TransportStats()
+        self.stats.unsent.limit = 4 << 20
         self.conns: list[Http1Connection] = []
         self.replies: list[HttpReply] = []
         for _ in range(count):
@@ -42,8 +43,8 @@ def test_a_long_reply_leaves_in_parts() -> None:
     while conn.has_output():
         assert not drained
         parts.append(conn.take_output())
-        assert clients.stats.queued_bytes >= reply.queued_bytes()
-    assert clients.stats.queued_bytes == 0
+        assert clients.stats.unsent.used >= reply.queued_bytes()
+    assert clients.stats.unsent.used == 0
     assert drained == [len(parts) - 1]
     assert max(map(len, parts)) <= LIMITS.output_high_bytes
     assert b"".join(parts) == b"100000\r\n" + PIECE + b"\r\n3\r\nend\r\n"
@@ -54,14 +55,14 @@ def test_who_leaves_more_than_a_share_unread_is_crowded_when_all_leave_much() ->
     greedy, modest = clients.replies[0], clients.replies[-1]
     greedy.write(PIECE)
     greedy.write(PIECE)
-    assert not greedy.crowded()
+    assert not greedy.backpressured()
     for reply in clients.replies[1:4]:
         reply.write(PIECE)
-    assert greedy.crowded()
-    assert not modest.crowded()
+    assert greedy.backpressured()
+    assert not modest.backpressured()
     for conn in clients.conns:
         conn.lost()
-    assert clients.stats.queued_bytes == 0
+    assert clients.stats.unsent.used == 0
 
 
 def test_who_takes_nothing_then_is_cut_off() -> None:
@@ -80,18 +81,24 @@ def test_who_takes_nothing_then_is_cut_off() -> None:
     assert not clients.conns[0].has_output()
 
 
+def test_pieces_that_are_written_together_make_one_chunk() -> None:
+    clients = Clients(1)
+    clients.replies[0].write_pieces([Piece(b"ab"), Piece(b"cde")])
+    assert clients.conns[0].take_output() == b"5\r\nabcde\r\n"
+
+
 def test_what_all_get_is_kept_and_counted_once() -> None:
     clients = Clients(3)
     piece = Piece(PIECE)
     for reply in clients.replies:
         reply.write(b"head")
-        reply.write_shared(piece)
+        reply.write_pieces([piece])
         assert reply.queued_bytes() > len(PIECE)
-    assert clients.stats.queued_bytes < 1.1 * len(PIECE)
+    assert clients.stats.unsent.used < 1.1 * len(PIECE)
     clients.conns[0].lost()
     for conn in clients.conns[1:]:
         sent = b""
         while conn.has_output():
             sent += conn.take_output()
         assert sent == b"4\r\nhead\r\n100000\r\n" + PIECE + b"\r\n"
-    assert clients.stats.queued_bytes == 0
+    assert clients.stats.unsent.used == 0

@@ -14,10 +14,10 @@ import hpack
 import pytest
 
 from quorate import errors
+from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields
 from quorate.wire.http2rpc import Http2Call, RpcStream
-from quorate.wire.limits import Limits
 from quorate.wire.web import STREAMED, FunctionHandler, HttpHandler
 from tests.wire.rig import (
     SECOND,
@@ -505,6 +505,7 @@ def test_output_beyond_the_mark_stays_with_its_stream():
 def test_requests_wait_while_too_many_answers_are_unread():
     limits = Limits()
     limits.max_queued_bytes = 100_000
+    limits.free_streams = 1
     peer = Peer(Server(limits))
     peer.auto_window = False
     for _ in range(4):
@@ -724,6 +725,7 @@ def test_http_requests_go_to_the_handler():
 def test_http_replies_share_what_their_connection_may_leave_unread():
     peer = Peer()
     peer.server.limits.max_queued_bytes = 100_000
+    peer.server.limits.free_streams = 0
     replies = []
 
     def handle(request, reply):
@@ -734,9 +736,9 @@ def test_http_replies_share_what_their_connection_may_leave_unread():
     for _ in range(2):
         peer.open(fields=get_fields("/"), end=True)
     peer.turn()
-    assert [reply.crowded() for reply in replies] == [False, False]
+    assert [reply.backpressured() for reply in replies] == [False, False]
     replies[0].write(bytes(400_000))
-    assert [reply.crowded() for reply in replies] == [True, True]
+    assert [reply.backpressured() for reply in replies] == [True, True]
 
 
 def test_http_bodies_have_a_limit():
@@ -782,9 +784,9 @@ def test_streamed_uploads_can_be_paused():
     peer.send_raw(stream, b"x" * window)
     peer.turn()
     assert peer.h2.local_flow_control_window(stream) == 0
-    assert peer.server.stats.held_bytes == window
+    assert peer.server.stats.requests.used == window
     uploads.request.resume_body()
-    assert peer.server.stats.held_bytes == 0
+    assert peer.server.stats.requests.used == 0
     peer.turn()
     assert peer.h2.local_flow_control_window(stream) > 0
     peer.h2.end_stream(stream)

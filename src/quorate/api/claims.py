@@ -40,8 +40,9 @@ from quorate.api.steps import (
     run_txn,
 )
 from quorate.errors import RpcError
-from quorate.mvcc.watcher import FILTER_NO_PUT
+from quorate.mvcc.watch.watcher import FILTER_NO_PUT
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.scheduler import CLIENT
 from quorate.server.core import Server
 from quorate.wire.rpc import ServerCall
 
@@ -170,7 +171,7 @@ class Claims:
     def _cleaned(self) -> None:
         """One is over: the next one starts when its turn comes."""
         if self._to_clean:
-            self._server.jobs.soon(self._to_clean.popleft())
+            self._server.loop.scheduler.submit(CLIENT, self._to_clean.popleft())
         else:
             self._cleaning -= 1
 

@@ -32,7 +32,7 @@ from quorate.api.steps import (
 )
 from quorate.errors import UNKNOWN, RpcError
 from quorate.mvcc.record import is_deletion
-from quorate.mvcc.watcher import FILTER_NO_DELETE
+from quorate.mvcc.watch.watcher import FILTER_NO_DELETE
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto import v3election_pb2
 from quorate.proto.kv_pb2 import Event
@@ -151,7 +151,7 @@ class ElectionService:
             rev = first.response.header.revision
             if not first.response.kvs:
                 return b"", rev
-            if not call.crowded():  # else it is read again: many may have read meanwhile, and nothing is kept for them
+            if not call.backpressured():  # otherwise read it again later, so that nothing is held for this client
                 leader = first.response.kvs[0]
                 call.send(self._server.header(rev) + v3election_pb2.LeaderResponse(kv=leader).SerializeToString())
                 return leader.key, rev

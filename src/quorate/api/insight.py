@@ -22,9 +22,9 @@ from quorate.proto.insight_pb2 import (
     TimesOfRequest,
     TimesOfResponse,
 )
+from quorate.sched.scheduler import DONE, MORE
 from quorate.server.core import Server
-from quorate.server.jobs import MORE, OVER, CallJob
-from quorate.wire.rpc import Router, ServerCall
+from quorate.wire.rpc import CallJob, Router, ServerCall
 
 _NOT_A_LEVEL: Final = RpcError(errors.INVALID_ARGUMENT, "quorate: a prefix must end with a slash")
 _TOO_MANY: Final = RpcError(errors.INVALID_ARGUMENT, "quorate: too many revisions in a request")
@@ -59,7 +59,7 @@ class InsightService:
             call.fail(refused)
         else:
             self._tally.ask()
-            self._server.jobs.add(_Question(self._server, self._tally, call, request))
+            self._server.loop.scheduler.add(_Question(self._server, self._tally, call, request))
 
     def revision_at(self, call: ServerCall, request: RevisionAtRequest) -> None:
         revision, noted_ns = self._server.times.at(request.unix_nanos)
@@ -87,7 +87,7 @@ class _Question(CallJob):
 
     def step(self) -> int:
         if self._call.ended:
-            return OVER
+            return DONE
         if self._tally.step(STEP):
             return MORE
         levels = self._tally.levels(self._request.prefix, self._request.depth)
@@ -95,11 +95,11 @@ class _Question(CallJob):
             levels = self._tally.levels(self._request.prefix, 0)
         if levels is None:
             self._call.fail(_NOT_KNOWN)
-            return OVER
+            return DONE
         told = [
             Level(name=each.name, keys=each.keys, size=each.size, largest=each.largest, history=each.history)
             for each in levels
         ]
         header = self._server.current_header()
         self._call.complete(header + SpaceResponse(levels=told).SerializeToString())
-        return OVER
+        return DONE

@@ -20,18 +20,17 @@ from quorate.auth.access import NEEDS_USER
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.protowire import varint_field
+from quorate.sched.limits import BACKLOG_BYTES, KEEPALIVES_MAX, STEP_NS
+from quorate.sched.scheduler import CONSENSUS
 from quorate.server.core import Server
 from quorate.server.leaselists import LeaseView
 from quorate.server.quota import LEASE_COST
-from quorate.units import MILLISECOND
 from quorate.wire.rpc import Router, ServerCall
 
-_WAITING_MAX: Final = 1 << 16
 _AT_ONCE: Final = 100  # renewals of one stream, before others have their turn
-_AT_ONCE_NS: Final = MILLISECOND
-_SLOW_BYTES: Final = 1 << 20
 _TOO_MANY_WAITING: Final = RpcError(
-    errors.RESOURCE_EXHAUSTED, "etcdserver: too many lease keepalive requests while responses wait to be read"
+    errors.RESOURCE_EXHAUSTED,
+    f"etcdserver: more than {KEEPALIVES_MAX} lease keepalive requests are waiting on this stream",
 )
 
 
@@ -116,7 +115,7 @@ class _KeepAlive:
             self._end(stream_error(pb.LeaseKeepAliveRequest, raw))
             return
         self._waiting.append(lease_id)
-        if len(self._waiting) > _WAITING_MAX:
+        if len(self._waiting) > KEEPALIVES_MAX:
             self._end(_TOO_MANY_WAITING)
             return
         self._work()
@@ -138,10 +137,10 @@ class _KeepAlive:
             return
         self._working = True
         loop = self._server.loop
-        left, end_ns = _AT_ONCE, loop.monotonic_ns() + _AT_ONCE_NS
-        while self._waiting and not self._renewing and self._call.queued_bytes() < _SLOW_BYTES:
+        left, end_ns = _AT_ONCE, loop.monotonic_ns() + STEP_NS
+        while self._waiting and not self._renewing and self._call.queued_bytes() < BACKLOG_BYTES:
             if left == 0 or loop.monotonic_ns() > end_ns:
-                loop.soon(self._call.told(self._go_on))
+                loop.scheduler.submit(CONSENSUS, self._call.told(self._go_on))
                 return
             left -= 1
             self._current = self._waiting.popleft()

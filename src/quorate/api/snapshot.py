@@ -23,11 +23,11 @@ from typing import Final
 from quorate.errors import DEADLINE_EXCEEDED, UNKNOWN, RpcError
 from quorate.ports import Timer
 from quorate.protowire import bytes_field, message_field, varint_field
+from quorate.sched.scheduler import BLOCKED, DONE
 from quorate.server.core import Server
-from quorate.server.jobs import CROWDED, OVER, CallJob
 from quorate.storage.view import ReadView
 from quorate.units import SECOND, human_bytes
-from quorate.wire.rpc import ServerCall
+from quorate.wire.rpc import CallJob, ServerCall
 
 BLOB_BYTES: Final = 32 * 1024
 PATIENCE_NS: Final = 600 * SECOND
@@ -113,9 +113,9 @@ class SnapshotCall(CallJob):
         """Begin to read the next piece; False: not now."""
         if self._over:
             return False
-        if self._call.crowded():
+        if self._call.backpressured():
             self._be_patient()
-            self._server.jobs.add(self)
+            self._server.loop.scheduler.add(self)
             return False
         self._wait_no_more()
         self._reading = True
@@ -125,10 +125,10 @@ class SnapshotCall(CallJob):
     def step(self) -> int:
         """Ask again once the connection has room."""
         if not self._over:
-            if self._call.crowded():
-                return CROWDED
+            if self._call.backpressured():
+                return BLOCKED
             self._pieces.ask(self)
-        return OVER
+        return DONE
 
     def _be_patient(self) -> None:
         if self._timer is None:

@@ -27,21 +27,22 @@ from google.protobuf.message import Message
 from quorate import errors
 from quorate.api.kv import KVService
 from quorate.errors import RpcError
-from quorate.mvcc.watch_stream import WatchStream
-from quorate.mvcc.watcher import WatchSink
+from quorate.mvcc.watch.hub import WatchStream
+from quorate.mvcc.watch.watcher import WatchSink
 from quorate.ports import Completion
 from quorate.proto import rpc_pb2 as pb
+from quorate.protowire import FieldScanner
+from quorate.sched.limits import BACKLOG_BYTES, SHORT_KEY_BYTES
+from quorate.sched.scheduler import BLOCKED, DONE
 from quorate.server.core import Server
-from quorate.server.jobs import CROWDED, OVER, CallJob
-from quorate.server.memory import KEYS_SHARE, KEYS_TOO_LONG, long_part
 from quorate.server.quota import LEASE_COST
-from quorate.wire.rpc import ServerCall
+from quorate.wire.pieces import Piece
+from quorate.wire.rpc import CallJob, ServerCall
 
 M = TypeVar("M", bound=Message)
 
 _SESSION_TTL_S: Final = 60
 _EVENTS_MAX: Final = 128
-_SLOW_BYTES: Final = 1 << 20
 
 
 class Abandoned(Exception):  # noqa: N818 (no error: the client has gone)
@@ -133,13 +134,13 @@ class Task:
 
 def counted(server: Server, call: ServerCall, request: Message, procedure: Procedure) -> Procedure:
     """Run a procedure that may have to wait for long, with its request counted as a long key meanwhile."""
-    held = long_part(request.ByteSize())
-    if not server.long_keys.take(call.peer(), held, KEYS_SHARE):
-        raise KEYS_TOO_LONG
+    budget, held = server.budgets.long_keys, max(0, request.ByteSize() - SHORT_KEY_BYTES)
+    if not budget.take(call.peer(), held, budget.limit // 4):
+        raise budget.reject()
     try:
         yield from procedure
     finally:
-        server.long_keys.give(call.peer(), held)
+        budget.give(call.peer(), held)
 
 
 def as_client_error(error: RpcError) -> RpcError:
@@ -256,7 +257,7 @@ class NextEvent(Step, WatchSink):
         self._error: RpcError | None = server.authorizer.read_error(call, key, end)
         self._task: Task | None = None
         self._woken = False
-        self._stream = WatchStream(server.watch_hub, self)
+        self._stream = WatchStream(server.watch_hub, self, call.peer())
         if self._error is None:
             self._stream.watch(key, end, start_rev, 0, filters, False)
 
@@ -269,7 +270,7 @@ class NextEvent(Step, WatchSink):
         """Give up waiting, when the client's turn comes: thousands of its calls may end together."""
         task, self._task = self._task, None
         if task is not None:
-            self._server.jobs.add(_Place(self._call, task.resume))
+            self._server.loop.scheduler.add(_Place(self._call, task.resume))
 
     def close(self) -> None:
         self._task = None
@@ -278,11 +279,13 @@ class NextEvent(Step, WatchSink):
     def ready(self) -> bool:
         """Tell whether the procedure, and the client behind it, keep up."""
         call = self._call
-        return len(self._queue) < _EVENTS_MAX and call.queued_bytes() < _SLOW_BYTES and not call.crowded()
+        return len(self._queue) < _EVENTS_MAX and call.queued_bytes() < BACKLOG_BYTES and not call.backpressured()
 
-    def events(self, watch_id: int, rev: int, events: list[bytes]) -> None:  # noqa: ARG002
-        for event in events:
-            self._queue.append((rev, event))
+    def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:  # noqa: ARG002
+        for part in parts:
+            events = FieldScanner(part.data)
+            while events.next():
+                self._queue.append((rev, events.content()))
         self._wake()
 
     def compacted(self, watch_id: int, compact_rev: int) -> None:  # noqa: ARG002
@@ -319,10 +322,10 @@ class _Place(CallJob):
         self._then = then
 
     def step(self) -> int:
-        if not self._call.ended and self._call.crowded():
-            return CROWDED
+        if not self._call.ended and self._call.backpressured():
+            return BLOCKED
         self._then()
-        return OVER
+        return DONE
 
 
 class Turn(Step):
@@ -333,14 +336,14 @@ class Turn(Step):
         self._call = call
 
     def start(self, task: Task) -> None:
-        self._server.jobs.add(_Place(self._call, task.resume))
+        self._server.loop.scheduler.add(_Place(self._call, task.resume))
 
 
 class NextShown(NextEvent):
     """The same for events that are sent to the client: each waits for a `Turn`."""
 
     def _soon(self) -> None:
-        self._server.jobs.add(_Place(self._call, self._next))
+        self._server.loop.scheduler.add(_Place(self._call, self._next))
 
 
 def prefix_end(prefix: bytes) -> bytes:

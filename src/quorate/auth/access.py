@@ -19,6 +19,8 @@ from quorate.auth.store import NOBODY, AuthInfo, AuthStore
 from quorate.auth.tokens import Tokens
 from quorate.errors import INVALID_AUTH_TOKEN, USER_EMPTY, RpcError
 from quorate.ports import Completion
+from quorate.sched.budget import Budget
+from quorate.sched.limits import TOKEN_WAIT_CALL_BYTES
 
 ANONYMOUS: Final = -1
 """Whoever asks is served alike; a token that comes with the call is not looked at."""
@@ -26,8 +28,6 @@ NEEDS_NOTHING: Final = 0
 NEEDS_USER: Final = 1
 NEEDS_ROOT: Final = 2
 
-WAITING_BYTES_MAX: Final = 64 << 20
-WAITING_BYTES: Final = 16 << 10  # what a call that waits counts beside its message
 _BEARER: Final = b"Bearer "
 
 
@@ -55,13 +55,12 @@ class _Waiting:
 class Access:
     """Says who is behind a call."""
 
-    def __init__(self, store: AuthStore, tokens: Tokens, client_cert_auth: bool = False) -> None:
+    def __init__(self, store: AuthStore, tokens: Tokens, budget: Budget, client_cert_auth: bool = False) -> None:
         self._store = store
         self.tokens = tokens
         self._client_cert_auth = client_cert_auth
         self._waiting: list[_Waiting] = []
-        self._shares: dict[str, int] = {}  # bytes of those that wait, by the address of who asks
-        self._bytes = 0  # of them all
+        self._budget = budget
         self._tick = 0
 
     def who(self, call: Completion) -> AuthInfo | RpcError:
@@ -103,30 +102,22 @@ class Access:
     def wait(self, index: int, peer: str, size: int, resume: Callable[[RpcError | None], None]) -> None:
         """Call `resume(None)` when the index is applied, `resume(INVALID_AUTH_TOKEN)` when that takes too long.
 
-        Or sooner when too many wait and `peer` has the most; `size` are the bytes that the call keeps meanwhile.
+        If the budget is exceeded, the client with the most waiting bytes loses its last call. `size` is this call's.
         """
-        size += WAITING_BYTES
+        budget, size = self._budget, size + TOKEN_WAIT_CALL_BYTES
         self._waiting.append(_Waiting(index, self._tick, peer, size, resume))
-        self._shares[peer] = self._shares.get(peer, 0) + size
-        self._bytes += size
-        while self._bytes > WAITING_BYTES_MAX:
-            self._refuse_one()
-
-    def _refuse_one(self) -> None:
-        """Refuse the last call of the connection with the most."""
-        most = max(self._shares, key=self._shares.__getitem__)
-        at = len(self._waiting) - 1
-        while self._waiting[at].peer != most:
-            at -= 1
-        self._end([self._waiting.pop(at)], INVALID_AUTH_TOKEN)
+        budget.give(peer, -size)
+        while budget.used > budget.limit:
+            most = max(budget.clients, key=budget.clients.__getitem__)
+            at = len(self._waiting) - 1
+            while self._waiting[at].peer != most:
+                at -= 1
+            self._end([self._waiting.pop(at)], budget.reject())
 
     def _end(self, calls: list[_Waiting], error: RpcError | None) -> None:
-        """Let calls go on that are no longer among those that wait."""
+        """Resume calls that have been taken out of `_waiting`."""
         for one in calls:
-            self._bytes -= one.size
-            self._shares[one.peer] -= one.size
-            if self._shares[one.peer] == 0:
-                del self._shares[one.peer]
+            self._budget.give(one.peer, one.size)
         for one in calls:
             one.resume(error)
 

@@ -16,6 +16,7 @@ from quorate.ports import Log
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tracing import TracingSettings
+from quorate.sched.limits import MIN_TOTAL_BYTES
 from quorate.server.config import ServerConfig
 from quorate.units import MILLISECOND, SECOND
 from quorate.urls import Url, UrlError, check_advertised, check_bind, split_host_port
@@ -42,6 +43,7 @@ def resolve(values: Values, gates: dict[str, bool], log: Log) -> MemberSettings:
     _check_urls(values, advertised, log)
     _check_bootstrap(values)
     _check_timers(values)
+    _check_memory(values)
     if advertised is None:
         raise SettingError(NO_ADVERTISED)
     _check_features(values, gates, log)
@@ -129,6 +131,12 @@ def _check_bootstrap(values: Values) -> None:
         raise SettingError("both --discovery-token and --discovery-endpoints must be set")
     if any(not endpoint.strip() for endpoint in endpoints):
         raise SettingError("--discovery-endpoints must not contain empty endpoints")
+
+
+def _check_memory(values: Values) -> None:
+    total = values.number("max-client-memory-bytes")
+    if total != 0 and total < MIN_TOTAL_BYTES:
+        raise SettingError(f"--max-client-memory-bytes must be 0 or at least {MIN_TOTAL_BYTES} (set to {total})")
 
 
 def _check_timers(values: Values) -> None:

@@ -48,8 +48,8 @@ from quorate.client.policy import (
 from quorate.client.target import Target, TlsOptions, parse_targets, split_endpoints
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limits import Limits
 from quorate.wire.headers import Field
-from quorate.wire.limits import Limits
 
 Answer = TypeVar("Answer")
 

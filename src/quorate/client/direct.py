@@ -17,10 +17,11 @@ from quorate.client.errors import GreetingError
 from quorate.client.target import Target, TlsOptions
 from quorate.errors import RpcError
 from quorate.hints import TYPE_CHECKING, TypeVar, deque
+from quorate.sched.limits import Limits
 from quorate.wire import grpc
 from quorate.wire.client import ClientCall, ClientConnection
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import Field
-from quorate.wire.limits import Limits, TransportStats
 
 if TYPE_CHECKING:
     import ssl

@@ -16,11 +16,11 @@ from quorate.client.errors import GreetingError, Unprocessed
 from quorate.client.policy import GRACE_S
 from quorate.client.target import Target, TlsOptions
 from quorate.errors import RpcError
+from quorate.sched.limits import Limits
 from quorate.wire import grpc
 from quorate.wire.client import ClientCall, ClientConnection
-from quorate.wire.endpoint import Endpoint
+from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.headers import Field
-from quorate.wire.limits import Limits, TransportStats
 
 TICK_S: Final = 1.0
 STAGGER_S: Final = 0.3  # after it, a second address is tried beside a silent first one

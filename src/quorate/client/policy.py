@@ -6,7 +6,7 @@ import time
 
 from quorate import errors
 from quorate.errors import RpcError
-from quorate.wire.limits import Limits
+from quorate.sched.limits import Limits
 
 GRACE_S = 1.0  # how long whoever leaves waits for a server that does not answer
 BACKOFF_FIRST_S = 0.025

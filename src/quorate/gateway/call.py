@@ -12,20 +12,20 @@ from typing import Final
 from quorate import errors
 from quorate.errors import RpcError
 from quorate.gateway.encode import LISTS, ListWriter, pieces, text, to_json, without_html
-from quorate.gateway.lines import LONG_BYTES, Lines, LongLines, next_part, split
+from quorate.gateway.lines import LineWriter, split
 from quorate.gateway.routes import Route
-from quorate.ports import Timer
-from quorate.server.jobs import MORE, OVER, Job, Jobs
+from quorate.ports import Loop, Timer
+from quorate.sched.budget import Budgets
+from quorate.sched.limits import CONTROL_BACKLOG_BYTES, QUEUED_CALL_BYTES
+from quorate.sched.scheduler import DONE, MORE, Job, Scheduler
 from quorate.wire import grpc
-from quorate.wire.limits import TransportStats
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Method, ServerCall
 from quorate.wire.web import Field, HttpReply
 
 PORTION_BYTES: Final = 32 << 10  # of a response that is made into JSON at once
 STEP_BYTES: Final = 16 << 10
-KEPT_BYTES: Final = 4 << 20  # of messages for a stream that waits for its place
-KEPT_COST: Final = 256  # of each, however short
 
 JSON: Final = (b"Content-Type", b"application/json")
 FROM_GRPC: Final = (b"Grpc-Metadata-Content-Type", b"application/grpc")
@@ -83,15 +83,15 @@ class Shared:
 
     def __init__(
         self,
-        clock: Callable[[], int],
-        jobs: Callable[[], Jobs],
+        loop: Loop,
+        budgets: Budgets,
         places: Places,
         handler_failed: Callable[[bytes, Exception], None] | None = None,
     ) -> None:
-        self.stats = TransportStats()
-        self.clock = clock
-        self.jobs = jobs
-        self.lines = Lines(jobs)
+        self.stats = TransportStats(budgets)
+        self.clock = loop.monotonic_ns
+        self.scheduler = loop.scheduler
+        self.last = Piece(b"")  # the end of the last message: all observers of an election get the same
         self.places = places
         self.handler_failed = handler_failed
 
@@ -133,8 +133,8 @@ class GatewayCall(ServerCall):
         self._started = False
         self._request = b""  # a unary call's
         self._list: ListWriter | None = None  # of a response that comes in parts
-        self._long: LongLines | None = None  # messages of a stream that are being written
-        self._then: Callable[[], None] | None = None  # how it ends behind them
+        self._lines: LineWriter | None = None  # of a stream
+        self._then: Callable[[], None] | None = None  # ends the stream when its lines are written
         self._start_ns = 0
         self._kept: list[Callable[[], None]] = []
         self._kept_bytes = 0
@@ -151,11 +151,10 @@ class GatewayCall(ServerCall):
         return self._peer
 
     def queued_bytes(self) -> int:
-        return self._reply.queued_bytes() + (self._long.waiting_bytes if self._long is not None else 0)
+        return self._reply.queued_bytes() + (self._lines.waiting_bytes if self._lines is not None else 0)
 
-    def crowded(self) -> bool:
-        """Tell whether the client has enough to read, or others should have their turn before a stream goes on."""
-        return self._reply.crowded() or (self._route.writes_stream and self._shared.lines.is_busy())
+    def backpressured(self) -> bool:
+        return self._reply.backpressured()
 
     def complete(self, response: bytes) -> None:
         """Answer a unary call, or send the last message of a stream and end it."""
@@ -168,9 +167,9 @@ class GatewayCall(ServerCall):
         if len(response) > PORTION_BYTES:
             self._sent(len(response))
             self._begin()
-            jobs = self._shared.jobs()
+            scheduler = self._shared.scheduler
             written = map(str.encode, pieces(self._route.response, response))
-            jobs.add(_Writing(self, jobs, self._reply, written, response))
+            scheduler.add(_Writing(self, scheduler, self._reply, written, response))
             return
         body = to_json(self._route.response.FromString(response)).encode()
         self._sent(len(response))
@@ -206,55 +205,35 @@ class GatewayCall(ServerCall):
 
     def send(self, message: bytes) -> None:
         """Write a message of a stream as one line."""
-        if self._is_long(len(message)):
-            self._send_long(message)
-        else:
-            self._send_line(*split(self._route.response, message))
+        own, rest = split(self._route.response, message)
+        if rest and rest != self._shared.last.data:
+            self._shared.last = Piece(rest)
+        self.send_pieces(own, [self._shared.last] if rest else [])
 
-    def send_shared(self, head: bytes, rest: Piece) -> None:
-        """Write a message of a stream, whose rest others get, too."""
-        if self._is_long(len(head) + len(rest.data)):
-            self._send_long(head + rest.data)
-        else:
-            self._send_line(head, rest.data)
-
-    def _is_long(self, size: int) -> bool:
-        """Tell whether a message must be written in steps, or stand behind one that is."""
-        return self._long is not None or size > LONG_BYTES
-
-    def _send_line(self, own: bytes, shared: bytes) -> None:
-        if self.ended:
-            return
-        line, end = self._shared.lines.line(self._route.response, own, shared)
-        self._begin()
-        self._reply.write(line)
-        if end is not None:
-            self._reply.write_shared(end)
-        self._sent(len(own) + len(shared))
-
-    def _send_long(self, message: bytes) -> None:
+    def send_pieces(self, head: bytes, rest: list[Piece]) -> None:
         if self.ended or self._then is not None:
             return
-        if self._long is None:
-            self._begin()
-            kind, lines = self._route.response, self._shared.lines
-            self._long = LongLines(lines, self._peer, self._reply, kind, self._long_over, self._long_broke)
-            self._shared.jobs().add(self._long)
-        self._long.add(message)
-        self._sent(len(message))
+        shared = self._shared
+        if self._lines is None:
+            self._lines = LineWriter(
+                self, self._route.response, self._write_line, shared.scheduler, shared.stats.unsent
+            )
+        self._sent(len(head) + sum([len(piece.data) for piece in rest]))
+        self._lines.add(head, rest)
 
-    def _long_over(self) -> None:
-        self._long = None
-        if self._then is not None:
-            self._then()
-
-    def _long_broke(self, error: Exception) -> None:
-        self._long = None
-        self.broke(error)
+    def _write_line(self, line: list[Piece], delayed: bool) -> None:
+        """Write a message. After the last `delayed` one, do what has waited for it."""
+        self._begin()
+        self._reply.write_pieces(line)
+        if delayed and self._lines is not None and not self._lines.waiting_bytes:
+            if self._then is not None:
+                self._then()
+            elif not self._reply.queued_bytes():
+                self._drained()
 
     def _must_wait(self, then: Callable[[], None]) -> bool:
         """Tell whether messages are still to be written before a stream may end; `then` is called behind them."""
-        if self._long is None:
+        if self._lines is None or not self._lines.waiting_bytes:
             return False
         if self._then is None:
             self.clear()
@@ -306,6 +285,9 @@ class GatewayCall(ServerCall):
             self.on_over = None
         self._reply.clear()
         self.clear()
+        if self._lines is not None:
+            self._lines.discard()
+            self._lines = None
         self._kept = []
         self._shared.places.leave(self)
 
@@ -342,9 +324,9 @@ class GatewayCall(ServerCall):
     def take(self, message: bytes) -> None:
         """Give a streaming service a message."""
         if self._kept:
-            self._kept_bytes += KEPT_COST + len(message)
-            if self._kept_bytes > KEPT_BYTES:
-                self.fail(grpc.OUT_OF_BUDGET)
+            self._kept_bytes += QUEUED_CALL_BYTES + len(message)
+            if self._kept_bytes > CONTROL_BACKLOG_BYTES:
+                self.fail(self._shared.stats.requests.reject())
             else:
                 self._kept.append(lambda: self.take(message))
             return
@@ -382,7 +364,7 @@ class GatewayCall(ServerCall):
             ended()
 
     def _drained(self) -> None:
-        if self.on_drain is not None:
+        if self.on_drain is not None and not self.queued_bytes():
             self._guarded(self.on_drain)
 
     def _received(self, message: bytes) -> None:
@@ -410,11 +392,11 @@ class _Writing(Job):
     """A long response on its way into JSON and to the client."""
 
     def __init__(
-        self, call: GatewayCall, jobs: Jobs, reply: HttpReply, written: Iterator[bytes], response: bytes
+        self, call: GatewayCall, scheduler: Scheduler, reply: HttpReply, written: Iterator[bytes], response: bytes
     ) -> None:
-        self.asker = call.peer()
+        self.client = call.peer()
         self._call = call
-        self._jobs = jobs
+        self._scheduler = scheduler
         self._reply = reply
         self._pieces = written
         self._response = response
@@ -422,21 +404,24 @@ class _Writing(Job):
     def step(self) -> int:
         call, reply = self._call, self._reply
         if call.ended:
-            return OVER
+            return DONE
         if reply.queued_bytes() > 0:
             call.on_drain = self._resume
-            return OVER
-        part, more = next_part(self._pieces, STEP_BYTES)
+            return DONE
+        part = b""
+        for piece in self._pieces:
+            part += piece
+            if len(part) >= STEP_BYTES:
+                reply.write(part)
+                return MORE
         reply.write(part)
-        if more:
-            return MORE
         call.over(errors.OK, self._response)
         reply.end()
-        return OVER
+        return DONE
 
     def _resume(self) -> None:
         self._call.on_drain = None
-        self._jobs.add(self)
+        self._scheduler.add(self)
 
     def broke(self, error: Exception) -> None:
         self._call.broke(error)

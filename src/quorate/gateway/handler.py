@@ -2,6 +2,7 @@
 
 The body is the request as JSON; behind it anything may follow, and nothing at all is an empty request. A method that
 takes a stream of messages gets them from the body one after another, as they come in, up to what is none.
+Every path is also served over a WebSocket (see `websocket`).
 Source: grpc-gateway 2.29, runtime/mux.go, and the generated api/etcdserverpb/gw/rpc.pb.gw.go.
 """
 
@@ -17,12 +18,13 @@ from quorate.gateway import decode
 from quorate.gateway.call import GatewayCall, Places, Shared, refuse
 from quorate.gateway.decode import WrongValueError
 from quorate.gateway.gojson import Decoder, JsonError, NeedMoreError
-from quorate.gateway.head import metadata_of, timeout_of
+from quorate.gateway.head import is_websocket, metadata_of, timeout_of
 from quorate.gateway.paths import clean, path_of, redirect
 from quorate.gateway.routes import ROUTES, Route
 from quorate.ports import Loop
-from quorate.server.jobs import MORE, OVER, Job, Jobs
-from quorate.units import MILLISECOND
+from quorate.sched.budget import Budgets
+from quorate.sched.limits import STEP_NS
+from quorate.sched.scheduler import DONE, MORE, Job
 from quorate.wire import grpc
 from quorate.wire.rpc import Router
 from quorate.wire.web import STREAMED, Field, HttpReply, HttpRequest
@@ -33,9 +35,6 @@ BODY_FACTOR: Final = 8
 
 PIECE_BYTES: Final = 4 << 10
 """How much of a body is read at once."""
-
-STEP_NS: Final = MILLISECOND
-"""About how long a body is read before others have their turn."""
 
 _FORM: Final = b"application/x-www-form-urlencoded"
 _NO_PATH: Final = RpcError(errors.NOT_FOUND, "Not Found")
@@ -49,17 +48,17 @@ class Gateway:
         self,
         router: Router,
         loop: Loop,
-        jobs: Callable[[], Jobs],
+        budgets: Budgets,
         max_message_bytes: int,
         max_calls: int,
         handler_failed: Callable[[bytes, Exception], None] | None = None,
     ) -> None:
-        self._shared = Shared(loop.monotonic_ns, jobs, Places(max_calls), handler_failed)
+        self._shared = Shared(loop, budgets, Places(max_calls), handler_failed)
         self.stats = self._shared.stats
         self.clock = loop.monotonic_ns
         self._router = router
         self._loop = loop
-        self.jobs = jobs
+        self.scheduler = loop.scheduler
         self._max_message_bytes = max_message_bytes
         self.body_bytes = max_message_bytes * BODY_FACTOR
 
@@ -81,6 +80,14 @@ class Gateway:
         if cleaned != path or path == "/v3":
             redirect(request, reply, extra, "/v3/" if cleaned == "/v3" else cleaned)
             return
+        streamed = is_websocket(request)
+        if streamed:
+            from quorate.gateway.websocket import accept  # wsproto is loaded when it is first needed
+
+            tunnel = accept(request, reply)
+            if tunnel is None:
+                return
+            request, reply = tunnel.request, tunnel
         override = request.header(b"x-http-method-override") or b""
         if override and request.method == b"POST" and request.header(b"content-type") == _FORM:
             request.method = override.upper()
@@ -91,9 +98,9 @@ class Gateway:
         elif request.method != b"POST":
             refuse(reply, extra, _NO_METHOD)
         else:
-            self._serve(route, request, reply, extra)
+            self._serve(route, request, reply, extra, streamed or route.reads_stream)
 
-    def _serve(self, route: Route, request: HttpRequest, reply: HttpReply, extra: list[Field]) -> None:
+    def _serve(self, route: Route, request: HttpRequest, reply: HttpReply, extra: list[Field], streamed: bool) -> None:
         try:
             method = self._router.methods.get(route.rpc_path)
             if method is None:
@@ -109,7 +116,7 @@ class Gateway:
         call = GatewayCall(route, method, reply, extra, metadata, request.peer, self._shared)
         if timeout_ns is not None:
             call.timer = self._loop.later(timeout_ns, call.told(call.expired))
-        _Reading(self, route, call, request)
+        _Reading(self, route, call, request, streamed)
 
     def read_message(self, route: Route, decoder: Decoder) -> Generator[int, None, bytes | None]:
         """Return the next request, encoded, None when there is none; yields MORE after each small part of the work.
@@ -137,22 +144,22 @@ class _Reading(Job):
     While something of it is left to read, the client has to wait with the rest.
     """
 
-    def __init__(self, gateway: Gateway, route: Route, call: GatewayCall, request: HttpRequest) -> None:
-        self.asker = request.peer
+    def __init__(self, gateway: Gateway, route: Route, call: GatewayCall, request: HttpRequest, streamed: bool) -> None:
+        self.client = request.peer
         self._gateway = gateway
         self._route = route
         self._call = call
         self._request = request
         self._rest = bytearray(request.body)  # of what has come
         request.body = b""
-        self._whole = not route.reads_stream  # nothing more will come
+        self._whole = not streamed  # nothing more will come
         self._decoder = Decoder()
         self._begun = False
         self._work = self._read()
         self._waits = False  # for its turn
         self._paused = False
         call.on_over = self._let_go
-        if route.reads_stream:
+        if streamed:
             request.on_body = self._more
             request.on_body_end = self._end
         else:
@@ -187,23 +194,23 @@ class _Reading(Job):
         if not self._waits and self.step() == MORE:
             self._waits = True
             self._pause(not self._whole)
-            self._gateway.jobs().add(self)
+            self._gateway.scheduler.add(self)
 
     def step(self) -> int:
         """Read on for about STEP_NS."""
         clock = self._gateway.clock
         end_ns = clock() + STEP_NS
         for state in self._work:
-            if state == OVER:
+            if state == DONE:
                 break
             if clock() >= end_ns:
                 return MORE
         self._waits = False
         self._pause(False)
-        return OVER
+        return DONE
 
     def _read(self) -> Iterator[int]:
-        """Do the work; yields MORE after each small part of it, and OVER when more of the body must come first."""
+        """Do the work; yields MORE after each small part of it, and DONE when more of the body must come first."""
         call = self._call
         while not call.ended:
             try:
@@ -237,7 +244,7 @@ class _Reading(Job):
                 raise RpcError(errors.INVALID_ARGUMENT, str(error)) from None
 
     def _feed(self) -> int:
-        """Give the decoder the next piece of what has come; return OVER when that is all. Raises RpcError."""
+        """Give the decoder the next piece of what has come; return DONE when that is all. Raises RpcError."""
         decoder = self._decoder
         if self._rest:
             decoder.feed(self._rest[:PIECE_BYTES])
@@ -248,7 +255,7 @@ class _Reading(Job):
             waiting, limit = decoder.waiting_bytes(), self._gateway.body_bytes
             if waiting > limit:
                 raise grpc.too_large(waiting, limit)
-            return OVER
+            return DONE
         return MORE
 
     def _begin(self) -> None:

@@ -1,173 +1,145 @@
-"""The messages of streams as lines of JSON.
+"""Writes the messages of a stream as lines of JSON.
 
     {"result":{"header":{...},"watch_id":"3","events":[...]}}
-                                             many watchers get the same: it is written once, and kept
 
-Contract: who writes much lets others have their turn. `is_busy` says when: then no stream should be given more; its
-watchers read later what they miss. A very long message, such as all that a transaction has deleted, is written in
-steps, and only so much may wait for that.
+Each line is one write, and so one HTTP chunk, because clients such as etcd3gw parse chunk by chunk. A long message is
+therefore translated completely, in steps, before any of it is written. The translation of a `Piece` is kept with it,
+so all clients of that piece share the work and the memory.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, cast
 
 from google.protobuf.message import Message
 
 from quorate.gateway.encode import to_json, without_html
-from quorate.proto.kv_pb2 import Event
 from quorate.proto.rpc_pb2 import WatchResponse
 from quorate.proto.v3election_pb2 import LeaderResponse
 from quorate.protowire import FieldScanner
-from quorate.server.jobs import MORE, OVER, Job, Jobs
+from quorate.sched.budget import Allocation, Budget
+from quorate.sched.scheduler import DONE, MORE, Scheduler
 from quorate.wire.pieces import Piece
-from quorate.wire.web import HttpReply
+from quorate.wire.rpc import CallJob, ServerCall
 
-TURN_COST: Final = 2 << 20  # in bytes that are made into JSON
-LINE_COST: Final = 4 << 10  # of each line, however short
-LONG_BYTES: Final = 2 << 20  # a longer message is written in steps
-LONG_TOTAL_BYTES: Final = 64 << 20  # of such messages may wait for that, and one more
-STEP_BYTES: Final = 128 << 10
-APART_BYTES: Final = 64 << 10  # what is as long and goes to others, too, is not copied to stand behind its head
-_COPIED: Final = 8  # so many bytes of what was kept cost as much as a new one
+STEP_BYTES: Final = 16 << 10  # are translated in one step, or one event if that is longer
 
-# The field with which that part of a message begins that many get; it goes on to the end.
+# The field from which on many clients get the same bytes.
 _SHARED: Final[dict[type[Message], int]] = {
     WatchResponse: WatchResponse.EVENTS_FIELD_NUMBER,
     LeaderResponse: LeaderResponse.KV_FIELD_NUMBER,
 }
+_EVENTS: Final = b'"events":['
 
 
-class Lines:
-    """Writes the lines of all streams."""
-
-    def __init__(self, jobs: Callable[[], Jobs]) -> None:
-        self.long_bytes = 0  # of long messages that are not written yet
-        self._jobs = jobs
-        self._resting = False
-        self._cost = 0  # since others had their turn
-        self._shared = b""  # that part of the last message which had one
-        self._text = Piece(b"")  # the end of its line
-
-    def is_busy(self) -> bool:
-        """Tell whether others should have their turn before any stream is given more."""
-        return self._resting or self.long_bytes > LONG_TOTAL_BYTES
-
-    def line(self, kind: type[Message], own: bytes, shared: bytes) -> tuple[bytes, Piece | None]:
-        """Return a message as a line, whose end comes by itself if it is long: others get the same.
-
-        The message is encoded, and in two parts, as `split` returns them.
-        """
-        head = b'{"result":{' + _fields(kind, own)
-        if not shared:
-            self._charge(len(head))
-            return head + b"}}\n", None
-        if own:
-            head += b","
-        if shared != self._shared:
-            self._text = Piece(_fields(kind, shared) + b"}}\n")
-            self._shared = shared
-            self._charge(len(self._text.data))
-        text = self._text
-        self._charge(len(text.data) // _COPIED)
-        return (head, text) if len(text.data) > APART_BYTES else (head + text.data, None)
-
-    def _charge(self, size: int) -> None:
-        """Count what a line costs."""
-        self._cost += LINE_COST + size
-        if self._cost > TURN_COST and not self._resting:
-            self._resting = True
-            self._jobs().soon(self._go_on)
-
-    def _go_on(self) -> None:
-        self._resting = False
-        self._cost = 0
-
-
-def next_part(pieces: Iterator[bytes], limit: int) -> tuple[bytes, bool]:
-    """Return the next pieces, joined, of `limit` bytes or a little more, and whether others may follow."""
-    part: list[bytes] = []
-    size = 0
-    for piece in pieces:
-        part.append(piece)
-        size += len(piece)
-        if size >= limit:
-            return b"".join(part), True
-    return b"".join(part), False
-
-
-class LongLines(Job):
-    """The long messages of one stream on their way into JSON, and those that come behind them.
-
-    `over` is called when all are written, `broke` with what is raised.
-    """
+class LineWriter(CallJob):
+    """Translates the messages of one stream in order. `write` gets each line, and whether it was delayed."""
 
     def __init__(
         self,
-        lines: Lines,
-        asker: str,
-        reply: HttpReply,
+        call: ServerCall,
         kind: type[Message],
-        over: Callable[[], None],
-        broke: Callable[[Exception], None],
+        write: Callable[[list[Piece], bool], None],
+        scheduler: Scheduler,
+        budget: Budget,
     ) -> None:
-        self.asker = asker
-        self.waiting_bytes = 0  # of messages that are not written yet, or not to their end
-        self._lines = lines
-        self._reply = reply
+        super().__init__(call)
+        self.waiting_bytes = 0  # of the messages that are not written yet
         self._kind = kind
-        self._over = over
-        self._broke = broke
-        self._messages: deque[bytes] = deque()
-        self._pieces: Iterator[bytes] = iter(())  # of the first one
+        self._write = write
+        self._scheduler = scheduler
+        self._budget = budget
+        self._messages: deque[tuple[bytes, list[Piece], int]] = deque()
+        self._translated = 0  # pieces of the first message
 
-    def add(self, message: bytes) -> None:
-        """Write a message behind the others."""
-        self._count(len(message))
-        self._messages.append(message)
-        if len(self._messages) == 1:
-            self._pieces = _pieces(self._kind, message)
+    def add(self, head: bytes, rest: list[Piece]) -> None:
+        """Write a short message at once, and a long one when it is translated."""
+        size = sum([len(piece.data) for piece in rest])
+        if not self._messages and size <= STEP_BYTES:
+            for piece in rest:
+                self._translate(piece)
+            self._write(self._line(head, rest), False)
+            return
+        if not self._messages:
+            self._scheduler.add(self)
+        for piece in rest:
+            piece.allocation.keep(self._budget)
+        size += len(head) + 1
+        self._messages.append((head, rest, size))
+        self.waiting_bytes += size
 
     def step(self) -> int:
-        if self._reply.ended:
-            self._count(-self.waiting_bytes)
-            return OVER
-        part, more = next_part(self._pieces, STEP_BYTES)
-        self._reply.write(part)
-        if more:
-            return MORE
-        self._count(-len(self._messages.popleft()))
-        if self._messages:
-            self._pieces = _pieces(self._kind, self._messages[0])
-            return MORE
-        self._over()
-        return OVER
+        if not self._messages:
+            return DONE
+        head, rest, size = self._messages[0]
+        while self._translated < len(rest):
+            if not isinstance(rest[self._translated].json, Piece):
+                self._translate(rest[self._translated])
+                return MORE
+            self._translated += 1
+        line = self._line(head, rest)
+        self._messages.popleft()
+        self._translated = 0
+        self.waiting_bytes -= size
+        state = MORE if self._messages else DONE
+        self._write(line, True)
+        for piece in rest:
+            piece.allocation.let_go()
+        return state
 
     def broke(self, error: Exception) -> None:
-        self._count(-self.waiting_bytes)
-        self._broke(error)
+        self.discard()
+        super().broke(error)
 
-    def _count(self, size: int) -> None:
-        self.waiting_bytes += size
-        self._lines.long_bytes += size
+    def discard(self) -> None:
+        """Drop the messages that are not written."""
+        while self._messages:
+            for piece in self._messages.pop()[1]:
+                piece.allocation.let_go()
+        self.waiting_bytes = 0
+
+    def _translate(self, piece: Piece) -> None:
+        """Do one step of a piece's translation. `piece.json` is an iterator until it is the finished Piece."""
+        if piece.json is None:
+            piece.json = _translation(self._kind, piece.data, piece.allocation)
+        if not isinstance(piece.json, Piece):
+            piece.json = next(cast("Iterator[Piece | None]", piece.json)) or piece.json
+
+    def _line(self, head: bytes, rest: list[Piece]) -> list[Piece]:
+        """Return the line of a message whose pieces are translated. The newline is never in a shared piece."""
+        text = b'{"result":{' + _fields(self._kind, head)
+        listed = bool(rest) and self._kind is WatchResponse
+        if rest:
+            text += (b"," if head else b"") + (_EVENTS if listed else b"")
+        line: list[Piece] = []
+        for place, piece in enumerate(rest):
+            json = cast(Piece, piece.json)
+            text += b"," if place else b""
+            if len(json.data) > STEP_BYTES:
+                line += [Piece(text), json]
+                text = b""
+            else:
+                text += json.data
+        return [*line, Piece(text + (b"]}}\n" if listed else b"}}\n"))]
 
 
-def _pieces(kind: type[Message], message: bytes) -> Iterator[bytes]:
-    """Yield a line in pieces: that of a WatchResponse event by event."""
-    own, shared = split(kind, message) if kind is WatchResponse else (message, b"")
-    yield b'{"result":{' + _fields(kind, own)
-    before = b',"events":['
-    events = FieldScanner(shared)
-    while events.next():
-        yield before + without_html(to_json(Event.FromString(events.content()))).encode()
-        before = b","
-    yield b"]}}\n" if shared else b"}}\n"
+def _translation(kind: type[Message], data: bytes, allocation: Allocation) -> Iterator[Piece | None]:
+    """Translate fields, the events of a WatchResponse without their brackets. Yields None between steps."""
+    texts: list[bytes] = []
+    fields, start = FieldScanner(data), 0
+    while len(data) - start > STEP_BYTES and fields.next():
+        if STEP_BYTES <= fields.end - start < len(data) - start:
+            texts.append(_fields(kind, data[start : fields.end]))
+            start = fields.end
+            yield None
+    texts.append(_fields(kind, data[start:]))
+    yield Piece(b",".join([text[len(_EVENTS) : -1] if kind is WatchResponse else text for text in texts]), allocation)
 
 
 def split(kind: type[Message], message: bytes) -> tuple[bytes, bytes]:
-    """Return the two parts of an encoded message: its own, and that which others get, too."""
+    """Return the two parts of an encoded message: its own, and the one that other clients get, too."""
     number = _SHARED.get(kind)
     fields = FieldScanner(message)
     while number is not None and fields.next():

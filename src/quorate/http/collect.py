@@ -19,12 +19,12 @@ from quorate.http.metrics import CONTENT_TYPE, Exposition, Labels
 from quorate.http.mux import Mux, Reply, Request, Response
 from quorate.measure import Histogram
 from quorate.membership.member import hex_id
+from quorate.sched.scheduler import DONE, MORE, Job
 from quorate.server import entry as kinds
 from quorate.server.core import Server
-from quorate.server.jobs import MORE, OVER, Job
 from quorate.server.stats import READONLY_TXN
 from quorate.version import ETCD_VERSION, VERSION
-from quorate.wire.limits import TransportStats
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.rpc import Router
 
 BETA = ("FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer")
@@ -39,6 +39,12 @@ FAMILIES = {
     "quorate_loop_step_seconds": (
         "histogram",
         "How long single steps kept the event loop, and with it everybody, from everything else.",
+    ),
+    "quorate_memory_budget_limit_bytes": ("gauge", "The limit of each memory budget (--max-client-memory-bytes)."),
+    "quorate_memory_budget_used_bytes": ("gauge", "The memory that clients hold of each budget."),
+    "quorate_memory_budget_rejections_total": (
+        "counter",
+        "The total number of requests refused, connections closed or large revisions delayed by each budget.",
     ),
     "quorate_info": ("gauge", "Our own version. 1 for the 'version' label."),
     "quorate_server_entries_total": ("counter", "The total number of log entries that were saved."),
@@ -100,7 +106,7 @@ class Metrics:
     def metrics(self, mux: Mux, request: Request, reply: Reply) -> None:
         """Answer any method with all metrics."""
         self._asked += 1
-        self.server.jobs.add(_Scrape(self, self._asked, mux, request, reply))
+        self.server.loop.scheduler.add(_Scrape(self, self._asked, mux, request, reply))
 
     def page(self, number: int) -> bytes | None:
         """Return a page begun after so many had asked; None: a part of it was made, and others are to come."""
@@ -194,7 +200,7 @@ class _Scrape(Job):
     """Somebody who waits for a page, and helps to make it."""
 
     def __init__(self, metrics: Metrics, number: int, mux: Mux, request: Request, reply: Reply) -> None:
-        self.asker = request.peer
+        self.client = request.peer
         self._metrics = metrics
         self._number = number
         self._mux = mux
@@ -207,7 +213,7 @@ class _Scrape(Job):
         if page is None:
             return MORE
         self._reply(Response(200, page, (("Content-Type", CONTENT_TYPE),)))
-        return OVER
+        return DONE
 
     def broke(self, error: Exception) -> None:
         self._mux.failed(self._request, self._reply, error)
@@ -237,6 +243,11 @@ def _server(out: Exposition, server: Server) -> None:
     out.add("quorate_server_entries_total", stats.entries_total)
     out.add("quorate_server_syncs_total", stats.syncs_inline_total, (("where", "inline"),))
     out.add("quorate_server_syncs_total", stats.syncs_worker_total, (("where", "worker"),))
+    for budget in server.budgets.all:
+        named = (("budget", budget.name),)
+        out.add("quorate_memory_budget_limit_bytes", budget.limit, named)
+        out.add("quorate_memory_budget_used_bytes", budget.used, named)
+        out.add("quorate_memory_budget_rejections_total", budget.rejections, named)
     for reason, count in stats.learner_promote_failures.items():
         out.add("etcd_server_learner_promote_failures", count, (("Reason", reason),))
     for key, applied in stats.applies.items():
@@ -251,8 +262,8 @@ def _server(out: Exposition, server: Server) -> None:
         asked = (("success", "true" if success else "false"), ("type", name))
         out.histogram("etcd_server_request_duration_seconds", requests, asked)
     loop = "etcd_debugging_server_watch_send_loop"
-    out.histogram(f"{loop}_watch_stream_duration_seconds", server.watch_hub.sent.response_seconds)
-    out.histogram(f"{loop}_watch_stream_duration_per_event_seconds", server.watch_hub.sent.event_seconds)
+    out.histogram(f"{loop}_watch_stream_duration_seconds", server.watch_hub.response_seconds)
+    out.histogram(f"{loop}_watch_stream_duration_per_event_seconds", server.watch_hub.event_seconds)
     out.histogram(f"{loop}_control_stream_duration_seconds", stats.watch_control_seconds)
     out.histogram(f"{loop}_progress_duration_seconds", stats.watch_progress_seconds)
     for success, ranges in ((1, stats.range_seconds), (0, stats.failed_range_seconds)):
@@ -296,10 +307,10 @@ def _mvcc(out: Exposition, server: Server) -> None:
     out.histogram("etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds", pauses)
     out.histogram("etcd_mvcc_hash_rev_duration_seconds", store.hash_rev_seconds)
     out.add("etcd_debugging_mvcc_pending_events_total", 0)  # events are never buffered: a slow watcher reads them again
-    out.add("etcd_debugging_mvcc_watch_stream_total", hub.streams)
-    out.add("etcd_debugging_mvcc_watcher_total", hub.watchers)
+    out.add("etcd_debugging_mvcc_watch_stream_total", len(hub.streams))
+    out.add("etcd_debugging_mvcc_watcher_total", hub.watchers())
     out.add("etcd_debugging_mvcc_slow_watcher_total", hub.slow_watchers())
-    out.add("etcd_debugging_mvcc_events_total", hub.sent.events)
+    out.add("etcd_debugging_mvcc_events_total", hub.events)
     out.add("etcd_debugging_lease_granted_total", lessor.granted_total)
     out.add("etcd_debugging_lease_revoked_total", lessor.revoked_total)
     out.add("etcd_debugging_lease_renewed_total", lessor.renewed_total)

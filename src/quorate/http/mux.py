@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 from urllib.parse import parse_qsl, unquote
 
+from quorate.gateway.head import is_websocket
 from quorate.gateway.paths import clean, path_of, redirect
 from quorate.ports import Log
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
@@ -142,11 +143,16 @@ class AccessController:
 
     def check(self, request: HttpRequest) -> tuple[Response | None, Headers]:
         """Return the answer that a request gets here already, if any, and the headers that any other answer needs."""
-        host = _host_name((request.header(b"host") or b"").decode("latin-1"))
+        authority = (request.header(b"host") or b"").decode("latin-1")
+        host = _host_name(authority)
         if not self.any_host and host not in self.hosts:
             self.log.warn("embed/serve.go", "rejecting HTTP request to prevent DNS rebinding attacks", host=host)
             return text_error(421, _REBINDING.format(host=host)[:-1]), []
-        headers = self._cors((request.header(b"origin") or b"").decode("latin-1"))
+        origin = (request.header(b"origin") or b"").decode("latin-1")
+        headers = self._cors(origin)
+        # Browsers do not apply CORS to WebSockets, so the server has to refuse pages of other origins itself.
+        if origin and not headers and is_websocket(request) and origin.partition("://")[2].lower() != authority.lower():
+            return text_error(403, "the origin of this WebSocket request is not listed in --cors"), []
         return (Response(200, b"", headers) if request.method == b"OPTIONS" else None), headers
 
     def _cors(self, origin: str) -> Headers:

@@ -31,6 +31,7 @@ from quorate.mvcc.pins import Pins
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_key, sub_of
 from quorate.ports import Log, Loop, Timer
+from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.backend import Backend
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, META, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
@@ -127,13 +128,16 @@ class Compactor:
             return
         self._armed = True
         if delay_ns:
-            self._timer = self._loop.later(delay_ns, self._step)
+            self._timer = self._loop.later(delay_ns, self._submit)
         else:
-            self._loop.soon(self._step)
+            self._submit()
+
+    def _submit(self) -> None:
+        self._timer = None
+        self._loop.scheduler.submit(BACKGROUND, self._step)
 
     def _step(self) -> None:
         self._armed = False
-        self._timer = None
         if not self._jobs:
             return
         job, now_ns = self._jobs[0], self._loop.monotonic_ns()

@@ -26,6 +26,7 @@ from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
+from quorate.sched.scheduler import CLIENT
 from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
@@ -124,14 +125,14 @@ class HashJob:
             if self._compact_rev >= 0:
                 keeps_any, self._next = self._index.any_part(self._next, self._rev, limit)
                 if self._next:
-                    self._store.in_turn(self._run)
+                    self._store.loop.scheduler.submit(CLIENT, self._run)
                     return
             hasher = self._hasher = RevisionHasher(self._index, self._rev, self._compact_rev, keeps_any)
         if self._rev >= 0:
             rows, self._next = view.part(KEY, self._next, revision_key(self._rev + 1, 0), limit)
             hasher.add(rows)
             if self._next:
-                self._store.in_turn(self._run)
+                self._store.loop.scheduler.submit(CLIENT, self._run)
                 return
         view.close()
         self._store.pins.hashing.remove(self._compact_rev)

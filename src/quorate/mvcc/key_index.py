@@ -32,6 +32,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from quorate.mvcc.flips import Flips
+from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.mvcc.sorted_keys import SortedKeys
 
 _WALK_STEP_MAX: Final = 1024
@@ -93,6 +94,18 @@ class History:
             if earlier < main or packed_sub >> 1 < sub:
                 return earlier, packed_sub
         return 0, 0
+
+    def first_from(self, main: int, sub: int) -> tuple[int, int]:
+        """Return main and sub * 2 (+ 1 for a tombstone) of the first revision from (main, sub) on, or (0, 0)."""
+        if self.main < main or (self.main == main and self.sub < sub):
+            return 0, 0
+        older = self.older
+        if older is not None:
+            for place in range(self._count_up_to(older, main - 1), len(older) // _SIZE):
+                later, packed_sub = _REVISION.unpack_from(older, place * _SIZE)
+                if later > main or packed_sub >> 1 >= sub:
+                    return later, packed_sub
+        return self.latest(self.main)
 
     def forget(self, rev: int) -> int:
         """Compact at `rev` and return how many revisions remain: see KeyIndex.compact."""
@@ -245,6 +258,16 @@ class KeyIndex:
             return 0, 0
         return earlier, packed_sub >> 1
 
+    def first_from(self, key: bytes, main: int, sub: int) -> bytes:
+        """Return the bucket key of the key's first revision from (main, sub) on, b"" if there is none."""
+        entry = self.entries.get(key, 0)
+        if isinstance(entry, int):
+            return revision_key(entry, 0) if entry > main or (entry == main and sub == 0) else b""
+        later, packed_sub = entry.first_from(main, sub)
+        if not later:
+            return b""
+        return tombstone_key(later, packed_sub >> 1) if packed_sub & 1 else revision_key(later, packed_sub >> 1)
+
     def keeps(self, key: bytes, main: int, sub: int, rev: int) -> bool:
         """Tell whether a compaction at `rev` keeps the key's revision (main, sub), which is not above `rev`."""
         entry = self.entries.get(key)
@@ -282,7 +305,7 @@ class KeyIndex:
         step = min(limit, _WALK_STEP_MAX) if limit > 0 else _WALK_STEP_MAX
         while looks > 0:
             step = min(step, looks)
-            keys = self._walk(start, end, step)
+            keys = self.walk(start, end, step)
             for key in keys:
                 main, sub = self.at(key, rev)
                 if main:
@@ -298,7 +321,7 @@ class KeyIndex:
 
     def count_part(self, start: bytes, end: bytes, rev: int, looks: int) -> tuple[int, bytes]:
         """Return how many of the next `looks` keys or some more exist at `rev`, and where the rest begins."""
-        keys = self._walk(start, end, looks)
+        keys = self.walk(start, end, looks)
         count = 0
         for key in keys:
             if self.at(key, rev)[0]:
@@ -415,7 +438,7 @@ class KeyIndex:
         self.live.add(key)
         self.flips.add(key, main * 2 + 1)
 
-    def _walk(self, start: bytes, end: bytes, step: int) -> list[bytes]:
+    def walk(self, start: bytes, end: bytes, step: int) -> list[bytes]:
         """Return a run of at least `step` live and dead keys from `start` on, ascending; fewer at the range's end."""
         keys = self.live.page(start, end, step)
         dead = self.dead.page(start, end, step)

@@ -1,13 +1,11 @@
-"""What readers of the history and compactions agree upon: a compaction waits with its deletions for who still reads.
+"""Pinned revisions: a compaction delays its deletions while a reader still needs them.
 
-It waits for PATIENCE_NS at most. Who has not read by then what it needs has lost it, and is told so.
+It waits for COMPACTION_WAIT_NS at most. A reader that has not finished by then fails as compacted.
 """
 
 from __future__ import annotations
 
-from typing import Final
-
-PATIENCE_NS: Final = 60_000_000_000
+from quorate.sched.limits import COMPACTION_WAIT_NS
 
 
 class Pin:
@@ -56,6 +54,9 @@ class Pins:
         for pin in self._pins:
             pin.deleted(rows)
 
+    def has(self, pin: Pin) -> bool:
+        return pin in self._pins
+
     def __len__(self) -> int:
         return len(self._pins)
 
@@ -63,10 +64,11 @@ class Pins:
         """Tell whether a compaction at `rev`, which has waited so long, must still wait with its deletions."""
         if min(self.hashing, default=rev) < rev:
             return True
-        older = [pin for pin in self._pins if pin.rev < rev]
-        if older and waited_ns < PATIENCE_NS:
-            for pin in older:
-                pin.hurry()
+        asked = [pin for pin in self._pins if pin.rev < rev]
+        for pin in asked:
+            pin.hurry()  # which may move or remove it
+        older = [pin for pin in asked if pin.rev < rev and pin in self._pins]
+        if older and waited_ns < COMPACTION_WAIT_NS:
             return True
         for pin in older:
             self.remove(pin)

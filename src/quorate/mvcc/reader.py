@@ -80,7 +80,6 @@ class StoreReader:
         self.leases = leases
         self.options = options
         self.loop = loop
-        self.in_turn = loop.soon  # makes the steps of what takes long
         self.counts = StoreCounts()
         self.read_bytes = 0  # of all records that were read together
         self.hash_rev_seconds = Histogram(HASH_SECONDS)
@@ -153,10 +152,6 @@ class StoreReader:
             return None
         main, sub = self.index.at(key, rev)
         return self._record(key, main, sub) if main else None
-
-    def revisions(self, start: bytes, limit: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
-        """Return the first (revision key, record) pairs with keys >= start, and where the rest begins."""
-        return self.backend.part(KEY, start, revision_key(self.current_rev + 1, 0), limit)
 
     def read_range(self, key: bytes, end: bytes, rev: int, limit: int, count_only: bool, now: int) -> RangeResult:
         """Read as `range` does, where `now` is the present revision: a transaction's own may be ahead."""

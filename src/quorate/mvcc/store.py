@@ -25,7 +25,6 @@ Invariants:
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Callable
 from typing import Final
 
@@ -36,17 +35,18 @@ from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.loading import Loading
 from quorate.mvcc.reader import RangeResult, StoreCounts, StoreOptions, StoreReader
-from quorate.mvcc.record import encode_key_value, encode_tombstone, record_fields
+from quorate.mvcc.record import encode_key_value, encode_tombstone
 from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.mvcc.value_cache import ValueCache
-from quorate.mvcc.watch import WatchHub
-from quorate.mvcc.watcher import Change, Watcher
+from quorate.mvcc.watch.hub import WatchHub
+from quorate.mvcc.watch.watcher import Watcher
 from quorate.ports import Log, Loop
 from quorate.storage.backend import Backend
 
 __all__ = ["KeyLeases", "RangeResult", "Store", "StoreCounts", "StoreOptions", "WriteTxn"]
 
 _RESTORE_CHUNK: Final = 10_000
+_NO_WATCHERS: Final[list[Watcher]] = []
 
 
 class Store(StoreReader):
@@ -60,7 +60,7 @@ class Store(StoreReader):
         self.compactor = Compactor(options.compaction_batch_limit, options.compaction_sleep_ns, loop, log, self.pins)
         self.hashes: list[RevisionHash] = self.compactor.hashes
         self._log = log
-        watch.attach(self, loop)
+        watch.attach(self)
 
     # Start
 
@@ -117,17 +117,17 @@ class Store(StoreReader):
     def put(self, key: bytes, value: bytes, lease: int, want_prev: bool) -> bytes | None:
         """Put one key in a transaction of its own. Return the record before, when it is wanted and there was one."""
         main = self.current_rev + 1
-        watched = self.watch.synced
-        prev: bytes | None = None
+        watch = self.watch
+        watchers = watch.synced.match(key) if watch.synced.size else _NO_WATCHERS
         if want_prev:  # etcd counts a read, and two operations as a transaction
             self.counts.ranges += 1
             self.counts.txns += 1
-        if want_prev or watched.wanting_prev:
-            prev = self.current_record(key)
+        prev = self.current_record(key) if want_prev else watch.previous(watchers, key)
         record = self._put(key, value, lease, main, 0)
+        if watchers:
+            watch.collect(watchers, key, record, prev)
         self.current_rev = main
-        if watched.size:
-            self.watch.notify(main, [Change(key, record, main, False, prev)])
+        watch.publish()
         return prev if want_prev else None
 
     def begin(self) -> WriteTxn:
@@ -155,8 +155,8 @@ class Store(StoreReader):
                     self.leases.attach(lease, key)
         return record
 
-    def _delete(self, keys: list[bytes], main: int, sub: int) -> list[bytes]:
-        """Write tombstones for ascending keys that exist, the first at (main, sub), and return their records."""
+    def _delete(self, keys: list[bytes], main: int, sub: int) -> None:
+        """Write tombstones for ascending keys that exist, the first at (main, sub)."""
         records = [encode_tombstone(key) for key in keys]
         revisions = [tombstone_key(main, sub + place) for place in range(len(keys))]
         if len(keys) < self.options.bulk_keys:
@@ -171,7 +171,6 @@ class Store(StoreReader):
             lease = leases.lease_of(key)
             if lease != 0:
                 leases.detach(lease, key)
-        return records
 
     # Maintenance
 
@@ -224,10 +223,7 @@ class WriteTxn:
         self._store = store
         self._sub = 0
         self._operations = 0
-        self._changes: list[Change] = []
-        self._before: dict[bytes, bytes | None] = {}  # records at `rev` of changed keys, while watchers want them
         self._paused = False
-        self._told: dict[int, Watcher] = {}  # those that have got changes already
 
     def put(self, key: bytes, value: bytes, lease: int, want_prev: bool) -> bytes | None:
         """Put a key. Return the record before, as this transaction sees it, when it is wanted and there was one."""
@@ -237,15 +233,17 @@ class WriteTxn:
             store.counts.ranges += 1
             self._operations += 1
         prev = store.current_record(key) if want_prev else None
-        watched = store.watch.synced
-        if watched.wanting_prev:
-            self._remember(key)
+        watch = store.watch
+        watchers = watch.synced.match(key) if watch.synced.size else _NO_WATCHERS
+        before = watch.previous(watchers, key)
         record = store._put(key, value, lease, self.rev + 1, self._sub)
-        self.size += len(record) + (len(prev) if prev is not None else 0)
+        self.size += len(record) + len(prev or before or b"")
         self._sub += 1
         self.changed = True
-        if watched.size:
-            self._add_change(key, record, False)
+        if watchers:
+            # If this transaction has deleted the key, this put creates it, and a creation has no previous record.
+            created = before is not None and store.index.head(key)[0] > self.rev
+            watch.collect(watchers, key, record, None if created else before)
         return prev
 
     def delete_range(self, key: bytes, end: bytes, want_prev: bool) -> tuple[int, list[bytes]]:
@@ -265,35 +263,26 @@ class WriteTxn:
             self._operations += 1
         return Deletion(self, self._existing(key, end), want_prev)
 
-    def delete_each(self, keys: list[bytes]) -> int:
-        """Delete those of the first of some ascending keys that exist; each is an operation of its own.
-
-        Return how many were looked at: all of them, unless watchers are many or want large records.
-        """
+    def delete_each(self, keys: list[bytes]) -> None:
+        """Delete those of some ascending keys that exist; each is an operation of its own."""
         index = self._store.index
-        existing = [key for key in keys if index.current(key)[0]]
-        deleted = self._delete(existing)
-        looked_at = len(keys) if deleted == len(existing) else bisect_left(keys, existing[deleted])
-        self._operations += looked_at
-        self._store.counts.deletes += looked_at
-        return looked_at
+        self._delete([key for key in keys if index.current(key)[0]])
+        self._operations += len(keys)
+        self._store.counts.deletes += len(keys)
 
-    def _delete(self, keys: list[bytes]) -> int:
-        """Delete the first of some ascending keys that exist; return how many, as `delete_each` does."""
+    def _delete(self, keys: list[bytes]) -> None:
+        """Delete ascending keys that exist."""
         if not keys:
-            return 0
-        store = self._store
-        watched = store.watch.synced
-        keys = keys[: store.watch.keys_at_once(keys)]
-        if watched.wanting_prev:
-            keys = keys[: self._remember_some(keys)]
-        records = store._delete(keys, self.rev + 1, self._sub)
+            return
+        watch = self._store.watch
+        if watch.synced.size:
+            for key in keys:
+                watchers = watch.synced.match(key)
+                if watchers:
+                    watch.collect(watchers, key, None, watch.previous(watchers, key))
+        self._store._delete(keys, self.rev + 1, self._sub)
         self._sub += len(keys)
         self.changed = True
-        if watched.size:
-            for place, key in enumerate(keys):
-                self._add_change(key, records[place], True)
-        return len(keys)
 
     def range(self, key: bytes, end: bytes, rev: int, limit: int, count_only: bool) -> RangeResult:
         """Read as `Store.range` does; without a revision it sees what the transaction has written so far."""
@@ -320,10 +309,8 @@ class WriteTxn:
             return  # nobody can see anything of it
         if not self._paused:
             self._paused = store.paused = True
-            store.watch.paused()
+            store.watch.defer()
             store.backend.suspend()
-        store.watch.prepare(self._changes, self._told)
-        self._changes = []
 
     def end(self) -> None:
         """Finish: the new revision becomes current and watchers hear of it. Nothing may follow."""
@@ -335,39 +322,13 @@ class WriteTxn:
             store.counts.txns += 1
         if self.changed:
             store.current_rev = self.rev + 1
-            if not self._paused:
-                if self._changes:
-                    store.watch.notify(self.rev + 1, self._changes)
-            else:
-                store.watch.prepare(self._changes, self._told)
-                store.watch.tell(self.rev + 1, self._told)
+            store.watch.publish()
 
     def _existing(self, key: bytes, end: bytes) -> list[bytes]:
         index = self._store.index
         if not end:
             return [key] if index.current(key)[0] else []
         return index.live.page(key, b"" if end == b"\x00" else end, 0)
-
-    def _remember(self, key: bytes) -> None:
-        """Note the record that a changed key had when the transaction began."""
-        if key not in self._before:
-            record = self._store.current_record(key)
-            self._before[key] = record
-            self.size += len(record) if record is not None else 0
-
-    def _remember_some(self, keys: list[bytes]) -> int:
-        """Do so for the first of some ascending keys that exist, a page of records; return for how many."""
-        unknown = [key for key in keys if key not in self._before]
-        records = self._store.some_records(unknown)
-        for place, record in enumerate(records):
-            self._before[unknown[place]] = record
-        return len(keys) if len(records) == len(unknown) else bisect_left(keys, unknown[len(records)])
-
-    def _add_change(self, key: bytes, record: bytes, deleted: bool) -> None:
-        prev = self._before.get(key)
-        if prev is not None and not deleted and record_fields(record)[1] == self.rev + 1:
-            prev = None  # deleted and created anew in this transaction: a creation has no previous record
-        self._changes.append(Change(key, record, self.rev + 1, deleted, prev))
 
 
 class Deletion:
@@ -385,15 +346,14 @@ class Deletion:
         self._done = 0
 
     def step(self, limit: int) -> int:
-        """Delete `limit` keys at most, fewer when many watch or large records are wanted; return how many are left."""
+        """Delete `limit` keys at most, fewer if large records are wanted; return how many are left."""
         keys = self._keys
         if self._done or limit < self.count:
             keys = keys[self._done : self._done + limit]
-        records: list[bytes] = []
         if self._want_prev:
             records = self._txn._store.some_records(keys)
             keys = keys[: len(records)]
-        deleted = self._txn._delete(keys)
-        self.prevs += records[:deleted]
-        self._done += deleted
+            self.prevs += records
+        self._txn._delete(keys)
+        self._done += len(keys)
         return self.count - self._done

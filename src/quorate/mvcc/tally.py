@@ -26,6 +26,7 @@ from quorate.mvcc.record import key_and_value_length
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.store import Store
 from quorate.proto import LEVEL_NAME_MAX
+from quorate.sched.scheduler import CLIENT
 from quorate.storage.schema import KEY
 from quorate.units import SECOND
 
@@ -220,7 +221,7 @@ class Tally:
         if self._busy or self._hurrying:
             self.tend()
         else:
-            store.in_turn(self._work)
+            store.loop.scheduler.submit(CLIENT, self._work)
 
     def _work(self) -> None:
         loop = self._store.loop
@@ -232,7 +233,7 @@ class Tally:
             loop.later(PAUSE_NS, self._go_on)
 
     def _go_on(self) -> None:
-        self._store.in_turn(self._work)
+        self._store.loop.scheduler.submit(CLIENT, self._work)
 
     def hurry(self) -> None:
         """Come to the present, for which a compaction waits, or let go."""
@@ -243,11 +244,11 @@ class Tally:
             self.let_go()
         else:
             self._hurrying = True
-            self._store.in_turn(self._hurry)
+            self._store.loop.scheduler.submit(CLIENT, self._hurry)
 
     def _hurry(self) -> None:
         if self._pin is not None and self._try_advance():
-            self._store.in_turn(self._hurry)
+            self._store.loop.scheduler.submit(CLIENT, self._hurry)
         else:
             self._hurrying = False
 

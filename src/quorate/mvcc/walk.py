@@ -2,7 +2,7 @@
 
 A `Walk` shows a range as it was when it began, or at the older revision that was asked for. While nothing is written it
 reads the present state; afterwards the history, which knows the same. What it needs may not be deleted meanwhile: from
-its first pause on it is pinned, and compactions wait for it with their deletions, for PATIENCE_NS at most (see `pins`).
+its first pause on it is pinned, and compactions wait for it with their deletions, for a minute at most (see `pins`).
 After that, or when a snapshot replaces the store whose history does not reach back as far, it ends with COMPACTED.
 """
 

@@ -35,9 +35,9 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.profile import Profiles
 from quorate.runtime.tls.contexts import ServerContext
 from quorate.runtime.tls.serve import TlsGate
+from quorate.sched.limits import Limits, streams_allowed
 from quorate.server.bootlog import StartError
 from quorate.urls import UrlError, split_host_port
-from quorate.wire.limits import Limits, streams_allowed
 from quorate.wire.rpc import Router
 
 _CALLER: Final = "etcdmain/grpc_proxy.go"

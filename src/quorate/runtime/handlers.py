@@ -18,12 +18,13 @@ from quorate.peer.metrics import samples
 from quorate.peer.network import Network
 from quorate.peer.web import PeerWeb
 from quorate.ports import Disk
-from quorate.runtime.listeners import REQUEST_OVERHEAD_BYTES, Listeners
+from quorate.runtime.listeners import Listeners
 from quorate.runtime.log import ZapLog
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.profile import Profiles
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.usage import PAUSES, descriptor_limit, go_memory_stats, process_usage
+from quorate.sched.limits import REQUEST_OVERHEAD_BYTES
 from quorate.server.core import Server
 from quorate.urls import Url
 from quorate.wire.rpc import Router
@@ -45,7 +46,7 @@ class Handlers:
         self._gateway = Gateway(
             router,
             loop,
-            lambda: server.jobs,
+            server.budgets,
             settings.server.max_request_bytes + REQUEST_OVERHEAD_BYTES,
             settings.max_concurrent_streams,
             self._gateway_failed,

@@ -1,11 +1,11 @@
 """Connections: bytes between one socket and one `Endpoint` of `wire` (`Link`), and links that belong together (`Hub`).
 
-A hub writes what its links have queued at the end of each turn, one write a link, and calls `tick`. It also sees to it
-that a turn ends: when its links have taken `turn_ns`, what still comes waits in the endpoints for the next one.
+A hub writes what its links have queued at the end of each turn, one write a link, and calls `tick`. It charges their
+time to the scheduler; after the iteration's deadline, further input waits in the endpoints for the next iteration.
 
-Backpressure: while the socket takes no more, nothing is taken from the endpoint, whose own queues are bounded; when the
-endpoint then has more than `output_high_bytes` waiting, the client is not read either until it reads. (Only servers do
-that: two sides that both stop reading would wait for each other for ever.)
+Backpressure: while the socket is full, nothing is taken from the endpoint, whose queues are bounded. Requests are still
+read then, because a client may wait for a reply before it reads a stream's backlog. A server stops reading only if
+headers and trailers, which no window limits, pile up.
 
 A link that closes first says what it still has to say, for as long as the client goes on taking it, then ends its
 sending side and drops what comes in for a moment: closing a socket with unread data makes the kernel reset it, and the
@@ -23,10 +23,12 @@ from quorate.ports import Log
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.steps import NOTABLE_NS
 from quorate.runtime.tls.pipe import write_now
+from quorate.sched.budget import Budgets
+from quorate.sched.limits import ITERATION_NS, Limits
+from quorate.sched.scheduler import CLIENT
 from quorate.units import SECOND
-from quorate.wire.endpoint import Endpoint
+from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.server import ServerConnection
 
 FINE_TICK_NS: Final = 10_000_000
@@ -96,8 +98,7 @@ class Link(asyncio.Protocol):
             hub.broke(self, error)
             return
         took_ns = loop.monotonic_ns() - began_ns
-        hub.spent_ns += took_ns
-        if hub.spent_ns > hub.limits.turn_ns:
+        if loop.scheduler.charge(hub.priority, took_ns):
             hub.stats.late = True
         if took_ns > NOTABLE_NS:
             loop.steps.took("requests from a connection", took_ns)
@@ -144,7 +145,9 @@ class Link(asyncio.Protocol):
             return
         pause = endpoint.reading_paused
         if self.write_paused and not pause:
-            pause = isinstance(endpoint, ServerConnection) and endpoint.backlog() > endpoint.limits.output_high_bytes
+            pause = (
+                isinstance(endpoint, ServerConnection) and endpoint.out_bytes > 2 * endpoint.limits.output_high_bytes
+            )
         if pause != self.read_paused:
             self.read_paused = pause
             if pause:
@@ -210,17 +213,16 @@ class Link(asyncio.Protocol):
 class Hub:
     """The links of one listener or connector."""
 
-    def __init__(self, loop: UvLoop, limits: Limits, log: Log) -> None:
+    def __init__(self, loop: UvLoop, limits: Limits, log: Log, budgets: Budgets | None = None) -> None:
         self.loop = loop
         self.limits = limits
         self.log = log
-        self.stats = TransportStats()
+        self.stats = TransportStats(budgets)
         self.links: dict[Link, None] = {}
         self.emptied: Callable[[], None] | None = None
         self.eager = False
         """Write within `flush` as far as sockets take it. (uvloop gathers writes for the end of its round.)"""
-        self.spent_ns = 0
-        """How long the links have been receiving since the last flush."""
+        self.priority = CLIENT
 
         self._dirty: list[Link] = []
         self._armed: dict[Link, None] = {}
@@ -266,9 +268,8 @@ class Hub:
         """
         dirty = self._dirty
         self._dirty = []
-        self.spent_ns = 0
         self.stats.late = False
-        end_ns = self.loop.monotonic_ns() + self.limits.turn_ns
+        end_ns = self.loop.scheduler.slice_end(self.priority, ITERATION_NS)
         served = 0
         for link in dirty:
             link.dirty = False

@@ -20,17 +20,19 @@ from quorate.runtime.links import Hub, Link
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import BACKLOG, address_text
 from quorate.runtime.tls.serve import ServerPipe, TlsGate
+from quorate.sched.budget import Budgets
+from quorate.sched.limits import Limits
 from quorate.units import SECOND
 from quorate.wire.endpoint import BUSY, IDLE, UNUSED
 from quorate.wire.frames import PREFACE
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.http2rpc import RpcStream
-from quorate.wire.limits import Limits
 from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
 from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
 
 LOOKED_AT: Final = 256
+_UNNAMED: Final = itertools.count(1)
 
 
 class Listener:
@@ -43,12 +45,13 @@ class Listener:
         handler: HttpHandler | None = None,
         limits: Limits | None = None,
         log: Log | None = None,
+        budgets: Budgets | None = None,
     ) -> None:
         self.loop = loop
         self.router = router
         self.handler = handler if handler is not None else FunctionHandler(_not_found)
         self.limits = limits if limits is not None else Limits()
-        self.hub = Hub(loop, self.limits, log if log is not None else NullLog())
+        self.hub = Hub(loop, self.limits, log if log is not None else NullLog(), budgets)
         self.gate: TlsGate | None = None
         self.max_connections = 0  # 0 = as many as come
         self._server: asyncio.Server | None = None
@@ -192,7 +195,9 @@ class ServerLink(Link):
         return cast("str | None", self.transport.get_extra_info("common_name"))
 
     def _peer(self) -> str:
-        return address_text(self.transport.get_extra_info("peername")) if self.transport is not None else ""
+        """Return the client's address. Clients of a Unix socket have none, so each gets a number of its own."""
+        name = self.transport.get_extra_info("peername") if self.transport is not None else None
+        return address_text(name) or f"@{next(_UNNAMED)}"
 
 
 class Refusal(asyncio.Protocol):

@@ -24,14 +24,16 @@ from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.sockets import address_of, listen
 from quorate.runtime.tls.serve import TlsGate
+from quorate.sched.budget import Budgets
+from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, Limits, streams_allowed
+from quorate.sched.scheduler import CONSENSUS
 from quorate.server.bootlog import StartError
 from quorate.urls import Url
-from quorate.wire.limits import Limits, TransportStats, streams_allowed
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.rpc import Router
 from quorate.wire.web import HttpHandler
 
 RESERVED_DESCRIPTORS: Final = 150
-REQUEST_OVERHEAD_BYTES: Final = 512 * 1024
 _EMBED: Final = "embed/etcd.go"
 _SERVE: Final = "embed/serve.go"
 
@@ -69,6 +71,7 @@ class Listeners:
         self.clients: list[Port] = []
         self.web: list[Port] = []
         self.metrics: list[Port] = []
+        self.budgets: Budgets | None = None  # the member's; peers have their own, so that clients cannot affect them
         self._settings = settings
         self._loop = loop
         self._log = log
@@ -117,6 +120,7 @@ class Listeners:
         for port in self.peers:
             listener = self._serve(port, Router(), handler, self._security.gate_for_peers(port.url))
             listener.hub.eager = True
+            listener.hub.priority = CONSENSUS
             listener.limits.output_high_bytes = OUTPUT_BYTES
             self._log.info(_EMBED, "serving peer traffic", address=address_of(port.sock))
 
@@ -136,7 +140,8 @@ class Listeners:
             self._log_traffic(port, "http")
 
     def _serve(self, port: Port, router: Router, handler: HttpHandler | None, gate: TlsGate | None) -> Listener:
-        port.listener = Listener(self._loop, router, handler, self._limits(), self._log)
+        budgets = None if port in self.peers else self.budgets
+        port.listener = Listener(self._loop, router, handler, self._limits(), self._log, budgets)
         port.listener.max_connections = self._connection_limit(port)
         self._spawn(port.listener.serve(port.sock, gate))
         return port.listener

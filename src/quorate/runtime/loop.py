@@ -22,6 +22,7 @@ import uvloop
 
 from quorate.ports import Log, Loop, NullLog, Timer
 from quorate.runtime.steps import NOTABLE_NS, Steps
+from quorate.sched.scheduler import CLIENT
 
 Job = tuple[Callable[[], object], Callable[[object, BaseException | None], None]]
 Outcome = tuple[Callable[[object, BaseException | None], None], object, BaseException | None]
@@ -44,6 +45,7 @@ class UvLoop(Loop):
 
     def __init__(self, log: Log | None = None, exit_hook: Callable[[int], None] = os._exit) -> None:
         """`exit_hook` ends the process without unwinding: a member that cannot trust its state does nothing more."""
+        super().__init__()
         self.aio: asyncio.AbstractEventLoop = uvloop.new_event_loop()
         self.log = log if log is not None else NullLog()
         self.exit_hook = exit_hook
@@ -93,6 +95,7 @@ class UvLoop(Loop):
                 now_ns = time.monotonic_ns()
                 if now_ns - began_ns > NOTABLE_NS:
                     steps.took(call, now_ns - began_ns)
+                    self.scheduler.charge(CLIENT, now_ns - began_ns)
                 else:
                     steps.quick += 1
                 began_ns = now_ns
@@ -102,6 +105,7 @@ class UvLoop(Loop):
         self._ends = []
         for call in ends:
             call()
+        self.scheduler.next_iteration()
         took_ns = time.monotonic_ns() - began_ns
         if took_ns > NOTABLE_NS:
             steps.took("writing to connections", took_ns)

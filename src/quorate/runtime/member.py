@@ -91,6 +91,7 @@ class Member:
             server = Server(parts)
             failed.pop_all()
         self.server = server
+        self.listeners.budgets = server.budgets
         server.on_removed = self._removed
         services = Services(server, self.settings.watch_progress_ns or PROGRESS_NS)
         services.register(self.router)
@@ -204,7 +205,7 @@ class Member:
         def after_clients(turns: int = _CLEANING_TURNS) -> None:
             if self.server is None:
                 after_server()
-            elif turns and self.server.jobs.busy():  # some have left a place in a queue, say, that is to be given up
+            elif turns and self.loop.scheduler.busy():  # for example, closed calls still have to leave lock queues
                 self.loop.later(MILLISECOND, partial(after_clients, turns - 1))
             else:
                 self.server.stop(after_server)

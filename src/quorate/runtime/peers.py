@@ -17,9 +17,10 @@ from quorate.runtime.lookups import Lookups
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.tls.contexts import ClientContext
 from quorate.runtime.tls.pipe import ClientPipe
+from quorate.sched.limits import Limits
+from quorate.sched.scheduler import CONSENSUS
 from quorate.units import SECOND
 from quorate.urls import Url, parse_url
-from quorate.wire.limits import Limits
 
 DIAL_S: Final = 1.0
 
@@ -34,6 +35,7 @@ class PeerDialer(Dialer):
         self._from = (local_address, 0) if local_address else None
         self._limit_s = DIAL_S + election_ns / SECOND
         self._hub = Hub(loop, Limits(), log)
+        self._hub.priority = CONSENSUS
         self._lookups = Lookups(loop.aio)
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False

@@ -11,5 +11,5 @@ where it must wait and `responses` where it is long.
     leases         leasing, leaselists, leader_requests
     the cluster    members, versions, transfer, corruption, peerhash, transport
     a start        bootstrap, boot*, join, sameurls, raftnode, parts, config
-    all of it      jobs (long work in slices), authorizer, compactor, slow, prototext, stats, revision_times
+    all of it      authorizer, compactor, slow, prototext, stats, revision_times
 """

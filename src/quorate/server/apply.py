@@ -32,7 +32,7 @@ Source: etcd server/etcdserver/server.go (applyEntries) and apply/apply.go.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, cast
+from typing import cast
 
 from quorate.auth.store import AuthInfo, AuthStore
 from quorate.errors import COMPACTED, CorruptError, RpcError
@@ -40,6 +40,7 @@ from quorate.membership.version import V3_6
 from quorate.ports import Completion
 from quorate.proto import rpc_pb2 as pb
 from quorate.raft.types import ENTRY_NORMAL, Entry, Snapshot
+from quorate.sched.limits import CONSENSUS_SLICE_NS, UNSAVED_BYTES
 from quorate.server import entry as kinds
 from quorate.server.apply_auth import AuthApplier
 from quorate.server.apply_membership import MembershipApplier
@@ -49,9 +50,6 @@ from quorate.server.proposals import Pending, Proposals
 from quorate.server.slow import TRACE_NS, SlowLog
 from quorate.server.state_machine import StateMachine
 from quorate.storage import schema
-
-SLICE_NS: Final = 8_000_000  # of applying, before everything else has its turn
-UNSAVED_MAX: Final = 16 << 20  # more would have to wait for long where the database's disk is slow
 
 
 class Applier:
@@ -129,7 +127,7 @@ class Applier:
     # -- The batch
 
     def apply(self, entries: list[Entry]) -> None:
-        """Apply entries in order, for about SLICE_NS, and a bounded number; the others wait for `go_on`.
+        """Apply entries in order, for one time slice, and a bounded number; the others wait for `go_on`.
 
         Their answers wait for `answer`. CorruptError: the member must stop.
         """
@@ -139,7 +137,7 @@ class Applier:
         proposals = self._proposals
         consistent = self.consistent_index
         begin_ns = self._loop.monotonic_ns()
-        end_ns = begin_ns + SLICE_NS
+        end_ns = begin_ns + CONSENSUS_SLICE_NS
         for place, entry in enumerate(entries):
             index = entry.index
             if index != self.applied_index + 1:
@@ -178,7 +176,7 @@ class Applier:
                 self.consistent_term = entry.term
             else:
                 self.membership.follow(entry, self.consistent_index, self.consistent_term)
-            if begin_ns > end_ns or place == self.machine.part_keys or self._unsaved > UNSAVED_MAX:
+            if begin_ns > end_ns or place == self.machine.part_keys or self._unsaved > UNSAVED_BYTES:
                 self._waiting = entries[place + 1 :]
                 break
 
@@ -188,7 +186,7 @@ class Applier:
 
     def crowded(self) -> bool:
         """Tell whether so much waits for the database's disk that nothing more should be applied until it has that."""
-        if self._unsaved <= UNSAVED_MAX:
+        if self._unsaved <= UNSAVED_BYTES:
             return False
         self._backend.commit()
         return True

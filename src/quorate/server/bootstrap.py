@@ -37,7 +37,7 @@ from quorate.membership.member import format_initial_cluster, hex_id, parse_init
 from quorate.membership.v2store import Membership, decode_v2store
 from quorate.membership.version import V3_6
 from quorate.mvcc.store import Store, StoreOptions
-from quorate.mvcc.watch import WatchHub
+from quorate.mvcc.watch.hub import WatchHub
 from quorate.ports import Disk, Log, Loop
 from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.storage import MemoryStorage
@@ -467,7 +467,8 @@ class Bootstrap:
             config.lease_checkpoint_persist,
         )
         lessor.recover()
-        hub = WatchHub(sent_at_once=config.watch_part_events)
+        budgets = config.budgets()
+        hub = WatchHub(budgets, config.watch_step_cost, config.fragment_bytes)
         store = Store(backend, lessor, hub, self.options.store, self.loop, self.log)
         store.restore()
         alarms = Alarms(backend)
@@ -484,6 +485,7 @@ class Bootstrap:
             wal=self.wal,
             backend=backend,
             lessor=lessor,
+            budgets=budgets,
             watch_hub=hub,
             store=store,
             alarms=alarms,

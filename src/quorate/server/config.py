@@ -7,6 +7,8 @@ from posixpath import normpath
 from typing import Final
 
 from quorate.flag import flag
+from quorate.sched.budget import Budgets
+from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, RESPONSES_BYTES, WATCH_STEP_COST
 from quorate.units import MILLISECOND, MINUTE, SECOND
 
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
@@ -64,9 +66,6 @@ class ServerConfig:
 
     max_request_bytes: int = flag("max-request-bytes", "uint", 1_572_864,
         "Maximum client request size in bytes the server will accept.")
-    max_pending_bytes: int = 256 << 20
-    """When so much waits for the log, or in it to be committed, clients' further requests are refused."""
-
     max_txn_ops: int = flag("max-txn-ops", "uint", 128, "Maximum number of operations permitted in a transaction.")
     max_learners: int = flag("max-learners", "int", 1,
         "Set the max number of learner members allowed in the cluster membership.")
@@ -121,11 +120,13 @@ class ServerConfig:
     write_part_keys: int = 2_000
     """How many keys a write changes before others get their turn."""
 
-    watch_part_events: int = 5_000
-    """What is sent to watchers in one step costs no more than so many small events, and one response."""
+    watch_step_cost: int = WATCH_STEP_COST
 
-    max_response_memory_bytes: int = flag("max-response-memory-bytes", "int64", 1 << 30,
-        "Maximum memory for long responses in the making, all together.")
+    max_client_memory_bytes: int = flag("max-client-memory-bytes", "int64", 0,
+        "Maximum total memory for clients' requests, responses and watches. All memory budgets are scaled to this sum. "
+        "Set to 0 to use their default sizes, which add up to 4GiB.")
+    max_response_memory_bytes: int = flag("max-response-memory-bytes", "int64", RESPONSES_BYTES,
+        "Maximum total memory for building large responses, before --max-client-memory-bytes scales it.")
     load_slice: int = 1_000
     """How many revisions of a received snapshot are loaded before other things get their turn."""
 
@@ -142,6 +143,15 @@ class ServerConfig:
     def __post_init__(self) -> None:
         self.quota_bytes = self.quota_bytes or DEFAULT_QUOTA_BYTES
         self.snapshot_count = self.snapshot_count or DEFAULT_SNAPSHOT_COUNT
+
+    def budgets(self) -> Budgets:
+        """Return new memory budgets of the configured sizes."""
+        return Budgets(self.max_client_memory_bytes, self.max_response_memory_bytes)
+
+    @property
+    def fragment_bytes(self) -> int:
+        """The size of the events in one fragment of a watch response: etcd's limit, less the other fields."""
+        return self.max_request_bytes + REQUEST_OVERHEAD_BYTES - 64
 
     @property
     def member_dir(self) -> str:

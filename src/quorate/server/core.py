@@ -34,11 +34,9 @@ from quorate.server.corruption import Corruption
 from quorate.server.durable_log import DurableLog
 from quorate.server.encode import Headers
 from quorate.server.entry import RequestIds
-from quorate.server.jobs import Jobs
 from quorate.server.leader_requests import LeaderRequests
 from quorate.server.leasing import Leasing
 from quorate.server.members import Members
-from quorate.server.memory import KEYS_BYTES, Memory
 from quorate.server.parts import ServerParts
 from quorate.server.proposals import Proposals
 from quorate.server.proposer import Proposer
@@ -82,25 +80,25 @@ class Server(RaftEvents):
         self.node = parts.node
         self._transport = parts.transport
         self.stats = parts.stats
+        self.budgets = parts.budgets
 
         self.tokens = _make_tokens(parts)
         self.passwords = Passwords(parts.loop, config.bcrypt_cost)
         self.auth = AuthStore(parts.loop, parts.log, parts.backend, self.tokens, self.passwords.cost)
-        self.access = Access(self.auth, self.tokens, config.client_cert_auth)
+        self.access = Access(self.auth, self.tokens, parts.budgets.token_waits, config.client_cert_auth)
         self.authorizer = Authorizer(self.auth, self.access, parts.lessor)
 
         durable_log = DurableLog(parts)
-        self.jobs = Jobs(parts.loop, durable_log.syncing)
+        parts.loop.scheduler.syncing = durable_log.syncing
         ids = RequestIds(parts.member_id, parts.loop.time_ns())
-        self.long_keys = Memory(KEYS_BYTES)  # that are watched or waited for
         self._headers = Headers(self.cluster_id, parts.member_id)
         quota = Quota(parts.backend, config.quota_bytes)
         machine = StateMachine(
             parts.loop, config, parts.store, parts.lessor, parts.alarms, quota, self._headers, self.auth
         )
         slow = SlowLog(parts.loop, parts.log, config.warning_apply_ns, parts.stats)
-        responses = Responses(parts, self.jobs, slow)
-        proposals = Proposals(ids, parts.ticks, config.max_pending_bytes)
+        responses = Responses(parts, slow)
+        proposals = Proposals(ids, parts.ticks, parts.budgets.proposals)
         auth_applier = AuthApplier(self.auth, self.tokens, machine.current_header)
         self.applier = Applier(parts, machine, self.auth, auth_applier, proposals, slow, responses.deliver)
         self.snapshots = Snapshots(parts, self.applier)
@@ -133,8 +131,7 @@ class Server(RaftEvents):
         self._drain_until_ns = 0
         self._then_stopped: Callable[[], None] | None = None
         self._closing = False
-        parts.store.in_turn = self.jobs.soon
-        parts.backend.in_turn = self.jobs.first
+        self._rejections: dict[str, int] = {}  # by budget, when they were last logged
         parts.backend.before_commit = self._before_commit
         self.applier.start(parts.raft_storage.snapshot())
 
@@ -199,6 +196,7 @@ class Server(RaftEvents):
         config = self.config
         if self._ticks % max(1, MONITOR_NS // config.tick_ns) == 0:
             self.versions.monitor()
+            self._log_rejections()
         if config.downgrade_check_ns > 0 and self._ticks % max(1, config.downgrade_check_ns // config.tick_ns) == 0:
             self.versions.end_downgrade()
         if self._ticks % max(1, config.purge_interval_ns // config.tick_ns) == 0:
@@ -216,6 +214,15 @@ class Server(RaftEvents):
         if self._drain_until_ns > 0:
             self.transfers.hand_over()
             self._maybe_stop()
+
+    def _log_rejections(self) -> None:
+        """Name the budgets that have rejected something: not every client can be told."""
+        for budget in self.budgets.all:
+            count = budget.rejections - self._rejections.get(budget.name, 0)
+            if count:
+                self._rejections[budget.name] = budget.rejections
+                text = "memory budget exhausted; see --max-client-memory-bytes"
+                self.log.warn(_CALLER, text, budget=budget.name, limit=budget.limit, rejections=count)
 
     def _heartbeats_late(self, late_ns: int) -> None:
         """A leader's loop came late: count it for each member that waits for the heartbeat."""
@@ -311,7 +318,8 @@ class Server(RaftEvents):
 
     def long_reads(self) -> int:
         """Return how much of what takes many steps is under way, watchers aside: they may be late for long."""
-        return self.jobs.waiting() + len(self.store.pins) - self.watch_hub.pinned
+        watching = sum([self.store.pins.has(stream.pin) for stream in self.watch_hub.streams.values()])
+        return self.loop.scheduler.waiting() + len(self.store.pins) - watching
 
     # -- What the loop around raft tells
 

@@ -15,6 +15,7 @@ from typing import Final
 
 from quorate.errors import NO_LEADER, STOPPED, TIMEOUT, RpcError
 from quorate.ports import Loop
+from quorate.sched.scheduler import CONSENSUS
 from quorate.server.raft_loop import RaftLoop
 
 RETRY_NS: Final = 50_000_000
@@ -86,14 +87,14 @@ class LeaderRequests:
 
     def _take_up(self, requests: list[LeaderRequest]) -> None:
         if requests and not self._due:
-            self._loop.soon(self._next)
+            self._loop.scheduler.submit(CONSENSUS, self._next)
         self._due.extend(requests)
 
     def _next(self) -> None:
         for _ in range(min(AT_ONCE, len(self._due))):
             self._go_on(self._due.popleft())
         if self._due:
-            self._loop.soon(self._next)
+            self._loop.scheduler.submit(CONSENSUS, self._next)
 
     def _go_on(self, request: LeaderRequest) -> None:
         """Ask whoever leads now."""

@@ -1,7 +1,7 @@
 """Lists of leases, and of the keys of one: however long they are, they are sorted and encoded in slices.
 
 Both become fields of a response, and count against the memory for responses from their first part on. What is listed is
-taken when a list begins: as soon as its asker's turn comes.
+taken when a list begins: in its client's first turn.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ from typing import Final
 from quorate.errors import RpcError
 from quorate.lease.lessor import Lease, Lessor
 from quorate.protowire import message_fields, varint_field
+from quorate.sched.budget import Budget
+from quorate.sched.limits import SHORT_RESPONSE_BYTES
+from quorate.sched.scheduler import DONE, MORE, Job
 from quorate.server.encode import AT_ONCE, portions
-from quorate.server.jobs import MORE, OVER, Job
-from quorate.server.memory import NO_ROOM, SHORT_BYTES, Memory
 
 SORTED_BYTES: Final = 16 * AT_ONCE  # what is held while that many are sorted
 
@@ -75,9 +76,9 @@ class ListJob(Job):
     """Makes a list; `then` is given its parts, or the error that they raise, or that there is no memory for them."""
 
     def __init__(
-        self, asker: str, memory: Memory, parts: Iterator[bytes], then: Callable[[list[bytes], RpcError | None], None]
+        self, client: str, memory: Budget, parts: Iterator[bytes], then: Callable[[list[bytes], RpcError | None], None]
     ) -> None:
-        self.asker = asker
+        self.client = client
         self._memory = memory
         self._parts = parts
         self._then = then
@@ -102,13 +103,13 @@ class ListJob(Job):
     def _hold(self, size: int) -> None:
         """Hold memory, unless the list is short."""
         self._length += size
-        if self._length > SHORT_BYTES:
-            if not self._memory.take(self.asker, size, self._memory.limit // 2):
-                raise NO_ROOM.with_traceback(None)
+        if self._length > SHORT_RESPONSE_BYTES:
+            if not self._memory.take(self.client, size, self._memory.limit // 2):
+                raise self._memory.reject()
             self._held += size
 
     def _end(self, error: RpcError | None) -> int:
         """Give memory and list back: whoever answers with it holds what he needs."""
-        self._memory.give(self.asker, self._held)
+        self._memory.give(self.client, self._held)
         self._then(self._made, error)
-        return OVER
+        return DONE

@@ -24,6 +24,7 @@ from quorate.errors import LEADER_CHANGED, RESOURCE_EXHAUSTED, STOPPED, TIMEOUT,
 from quorate.lease.lessor import Lease
 from quorate.ports import Completion
 from quorate.proto.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest
+from quorate.sched.scheduler import CONSENSUS
 from quorate.server.apply import Applier
 from quorate.server.authorizer import Authorizer
 from quorate.server.entry import LEASE_CHECKPOINT, LEASE_GRANT, LEASE_REVOKE, RequestIds
@@ -75,7 +76,6 @@ class Leasing:
         self._proposer = proposer
         self._reads = reads
         self._responses = reads.responses
-        self._jobs = reads.responses.jobs
         self._authorizer = authorizer
         self._leader_requests = leader_requests
         self._ids = ids
@@ -127,7 +127,7 @@ class Leasing:
     def _settle(self) -> None:
         """Give some leases their times, and the others when our turn comes again."""
         if self._lessor.settle(SETTLED):
-            self._jobs.first(self._settle)
+            self._loop.scheduler.submit(CONSENSUS, self._settle)
 
     def leader_changed(self) -> None:
         """Somebody leads, perhaps we, but not yet with a complete state."""
@@ -199,7 +199,7 @@ class Leasing:
             self._to_revoke = [lease_id for lease_id in reversed(expired) if lease_id not in waiting] + self._to_revoke
             self._revoke_more()
         if len(expired) < EXPIRED_PER_SCAN and self._lessor.behind(now_ns):
-            self._jobs.first(self._find_expired)
+            self._loop.scheduler.submit(CONSENSUS, self._find_expired)
 
     def _revoke_more(self) -> None:
         # A proposal may fail at once, and then its end comes back here; the loop below goes on by itself.
@@ -312,16 +312,16 @@ class Leasing:
 
     # -- Looking
 
-    def time_to_live(self, lease_id: int, keys: bool, asker: str, then: LookThen) -> None:
+    def time_to_live(self, lease_id: int, keys: bool, client: str, then: LookThen) -> None:
         """Look at a lease here if we lead, else at the leader; None when there is none."""
         fail = partial(then, None)
 
         def here() -> None:
             complete = self._applier.applied_index >= self._raft.committed_index
             if self._lessor.is_primary() and self._raft.leads_now() and complete:
-                self._look(lease_id, keys, asker, then)
+                self._look(lease_id, keys, client, then)
             else:
-                self._reads.when_current(lambda: self._look(lease_id, keys, asker, then), fail)
+                self._reads.when_current(lambda: self._look(lease_id, keys, client, then), fail)
 
         def there(leader_id: int, limit_ns: int, counts: Counts) -> None:
             def answered(found: LeaseView | None, error: RpcError | None) -> None:
@@ -333,7 +333,7 @@ class Leasing:
 
         self._leader_requests.ask(LeaderRequest(here, there, fail))
 
-    def _look(self, lease_id: int, keys: bool, asker: str, then: LookThen) -> None:
+    def _look(self, lease_id: int, keys: bool, client: str, then: LookThen) -> None:
         """Answer from the lessor, which is primary unless leadership has just been lost."""
         lease = self._lessor.lookup(lease_id)
         if not self._lessor.is_primary():
@@ -352,7 +352,7 @@ class Leasing:
             then(found, error)
 
         if keys and lease.keys:
-            self._jobs.add(ListJob(asker, self._responses.memory, key_fields(lease), listed))
+            self._loop.scheduler.add(ListJob(client, self._responses.memory, key_fields(lease), listed))
         else:
             then(found, None)
 
@@ -369,7 +369,7 @@ class Leasing:
                 self._responses.give(call, [self._applier.machine.current_header(), *statuses])
 
         leases = status_fields(self._lessor, refusal)
-        self._jobs.add(ListJob(call.peer(), self._responses.memory, leases, listed))
+        self._loop.scheduler.add(ListJob(call.peer(), self._responses.memory, leases, listed))
 
 
 class _Renewal:

@@ -7,10 +7,11 @@ from dataclasses import dataclass, field
 from quorate.lease.lessor import Lessor
 from quorate.membership.cluster import Cluster
 from quorate.mvcc.store import Store
-from quorate.mvcc.watch import WatchHub
+from quorate.mvcc.watch.hub import WatchHub
 from quorate.ports import Disk, Log, Loop
 from quorate.raft.node import RawNode
 from quorate.raft.storage import MemoryStorage
+from quorate.sched.budget import Budgets
 from quorate.server.alarm import Alarms
 from quorate.server.config import ServerConfig
 from quorate.server.stats import ServerStats
@@ -41,6 +42,7 @@ class ServerParts:
     wal: Wal
     backend: Backend
     lessor: Lessor
+    budgets: Budgets
     watch_hub: WatchHub
     store: Store
     alarms: Alarms

@@ -18,13 +18,14 @@ from quorate.errors import DEADLINE_EXCEEDED, LEADER_CHANGED, RpcError
 from quorate.ports import Completion
 from quorate.raft.core import ProposalDropped
 from quorate.raft.node import RawNode
+from quorate.sched.budget import Budget
+from quorate.sched.limits import PROPOSALS_MAX
 from quorate.server.entry import RequestIds, entry_data
 from quorate.server.timeouts import Ticks
 
 # A proposal that no leader ever took ends as if the client's own deadline had come (etcd: parseProposeCtxErr).
 NEVER_PROPOSED: Final = RpcError(DEADLINE_EXCEEDED, "context deadline exceeded")
 
-MAX_PENDING: Final = 1 << 16
 PROPOSED_MAX: Final = 2_000  # entries at once
 PROPOSED_BYTES: Final = 8 << 20  # at once, unless one has more
 
@@ -54,13 +55,12 @@ class Pending:
 class Proposals:
     """All proposals of this member."""
 
-    def __init__(self, ids: RequestIds, ticks: Ticks, max_pending_bytes: int) -> None:
-        self._max_bytes = max_pending_bytes
+    def __init__(self, ids: RequestIds, ticks: Ticks, budget: Budget) -> None:
+        self.budget = budget  # holds the entries of all pending proposals
         self._ids = ids
         self._ticks = ticks
         self._suffix_bytes = ids.suffix_bytes
         self._pending: dict[bytes, Pending] = {}
-        self._bytes = 0  # of the entries of all that are pending
         self.queue: list[bytes] = []
         self.leading: list[bytes] = []
 
@@ -69,7 +69,7 @@ class Proposals:
 
     def full(self) -> bool:
         """Tell whether so much waits that clients must be refused: without a leader nothing else would stop them."""
-        return len(self._pending) >= MAX_PENDING or self._bytes >= self._max_bytes
+        return len(self._pending) >= PROPOSALS_MAX or self.budget.exhausted()
 
     def offer(self, node: RawNode) -> bool:
         """Let raft take the front of the queue; False when it takes nothing now, for a transfer of leadership, say."""
@@ -96,7 +96,7 @@ class Proposals:
     def _batch(self) -> list[bytes]:
         """Return the front of the queue, which is to be proposed at once: at least one, if there are any."""
         queue = self.queue
-        if self._bytes <= PROPOSED_BYTES:
+        if self.budget.used <= PROPOSED_BYTES:
             return queue[:PROPOSED_MAX]
         count = size = 0
         for data in queue:
@@ -126,7 +126,7 @@ class Proposals:
         if len(data) > max_bytes:
             return False
         self._pending[suffix] = Pending(kind, request, done, data, self._ticks.now, info, begun_ns)
-        self._bytes += len(data)
+        self.budget.used += len(data)
         if leading:
             self.leading.append(data)
         else:
@@ -140,7 +140,7 @@ class Proposals:
         for data in withdrawn:
             pending = self._pending.pop(data[-self._suffix_bytes :], None)
             if pending is not None:
-                self._bytes -= len(pending.data)
+                self.budget.used -= len(pending.data)
                 pending.done.give(error)
 
     def take(self, data: bytes) -> Pending | None:
@@ -150,7 +150,7 @@ class Proposals:
         if pending is None:
             return None
         if pending.data is data or pending.data == data:
-            self._bytes -= len(data)
+            self.budget.used -= len(data)
             return pending
         self._pending[suffix] = pending
         return None
@@ -168,7 +168,7 @@ class Proposals:
         failed: list[tuple[Pending, RpcError]] = []
         for suffix in old:
             pending = self._pending.pop(suffix)
-            self._bytes -= len(pending.data)
+            self.budget.used -= len(pending.data)
             if pending.data in queued:
                 queued.discard(pending.data)
                 failed.append((pending, NEVER_PROPOSED))
@@ -184,7 +184,7 @@ class Proposals:
     def fail_all(self, error: RpcError) -> None:
         pendings = list(self._pending.values())
         self._pending = {}
-        self._bytes = 0
+        self.budget.used = 0
         self.queue = []
         self.leading = []
         for pending in pendings:

@@ -15,16 +15,13 @@ from quorate.auth.store import NOBODY, AuthStore, check_name
 from quorate.errors import RpcError
 from quorate.ports import Completion, Then
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, AuthRoleAddRequest, AuthUserAddRequest, TxnRequest
+from quorate.sched.limits import APPLY_BACKLOG, PRIORITY_APPLY_BACKLOG
 from quorate.server import entry as kinds
 from quorate.server.alarm import NOSPACE
 from quorate.server.apply import Applier
 from quorate.server.parts import ServerParts
 from quorate.server.quota import Quota
 from quorate.server.raft_loop import RaftLoop
-
-# Entries that may wait to be applied before new requests are refused (etcd: maxGapBetweenApplyAndCommitIndex).
-MAX_BACKLOG: Final = 5_000
-MAX_PRIORITY_BACKLOG: Final = 10_000
 
 _NO_LIMIT: Final = (1 << 63) - 1
 
@@ -75,7 +72,7 @@ class Proposer:
         info = NOBODY
         if self._raft.stopping:
             done.fail(errors.STOPPED)
-        elif self._crowded(kind):
+        elif self._overloaded(kind):
             done.fail(errors.TOO_MANY_REQUESTS)
         else:
             if self._auth.enabled and kind != kinds.AUTHENTICATE:
@@ -100,12 +97,15 @@ class Proposer:
                 return
         self.submit(kind, request, raw, done)
 
-    def _crowded(self, kind: int) -> bool:
+    def _overloaded(self, kind: int) -> bool:
         """Tell whether too much waits to be committed or applied; it may do so long after its clients have given up."""
-        allowed = MAX_PRIORITY_BACKLOG if kind == kinds.LEASE_REVOKE and self._config.priority_request else MAX_BACKLOG
-        if self._raft.committed_index > self._applier.applied_index + allowed or self._proposals.full():
+        budget = self._proposals.budget
+        if self._proposals.full() or self._node.raft.uncommitted_size >= budget.limit:
+            budget.rejections += 1  # the error stays etcd's, because clients recognize it by its text
             return True
-        return self._node.raft.uncommitted_size >= self._config.max_pending_bytes
+        urgent = kind == kinds.LEASE_REVOKE and self._config.priority_request
+        backlog = self._raft.committed_index - self._applier.applied_index
+        return backlog > (PRIORITY_APPLY_BACKLOG if urgent else APPLY_BACKLOG)
 
     def has_room(self, cost: int) -> bool:
         """Tell whether the database has room for a write; False: answer NO_SPACE, the alarm is raised by us."""

@@ -37,7 +37,8 @@ from quorate.errors import LEADER_CHANGED, CorruptError
 from quorate.raft.core import ProposalDropped
 from quorate.raft.node import Ready, StepError
 from quorate.raft.types import ENTRY_NORMAL, ConfChange, Entry, Message
-from quorate.server.apply import SLICE_NS, Applier
+from quorate.sched.limits import CONSENSUS_SLICE_NS
+from quorate.server.apply import Applier
 from quorate.server.durable_log import DurableLog
 from quorate.server.encode import Headers
 from quorate.server.leadership import Leadership
@@ -153,7 +154,7 @@ class RaftLoop(Leadership):
         if self.reads.waiting():
             self._ask_reads()
         node = self._node
-        end_ns = self._loop.monotonic_ns() + SLICE_NS
+        end_ns = self._loop.monotonic_ns() + CONSENSUS_SLICE_NS
         while node.has_ready() and not self.halted and not self._must_wait():
             if not self._take(node.ready()):
                 break

@@ -45,8 +45,8 @@ def make_raft(loop: Loop, log: Log, config: ServerConfig, member_id: int, storag
         applied=storage.snapshot().index,
         max_size_per_msg=MAX_MESSAGE_BYTES,
         max_committed_size_per_ready=MAX_COMMITTED_BYTES,
-        # Twice: a turn's own requests are taken all or none, and are refused one by one before (Proposer._crowded).
-        max_uncommitted_size=2 * config.max_pending_bytes,
+        # Twice: a turn's own requests are taken all or none, and are refused one by one before (Proposer._overloaded).
+        max_uncommitted_size=2 * config.budgets().proposals.limit,
         max_inflight_msgs=MAX_INFLIGHT_MESSAGES,
         max_inflight_bytes=MAX_INFLIGHT_BYTES,
         check_quorum=True,

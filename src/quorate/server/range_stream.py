@@ -27,11 +27,11 @@ from quorate.mvcc.select import KEY, VALUE, Row, Selection
 from quorate.mvcc.walk import Walk
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.protowire import varint
+from quorate.sched.limits import KEPT_RANGE_BYTES, SHORT_RESPONSE_BYTES
+from quorate.sched.scheduler import BLOCKED, DONE, MORE, Job
 from quorate.server.encode import kvs_fields, kvs_length, portions, range_end_fields, revision_header
-from quorate.server.jobs import CROWDED, MORE, OVER, Job
-from quorate.server.memory import SHORT_BYTES
 from quorate.server.reads import Reads
-from quorate.server.responses import KEPT_BYTES, Responses
+from quorate.server.responses import Responses
 from quorate.wire.rpc import ServerCall
 
 FIRST_RECORDS: Final = 10
@@ -83,7 +83,7 @@ class RangeStream(Job):
     """One call. `target` is the length that messages should have, about."""
 
     def __init__(self, reads: Reads, request: RangeRequest, call: ServerCall, target: int) -> None:
-        self.asker = call.peer()
+        self.client = call.peer()
         self._reads = reads
         self._shared = reads.responses
         self._request = request
@@ -100,7 +100,7 @@ class RangeStream(Job):
         self._wanted = min(FIRST_RECORDS, self._left) if request.limit >= 0 else _ALL
         self._records = _Records(self._selection)  # for it
         self._behind: list[bytes] = []  # the record behind them, if there is one
-        self._held = 0  # what of their size is beyond SHORT_BYTES, of the memory for all
+        self._held = 0  # what of their size is beyond SHORT_RESPONSE_BYTES, of the budget
         self._full = False  # they are enough
         self._read = 0  # keys that the walk has passed
         self._sent = 0
@@ -134,8 +134,8 @@ class RangeStream(Job):
         self._total = walk.count()
         call.on_drain = self._drained
         call.on_end = self.close
-        if self.step() != OVER:
-            self._shared.jobs.add(self)
+        if self.step() != DONE:
+            self._shared.loop.scheduler.add(self)
 
     def close(self) -> None:
         if self._walk is not None:
@@ -151,27 +151,27 @@ class RangeStream(Job):
         call, walk = self._call, self._walk
         if call.ended or walk is None:
             self.close()
-            return OVER
+            return DONE
         if self._pieces is not None:
             return self._send_piece(self._pieces)
-        if call.crowded():
-            return CROWDED
+        if call.backpressured():
+            return BLOCKED
         try:
             if not self._gather(walk):
                 return MORE
         except RpcError as error:
             self._fail(error)
-            return OVER
+            return DONE
         if call.queued_bytes() > 0:
             self._waiting = True
-            return OVER
+            return DONE
         return self._send(walk)
 
     def _drained(self) -> None:
         """The client has read the message before."""
         if self._waiting:
             self._waiting = False
-            self._shared.jobs.add(self)
+            self._shared.loop.scheduler.add(self)
 
     def _fail(self, error: RpcError) -> None:
         error.__traceback__ = None
@@ -223,11 +223,11 @@ class RangeStream(Job):
 
     def _hold(self, size: int) -> bool:
         """Take memory for the message; False when it should end with what it has."""
-        more = max(0, size - SHORT_BYTES) - self._held
+        more = max(0, size - SHORT_RESPONSE_BYTES) - self._held
         if more <= 0:
             return True
         memory = self._shared.memory
-        if size > KEPT_BYTES or not memory.take(self.asker, more, memory.limit // 2):
+        if size > KEPT_RANGE_BYTES or not memory.take(self.client, more, memory.limit // 2):
             return False
         self._held += more
         return True
@@ -239,7 +239,7 @@ class RangeStream(Job):
         self._pieces = None
         self._full = False
         if self._held > 0:
-            self._shared.memory.give(self.asker, self._held)
+            self._shared.memory.give(self.client, self._held)
         self._held = 0
 
     # Sending
@@ -276,7 +276,7 @@ class RangeStream(Job):
         call = self._call
         if call.queued_bytes() >= call.portion():
             self._waiting = True
-            return OVER
+            return DONE
         piece = next(pieces, None)
         if piece is None:
             return self._sent_all()
@@ -295,7 +295,7 @@ class RangeStream(Job):
             self._call.fail(changed)
         else:
             self._call.finish()
-        return OVER
+        return DONE
 
     def _next(self, size: int) -> int:
         """Return how many records should follow a message of this size."""

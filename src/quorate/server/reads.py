@@ -15,6 +15,8 @@ from quorate.errors import STOPPED, CorruptError, RpcError
 from quorate.ports import Completion, Then
 from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
 from quorate.protowire import varint
+from quorate.sched.limits import CLIENT_SLICE_NS, KEPT_RANGE_BYTES
+from quorate.sched.scheduler import CLIENT
 from quorate.server.apply import Applier
 from quorate.server.authorizer import Authorizer
 from quorate.server.encode import Headers, kvs_fields, kvs_length, range_end_fields, revision_header
@@ -24,11 +26,10 @@ from quorate.server.parts import ServerParts
 from quorate.server.raft_loop import RaftLoop
 from quorate.server.ranges import run_range
 from quorate.server.read_index import Read
-from quorate.server.responses import KEPT_BYTES, Response, Responses
+from quorate.server.responses import Response, Responses
 from quorate.server.txn import Check, Planning, is_serializable
 from quorate.wire.rpc import ServerCall
 
-SLICE_NS: Final = 5_000_000
 SLOWER: Final = 10  # a record takes so much longer to write where it is made into JSON
 
 
@@ -56,7 +57,6 @@ class Reads:
         self._raft = raft
         self._waiting = raft.reads
         self._applier = applier
-        self._jobs = responses.jobs
         self._slow_ns = responses.slow_ns
 
     # -- What services ask
@@ -110,9 +110,9 @@ class Reads:
 
     def run(self, reads: list[Read]) -> None:
         """Answer reads that may run now; when they take long, the rest of them in the next turn."""
-        began_ns = self._loop.monotonic_ns()
+        end_ns = self._loop.scheduler.slice_end(CLIENT, CLIENT_SLICE_NS)
         for place, read in enumerate(reads):
-            if place & 7 == 7 and self._loop.monotonic_ns() - began_ns > SLICE_NS:
+            if place & 7 == 7 and self._loop.monotonic_ns() > end_ns:
                 self._waiting.put_back(reads[place:])
                 self._raft.schedule()
                 return
@@ -144,7 +144,7 @@ class Reads:
                 if isinstance(done, ServerCall) and not done.wants_length():
                     rows = max(1, rows // SLOWER)
                 listing = Listing(self.store, request, rows)
-                if self._jobs.busy():
+                if self._loop.scheduler.busy():
                     listing.begin_short()
                 _RangeJob(self, request, done, begun_ns or start_ns, start_ns, listing).begin()
                 return
@@ -235,7 +235,7 @@ class _RangeJob(Response):
             self.take(len(fields))
         elif call.wants_length():
             memory = self.shared.memory
-            if not self.hold(len(fields), KEPT_BYTES if memory.held <= memory.limit // 2 else 0):
+            if not self.hold(len(fields), KEPT_RANGE_BYTES if memory.used <= memory.limit // 2 else 0):
                 return False
         self.add(fields)
         return True

@@ -15,6 +15,7 @@ from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.loading import Loading
 from quorate.ports import Disk, Log, Loop
 from quorate.raft.types import Entry, HardState, Snapshot
+from quorate.sched.scheduler import BACKGROUND, CONSENSUS
 from quorate.server.parts import ServerParts
 from quorate.storage import snapfile
 from quorate.storage.received import ReceivedDb
@@ -101,7 +102,7 @@ class ReceivedSnapshot:
             self._loop.fatal(error)
             return
         if more:
-            self._loop.soon(self._load)
+            self._loop.scheduler.submit(CONSENSUS, self._load)
         else:
             self._received.close()
             self._loaded(self._received.path)
@@ -119,4 +120,4 @@ class ReceivedSnapshot:
 def shrink(loop: Loop, index: KeyIndex, leases: LeaseTable) -> None:
     """Free what a snapshot has replaced in memory, in slices: millions of keys would keep the loop for long."""
     if leases.shrink(_FREED) or index.shrink(_FREED):
-        loop.soon(partial(shrink, loop, index, leases))
+        loop.scheduler.submit(BACKGROUND, partial(shrink, loop, index, leases))

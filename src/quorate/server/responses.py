@@ -1,12 +1,11 @@
-"""Long responses: made in slices, and sent while they are made, as fast as the client reads.
+"""Long responses: built in steps, and sent while they are built, as fast as the client reads.
 
-    gather    records become the response's fields; KEPT_BYTES are kept for one client, and half of the memory for all
-    measure   the rest is only counted, for a gRPC message begins with its length
-    send      what was gathered, then the rest, read again; it pauses while the client has not taken what it has
+    gather    records become the response's fields; a client keeps KEPT_RANGE_BYTES, all clients half of the budget
+    measure   the rest is only counted, because a gRPC message begins with its length
+    send      what was gathered, then the rest, read again; this pauses while the client has unread data
 
-So a response of any length costs little memory. Those of transactions, and sorted ones, must be gathered whole. All
-together may hold `memory.limit` bytes, those of one client half of it; who needs more is refused. What is short needs
-nothing of that, and is answered whoever holds it.
+A range of any length therefore costs little memory. Transactions and sorted ranges must be gathered completely. They
+are charged to the budget `responses`, of which one client may use half. Short responses are not charged.
 """
 
 from __future__ import annotations
@@ -19,37 +18,30 @@ from typing import Final
 from quorate.errors import RESOURCE_EXHAUSTED, CorruptError, RpcError
 from quorate.ports import Completion
 from quorate.proto.rpc_pb2 import RangeRequest
+from quorate.sched.limits import RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
+from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE, Job
 from quorate.server.encode import MESSAGE_MAX, Parts
 from quorate.server.entry import RANGE
-from quorate.server.jobs import CROWDED, MORE, OVER, Job, Jobs
-from quorate.server.memory import NO_ROOM, SHORT_BYTES, Memory
 from quorate.server.parts import ServerParts
 from quorate.server.slow import TRACE_NS, SlowLog
 from quorate.server.stats import READONLY_TXN
 from quorate.wire.rpc import ServerCall
 
-AT_ONCE_NS: Final = 1_000_000
 AT_ONCE_STEPS: Final = 4  # where no time passes, as in a simulation
-KEPT_BYTES: Final = 32 << 20
 JOINED_BYTES: Final = 1 << 20  # of a response, at once
-GLANCE_NS: Final = 10_000_000  # whether a call is still writing
 FREED_PARTS: Final = 16  # at a time: some megabytes, which take the system as many tenths of a millisecond
 _ALL: Final = 1 << 62
-_NO_ROOM_BEHIND_WRITE: Final = RpcError(
-    RESOURCE_EXHAUSTED, "etcdserver: the write is done, but responses take too much memory; read what you need of it"
-)
 
 
 class Responses:
     """What the responses of a member share."""
 
-    def __init__(self, parts: ServerParts, jobs: Jobs, slow: SlowLog) -> None:
+    def __init__(self, parts: ServerParts, slow: SlowLog) -> None:
         self.loop = parts.loop
         self.stats = parts.stats
-        self.jobs = jobs
         self.slow = slow
         self.slow_ns = min(parts.config.warning_apply_ns, TRACE_NS)  # from when on a read is logged
-        self.memory = Memory(parts.config.max_response_memory_bytes)
+        self.memory = parts.budgets.responses
         self._waste: list[object] = []
 
     def answered(self, request: object, success: bool, begun_ns: int) -> None:
@@ -57,44 +49,44 @@ class Responses:
         kind = RANGE if isinstance(request, RangeRequest) else READONLY_TXN
         self.stats.answered(kind, success, self.loop.monotonic_ns() - begun_ns)
 
-    def keep(self, call: ServerCall, asker: str, size: int) -> None:
+    def keep(self, call: ServerCall, client: str, size: int) -> None:
         """Hold memory for a whole response as long as its call is still writing it."""
-        if not call.ended and self.memory.take(asker, size, self.memory.limit):
-            self.loop.later(GLANCE_NS, lambda: self._glance(call, asker, size))
+        if not call.ended and self.memory.take(client, size, self.memory.limit):
+            self.loop.later(RETRY_NS, lambda: self._glance(call, client, size))
 
-    def _glance(self, call: ServerCall, asker: str, size: int) -> None:
-        self.memory.give(asker, size)
-        self.keep(call, asker, size)
+    def _glance(self, call: ServerCall, client: str, size: int) -> None:
+        self.memory.give(client, size)
+        self.keep(call, client, size)
 
     def throw_away(self, parts: Collection[object]) -> None:
         """Free what nobody will read, in slices: many clients may go at once, and each leave much."""
         if len(parts) > FREED_PARTS:
             if not self._waste:
-                self.jobs.soon(self._free)
+                self.loop.scheduler.submit(BACKGROUND, self._free)
             self._waste += parts
 
     def _free(self) -> None:
         del self._waste[-FREED_PARTS:]
         if self._waste:
-            self.jobs.soon(self._free)
+            self.loop.scheduler.submit(BACKGROUND, self._free)
 
     def deliver(self, done: Completion, response: Parts) -> None:
         """Give the long response to a write, which has been done."""
-        _ReadyResponse(self, done, response, _NO_ROOM_BEHIND_WRITE).begin()
+        _ReadyResponse(self, done, response, written=True).begin()
 
     def give(self, done: Completion, fields: list[bytes]) -> None:
         """Give a response, perhaps a long one, whose fields are there."""
         response = Parts(MESSAGE_MAX)
         for part in fields:
             response.add(part)
-        _ReadyResponse(self, done, response, NO_ROOM).begin()
+        _ReadyResponse(self, done, response, written=False).begin()
 
 
 class Response(Job):
     """A response in the making: `gather` until it is whole or may begin to leave, then send it."""
 
     def __init__(self, shared: Responses, request: object, done: Completion, begun_ns: int, start_ns: int) -> None:
-        self.asker = done.peer() if isinstance(done, ServerCall) else ""
+        self.client = done.peer() if isinstance(done, ServerCall) else ""
         self.shared = shared
         self.request = request
         self.done = done
@@ -105,7 +97,7 @@ class Response(Job):
         self.parts: deque[bytes] = deque()
         self.length = 0  # of the whole response, as far as it is known
         self.length_max = MESSAGE_MAX
-        self.short = min(self.portion, SHORT_BYTES)
+        self.short = min(self.portion, SHORT_RESPONSE_BYTES)
         self.needed = 0  # bytes
         self.held = 0  # what is `needed` beyond `short`, of the memory for all
         self.whole = True  # what was gathered is all of it, when `gather` has come to the end
@@ -113,17 +105,17 @@ class Response(Job):
         self._joined: BytesIO | None = None  # of a response that must be whole, as far as it is
 
     def begin(self) -> None:
-        """Do the first steps now, for AT_ONCE_NS, and the others when their turn comes.
+        """Do the first steps now, for STEP_NS, and the others when their turn comes.
 
         While there are jobs one step must do: many clients may ask for much together.
         """
-        end_ns = self.start_ns + AT_ONCE_NS
+        end_ns = self.start_ns + STEP_NS
         try:
-            for _ in range(1 if self.shared.jobs.busy() else AT_ONCE_STEPS):
+            for _ in range(1 if self.shared.loop.scheduler.busy() else AT_ONCE_STEPS):
                 state = self.step()
-                if state == OVER:
+                if state == DONE:
                     return
-                if state == CROWDED or self.shared.loop.monotonic_ns() >= end_ns:
+                if state == BLOCKED or self.shared.loop.monotonic_ns() >= end_ns:
                     break
         except (CorruptError, OSError):
             raise
@@ -131,21 +123,21 @@ class Response(Job):
             self.broke(error)
             return
         self.pause()
-        self.shared.jobs.add(self)
+        self.shared.loop.scheduler.add(self)
 
     def step(self) -> int:
         """Go on."""
         call = self.call
         if call is not None and call.ended:
             self.close()
-            return OVER
+            return DONE
         try:
             if self._joined is not None:
                 return self._join(self._joined)
             if self.sending and call is not None:
                 return self._send(call)
-            if call is not None and call.crowded():
-                return CROWDED
+            if call is not None and call.backpressured():
+                return BLOCKED
             if not self.gather():
                 return MORE
             return self._answer()
@@ -155,7 +147,7 @@ class Response(Job):
                 self.shared.answered(self.request, False, self.begun_ns)
             self.close()
             self.done.fail(error)
-            return OVER
+            return DONE
 
     def broke(self, error: Exception) -> None:
         self.close()
@@ -168,12 +160,12 @@ class Response(Job):
     def take(self, size: int) -> None:
         """Hold so much memory. Raises RpcError when there is none."""
         if not self.hold(size, self.shared.memory.limit // 2):
-            raise NO_ROOM.with_traceback(None)
+            raise self.shared.memory.reject()
 
     def hold(self, size: int, share: int) -> bool:
-        """Hold so much memory if there is room, and the asker has no more than his share then."""
+        """Hold so much memory if there is room, and the client stays within its share."""
         more = max(0, self.needed + size - self.short) - self.held
-        if more > 0 and not self.shared.memory.take(self.asker, more, share):
+        if more > 0 and not self.shared.memory.take(self.client, more, share):
             return False
         self.needed += size
         self.held += more
@@ -185,7 +177,7 @@ class Response(Job):
         less = self.held - max(0, self.needed - self.short)
         if less > 0:
             self.held -= less
-            self.shared.memory.give(self.asker, less)
+            self.shared.memory.give(self.client, less)
 
     def close(self) -> None:
         """Let go of everything."""
@@ -221,7 +213,7 @@ class Response(Job):
             if self.length_max < MESSAGE_MAX:  # only of a write's response
                 text = (
                     f"etcdserver: the write is done, but its response of {self.length} bytes is longer than "
-                    f"--max-response-memory-bytes ({self.length_max}); read in ranges with a limit"
+                    f'the memory budget "responses" ({self.length_max} bytes); read in ranges with a limit'
                 )
             raise RpcError(RESOURCE_EXHAUSTED, text)
         if self.call is None or (self.whole and self.length <= self.portion):
@@ -229,7 +221,7 @@ class Response(Job):
                 self._joined = BytesIO()
                 return MORE
             self._complete(b"".join(self.parts))
-            return OVER
+            return DONE
         self.sending = True
         self.pause()
         self.call.start_response(self.length)
@@ -245,21 +237,21 @@ class Response(Job):
         if self.parts:
             return MORE
         self._complete(joined.getvalue())
-        return OVER
+        return DONE
 
     def _complete(self, response: bytes) -> None:
         held = self.held
         self.close()
         self.done.complete(response)
         if held > 0 and isinstance(self.done, ServerCall):
-            self.shared.keep(self.done, self.asker, held)
+            self.shared.keep(self.done, self.client, held)
 
     def _send(self, call: ServerCall) -> int:
         """Send a part, unless the client has enough to read."""
         if call.queued_bytes() >= self.portion:
             call.on_drain = self._resume
             call.on_end = self.close
-            return OVER
+            return DONE
         size = 0
         parts: list[bytes] = []
         while self.parts and size < self.portion:
@@ -274,7 +266,7 @@ class Response(Job):
             if rest is None:
                 self.close()
                 call.end_response()
-                return OVER
+                return DONE
             call.send_part(rest)
         return MORE
 
@@ -284,19 +276,20 @@ class Response(Job):
         if call is not None:
             call.on_drain = None
             call.on_end = None
-            self.shared.jobs.add(self)
+            self.shared.loop.scheduler.add(self)
 
 
 class _ReadyResponse(Response):
     """A long response that is complete from the beginning."""
 
-    def __init__(self, shared: Responses, done: Completion, response: Parts, no_room: RpcError) -> None:
+    def __init__(self, shared: Responses, done: Completion, response: Parts, written: bool) -> None:
         now_ns = shared.loop.monotonic_ns()
         super().__init__(shared, None, done, now_ns, now_ns)
         self.parts.extend(response.parts)
         self.length = response.length
         self.length_max = response.length_max
-        self._no_room = None if self.hold(response.length, shared.memory.limit) else no_room
+        self._written = written
+        self._fits = self.hold(response.length, shared.memory.limit)
 
     def note(self) -> None:
         """It is no read, or not one that counts."""
@@ -306,6 +299,7 @@ class _ReadyResponse(Response):
 
     def gather(self) -> bool:
         """There is nothing to gather."""
-        if self._no_room is not None:
-            raise self._no_room.with_traceback(None)
+        if not self._fits:
+            error = self.shared.memory.reject()
+            raise RpcError(error.code, f"{error.text}; the write is done") if self._written else error
         return True

@@ -65,7 +65,7 @@ class StateMachine:
         self.unfinished: _Unfinished | None = None
         self.part_keys = config.write_part_keys
         self._request_max = config.max_request_bytes
-        self._response_max = min(MESSAGE_MAX, max(WHOLE_BYTES, config.max_response_memory_bytes))
+        self._response_max = min(MESSAGE_MAX, max(WHOLE_BYTES, config.budgets().responses.limit))
 
     def put(self, request: pb.PutRequest) -> bytes:
         """Execute a put. Raises CORRUPT, NO_SPACE, what auth says, LEASE_NOT_FOUND, KEY_NOT_FOUND."""

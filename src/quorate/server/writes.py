@@ -58,7 +58,6 @@ class LeaseRevocation(Write):
         self._unsorted = list(lease.keys)
         self._runs: list[list[bytes]] = []
         self._keys: Iterator[bytes] = iter(())
-        self._next: list[bytes] = []  # of them, which are still there
 
     def step(self, limit: int) -> int:
         """Sort keys, then delete them, then the lease."""
@@ -68,9 +67,9 @@ class LeaseRevocation(Write):
             if self._unsorted:
                 return len(self._unsorted)
             self._keys = merge(*self._runs)
-        keys = self._next + list(islice(self._keys, max(0, limit - len(self._next))))
-        self._next = keys[self._txn.delete_each(keys) :]
-        if self._next or len(keys) >= limit:
+        keys = list(islice(self._keys, limit))
+        self._txn.delete_each(keys)
+        if len(keys) >= limit:
             return 1
         self._lessor.revoke(self._lease.id)
         return 0

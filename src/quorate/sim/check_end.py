@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from quorate.mvcc.watcher import FROM_KEY
+from quorate.mvcc.watch.watcher import FROM_KEY
 from quorate.ports import NullLog
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.proto.rpc_pb2 import RangeRequest

@@ -88,6 +88,7 @@ class NodeLoop(Loop):
 
     def __init__(self, clock: Clock, rng: random.Random, on_stop: Callable[[BaseException], None]) -> None:
         """`on_stop` gets what ended the process: a PowerCut in the midst of a disk operation, or a fatal error."""
+        super().__init__()
         self.clock = clock
         self.rng = rng
         self.wall_offset_ns = 0

@@ -24,7 +24,7 @@ NEMESES: Final = (
 MAX_LEARNERS: Final = 2
 RANGE_PART_ROWS: Final = 3  # lists are longer, and so take many steps
 WRITE_PART_KEYS: Final = 2  # so do deletions of all keys, and transactions
-WATCH_PART_EVENTS: Final = 15  # a change is told to two watchers at once, and then to the others
+WATCH_STEP_COST: Final = 15  # two watchers get a change at once; the others read it from the history
 BUILD_STEPS: Final = 5  # and so do most commits of the database
 
 
@@ -95,7 +95,7 @@ class Plan:
             sync_inline_ns=self.sync_inline_ns,
             range_part_rows=RANGE_PART_ROWS,
             write_part_keys=WRITE_PART_KEYS,
-            watch_part_events=WATCH_PART_EVENTS,
+            watch_step_cost=WATCH_STEP_COST,
         )
 
     def snapshot_count_at(self, start: int, rng: random.Random) -> int:

@@ -18,14 +18,14 @@ from quorate.peer.network import Network
 from quorate.peer.versions import Identity
 from quorate.peer.web import PeerWeb
 from quorate.raft.types import Message
+from quorate.sched.limits import Limits
 from quorate.server.core import Server
 from quorate.server.parts import ServerParts
 from quorate.sim.node import Node
 from quorate.sim.world import World
 from quorate.units import MILLISECOND, SECOND
-from quorate.wire.endpoint import Endpoint
+from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.web import FunctionHandler, HttpReply, HttpRequest
 
 _AGAIN_NS: Final = 200 * MILLISECOND  # until what was lost is sent again

@@ -16,6 +16,7 @@ from mypy_extensions import mypyc_attr
 from quorate.errors import CorruptError
 from quorate.measure import DEFRAG_SECONDS, HASH_SECONDS, SNAPSHOT_SECONDS, Histogram
 from quorate.ports import Disk, Log, Loop
+from quorate.sched.scheduler import CLIENT
 from quorate.storage.batch import Batch
 from quorate.storage.batched_db import BackendOptions, BatchedDb, open_db
 from quorate.storage.bolt.db import Db
@@ -232,4 +233,4 @@ class _HashRun:
         except CorruptError as error:
             self._loop.fatal(error)
             return
-        self._loop.soon(self._run)
+        self._loop.scheduler.submit(CLIENT, self._run)

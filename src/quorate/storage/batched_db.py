@@ -23,6 +23,8 @@ from mypy_extensions import mypyc_attr
 from quorate.errors import CorruptError
 from quorate.measure import DISK_SECONDS, Histogram
 from quorate.ports import Disk, Log, Loop, Timer
+from quorate.sched.limits import JOB_SLICE_NS
+from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.batch import Batch, first_beyond, merge, overlay
 from quorate.storage.bolt.db import Db
 from quorate.storage.bolt.tx import Commit, ReadTx
@@ -33,7 +35,6 @@ from quorate.storage.view import ReadView
 
 BATCH_INTERVAL_NS: Final = 100_000_000
 BATCH_LIMIT: Final = 10_000
-SLICE_NS: Final = 2_000_000  # of building pages; more when more was written meanwhile than a batch should hold
 
 _CALLER: Final = "backend/backend.go"
 _NEVER: Final = 1 << 60
@@ -73,7 +74,6 @@ class BatchedDb:
         """Open the file at `path`, or make it; wait while another process has it. Raises CorruptError, OSError."""
         self.before_commit: Callable[[], None] | None = None
         self.on_freeze: Callable[[Batch], None] | None = None  # gets what the next commit changes
-        self.in_turn: Callable[[Callable[[], None]], None] = loop.soon  # makes the steps of what takes long
         self.path: str = path
         self.adopting: bool = False  # another member's database, which takes the place of this one
         self.commits: int = 0
@@ -324,8 +324,8 @@ class BatchedDb:
         if self._builder is None or self._stopped:
             return  # it was built at once, or will never be
         behind = self._pending // max(1, self.options.batch_limit)
-        if self._build_for(self.options.build_steps, SLICE_NS * (1 + behind)):
-            self.in_turn(self._build)
+        if self._build_for(self.options.build_steps, JOB_SLICE_NS * (1 + behind)):  # longer if writes outpace commits
+            self._loop.scheduler.submit(BACKGROUND, self._build)
 
     def _build_for(self, steps: int, slice_ns: int) -> bool:
         """Build for so long; tell whether there is more to build."""
@@ -454,7 +454,7 @@ class _OldBatch:
     def shrink(self) -> None:
         """Take a part away, and go on until nothing is left."""
         if self._batch.shrink(_FREED):
-            self._loop.soon(self.shrink)
+            self._loop.scheduler.submit(BACKGROUND, self.shrink)
 
 
 def open_db(disk: Disk, path: str, log: Log, unsafe_no_fsync: bool, search: bool = True) -> Db:

@@ -10,7 +10,7 @@ goes on, in passes:
     last pass  the same with commits held back, as soon as a pass was short; writes go on, in the batch
 
 Then the copy is synced, renamed to `db`, the directory synced, and the backend goes on with it and lets commits begin
-again. No call waits for the disk; slices of pass 1 are sized to take about SLICE_NS, and there are pauses between them.
+again. No call waits for the disk; slices of pass 1 are sized to take about STEP_NS, and there are pauses between them.
 
 Crashes. Up to the rename nothing refers to the copy; it is removed at the next start. Whichever of the two files a
 crash during the rename leaves under the name `db` has everything that was ever committed, because nothing is committed
@@ -33,6 +33,8 @@ from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.ports import LOCK_FLOCK, Disk, File, Log, Loop
+from quorate.sched.limits import STEP_NS
+from quorate.sched.scheduler import BACKGROUND, CONSENSUS
 from quorate.storage.batch import Batch
 from quorate.storage.batched_db import BatchedDb
 from quorate.storage.bolt.compact import DenseCopy
@@ -47,7 +49,6 @@ from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 from quorate.units import db_sizes, human_bytes
 
-SLICE_NS: Final = 1_000_000
 SLICE_PAIRS_MIN: Final = 16
 SLICE_BYTES: Final = 512 * 1024
 SYNC_BYTES: Final = 4 << 20  # of the copy that may lie unwritten: the member's own syncs wait behind its
@@ -185,7 +186,7 @@ class Defragmentation:
             self._dense_copy = None
             self._work(self._open_copy, self._opened)
             return
-        if self._loop.monotonic_ns() - self._slice_ns > SLICE_NS:
+        if self._loop.monotonic_ns() - self._slice_ns > STEP_NS:
             self._slice_pairs = max(SLICE_PAIRS_MIN, self._slice_pairs // 2)
         else:
             self._slice_pairs = min(self._slice_pairs_max, self._slice_pairs * 2)
@@ -297,9 +298,9 @@ class Defragmentation:
         if self._scan is None and self._changed is None:
             self._end_pass()
         elif self._last:
-            self._loop.soon(self._slice)
+            self._loop.scheduler.submit(CONSENSUS, self._slice)  # commits wait for the last pass
         else:
-            self._loop.later(PAUSE_NS, self._slice)
+            self._loop.later(PAUSE_NS, lambda: self._loop.scheduler.submit(BACKGROUND, self._slice))
 
     def _end_pass(self) -> None:
         self._close_view()

@@ -15,14 +15,15 @@ from __future__ import annotations
 from quorate import errors
 from quorate.errors import RpcError
 from quorate.hints import Callable, deque
+from quorate.sched.limits import Limits
 from quorate.wire import frames, grpc
 from quorate.wire.deframe import GrpcStream
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.flow import Stream
 from quorate.wire.frames import Http2Error
 from quorate.wire.grpc import PREFIX_BYTES
 from quorate.wire.headers import Field, encode_field, encode_fields
 from quorate.wire.http2 import Connection
-from quorate.wire.limits import Limits, TransportStats
 
 OnHeaders = Callable[[list[Field]], None]
 OnMessage = Callable[[bytes], None]

@@ -1,18 +1,18 @@
-"""What a peer may cost us: memory that it makes us hold, frames that bring nothing, and time.
+"""Limits on what an HTTP/2 peer can cost: memory for its requests, control frames, and unfinished frames.
 
-Bounds a connection: half-received messages and what waits to be served (`hold`), token buckets for frames that cost us
-and bring nothing (`charge`), and time limits for what has been begun and for what nobody reads (`tick`). When all
-connections together hold or queue too much, those that use more than their share are refused or cut off.
+`hold` charges partly received and queued requests to the budget, `charge` takes control frames from a token bucket, and
+`tick` enforces the time limits.
 """
 
 from __future__ import annotations
 
 from quorate.hints import Callable, Final
+from quorate.sched.limits import Limits
 from quorate.units import SECOND
 from quorate.wire import frames
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.flow import FlowControl, Stream
 from quorate.wire.frames import Http2Error
-from quorate.wire.limits import Limits, TransportStats
 
 KEEPALIVE_PING: Final = b"keepaliv"
 IDLE_PING_NS: Final = 2 * 3600 * SECOND  # grpc-go: defaultPingTimeout, without calls
@@ -26,7 +26,7 @@ class Defence(FlowControl):
         self.clock = clock
         self.held_bytes = 0  # what all streams hold, see Stream.held
         self.opened = 0  # calls that the peer has begun
-        self._excused = 0  # how many frames and calls have been set against control frames
+        self._excused = 0  # control frames that were free, because of calls and responses
         self._controls = Bucket(limits.control_burst, limits.controls_per_second, clock)
         self._resets = Bucket(limits.reset_burst, limits.resets_per_second, clock)
         self._settled = False  # the peer's first SETTINGS have come
@@ -50,30 +50,25 @@ class Defence(FlowControl):
         """Count bytes that a stream keeps; False when the connection's budget is spent."""
         stream.held += size
         self.held_bytes += size
-        self.stats.held_bytes += size
+        self.stats.requests.used += size
         limits = self.limits
-        if self.stats.held_bytes > limits.max_total_held_bytes:
-            return self.held_bytes <= limits.share_bytes + limits.max_receive_bytes
+        if self.stats.requests.exhausted():
+            return self.held_bytes <= limits.reserve_bytes + limits.max_receive_bytes
         return self.held_bytes <= limits.max_assembly_bytes
 
     def release(self, stream: Stream) -> None:
         """The stream keeps nothing any more."""
         self.held_bytes -= stream.held
-        self.stats.held_bytes -= stream.held
+        self.stats.requests.used -= stream.held
         stream.held = 0
 
     # Frames
 
     def charge(self, count: int = 1) -> None:
-        """Charge a frame that brings nothing, or as much as so many of them. Raises Http2Error when they are too many.
-
-        Every call that the peer began and every frame that we sent excuses two: the window updates that come with it.
-        """
-        if self._controls.tokens < count:
-            useful = self.sent_frames + self.opened
-            self._controls.give(2 * (useful - self._excused))
-            self._excused = useful
-        if not self._controls.take(count):
+        """Charge control frames, beyond those that calls and responses account for. Raises Http2Error."""
+        if count == 1 and self._excused < self.limits.controls_per_frame * self.sent_frames + 2 * self.opened:
+            self._excused += 1
+        elif not self._controls.take(count):
             raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many control frames")
 
     def charge_reset(self) -> None:
@@ -105,8 +100,9 @@ class Defence(FlowControl):
             elif now_ns - self._partial_ns > self.limits.partial_ns:
                 self.fail(frames.ENHANCE_YOUR_CALM, "unfinished frame")
                 return
-        if self.is_stuck(now_ns):
-            self.fail(frames.ENHANCE_YOUR_CALM, "replies are not read")
+        reason = self.eviction(now_ns)
+        if reason:
+            self.fail(frames.ENHANCE_YOUR_CALM, reason)
             return
         self._keep_alive(now_ns)
 
@@ -153,10 +149,6 @@ class Bucket:
         self.per_second = per_second
         self.clock = clock
         self.filled_ns = clock()
-
-    def give(self, count: int) -> None:
-        """Put tokens back for work that excuses later ones."""
-        self.tokens = min(self.burst, self.tokens + count)
 
     def take(self, count: int = 1) -> bool:
         """Take tokens; False when the peer has overdrawn."""

@@ -27,7 +27,6 @@ class GrpcStream(Stream):
     def __init__(self, conn: Connection, stream_id: int, max_message_bytes: int) -> None:
         super().__init__(stream_id, conn.limits.stream_window, conn.peer_window)
         self.conn = conn
-        self.behind = False
         self.gzip = False  # messages with the compressed flag are gzip; else they are an error
         self._max_message_bytes = max_message_bytes
         self._buffer: bytearray | None = None
@@ -110,7 +109,7 @@ class GrpcStream(Stream):
             self.conn.charge()
         if not self.conn.hold(self, len(chunk)):
             self._buffer = None
-            self.broken(grpc.OUT_OF_BUDGET)
+            self.broken(self.conn.stats.requests.reject())
             return
         if len(buffer) < self._need:
             return

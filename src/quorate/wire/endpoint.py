@@ -3,11 +3,28 @@
 from __future__ import annotations
 
 from quorate.hints import Callable, Final
-from quorate.wire.limits import Limits, TransportStats
+from quorate.sched.budget import Budget, Budgets
+from quorate.sched.limits import Limits
 
 UNUSED: Final = 0  # nothing was ever asked for
 IDLE: Final = 1
 BUSY: Final = 2  # something is under way
+
+
+class TransportStats:
+    """What the connections of a listener share. Byte counts are of message payloads, as in etcd's metrics."""
+
+    def __init__(self, budgets: Budgets | None = None) -> None:
+        """Without a member's `budgets`, these connections have their own."""
+        budgets = budgets or Budgets()
+        self.requests = budgets.requests
+        self.unsent = budgets.unsent
+        self.received_bytes = 0
+        self.sent_bytes = 0
+        self.connections = 0
+        self.goaways = 0  # connections closed for a violation
+        self.handler_errors = 0
+        self.late = False  # the iteration's deadline has passed: further input waits for the next iteration
 
 
 class Endpoint:
@@ -89,50 +106,41 @@ class Endpoint:
 
 
 class Sender(Endpoint):
-    """An endpoint that counts what its peer leaves unread: who has more than a share must wait when all have much."""
+    """An endpoint that counts what its peer has not read."""
 
     def __init__(self, limits: Limits, stats: TransportStats) -> None:
         super().__init__()
         self.limits = limits
         self.stats = stats
-        self.queued_bytes = 0  # that wait for the peer
-        self.unread_bytes = 0  # of the pieces that these belong to: whoever leaves one byte of a megabyte holds it all
-        self.moved = 0  # how many of these have gone out since `is_stuck` looked
-        self._stalled_ns = 0  # since when next to nothing of them has; 0 = it goes
+        self.queued_bytes = 0
+        self.unread_bytes = 0  # of the pieces that these belong to: one unread byte keeps its whole piece in memory
+        self.moved = 0  # bytes sent from the queues since `_stalled_ns`
+        self._stalled_ns = 0
 
     def backlog(self) -> int:
         """Return how many bytes wait to be sent."""
         return self.queued_bytes
 
-    def is_full(self) -> bool:
-        """Tell whether the peer leaves unread what it may, or more than its share of what all may."""
-        limits = self.limits
-        if self.queued_bytes > limits.max_queued_bytes:
-            return True
-        return self.stats.queued_bytes > limits.max_total_queued_bytes and self.unread_bytes > self.share()
+    def over_budget(self) -> bool:
+        """Tell whether the budget for unsent responses is exhausted, and this peer holds more than its reserve."""
+        return self.stats.unsent.exhausted() and self._over_reserve()
 
-    def share(self) -> int:
-        """Return how much a peer may leave unread whatever the others do."""
-        limits = self.limits
-        return min(limits.share_bytes, limits.max_total_queued_bytes // max(self.stats.connections, 1))
+    def _over_reserve(self) -> bool:
+        return self.unread_bytes > min(
+            self.limits.reserve_bytes, self.stats.unsent.limit // (self.stats.connections or 1)
+        )
 
-    def is_crowded(self) -> bool:
-        """Tell whether the peer should be sent nothing that can wait.
+    def exhausted_budget(self) -> Budget | None:
+        """Return an exhausted budget that unread data of this peer is charged to, if there is one."""
+        raise NotImplementedError
 
-        When all together leave unread twice what they may, nobody gets more until they read or are cut off: one message
-        for each, however little it leaves unread, would be too much.
-        """
-        return self.is_full() or self.stats.queued_bytes > 2 * self.limits.max_total_queued_bytes
-
-    def is_stuck(self, now_ns: int) -> bool:
-        """Tell whether the peer takes next to nothing while too much waits for all peers together."""
-        limits = self.limits
-        if self.queued_bytes == 0:
-            self._stalled_ns = 0
-            return False
-        if self.moved >= limits.stall_bytes or self._stalled_ns == 0:
+    def eviction(self, now_ns: int) -> str:
+        """Return the reason to disconnect a peer that has stopped reading and holds an exhausted budget, or ""."""
+        if self.queued_bytes == 0 or self.moved >= self.limits.stall_bytes or self._stalled_ns == 0:
             self.moved = 0
-            self._stalled_ns = now_ns
-            return False
-        crowded = self.stats.queued_bytes > limits.max_total_queued_bytes // 2
-        return crowded and self.unread_bytes > self.share() and now_ns - self._stalled_ns > limits.stall_ns
+            self._stalled_ns = now_ns if self.queued_bytes else 0
+        elif now_ns - self._stalled_ns > self.limits.stall_ns and self._over_reserve():
+            budget = self.exhausted_budget()
+            if budget is not None:
+                return f"responses are not read: {budget.reject().text}"
+        return ""

@@ -5,8 +5,7 @@ nobody waits; else it queues with its stream, and `pump` takes one frame a strea
 never wait. So the output is bounded by `Limits.output_high_bytes` plus small frames, and what a slow peer costs shows
 in `queued` of its streams.
 
-What many streams are to send waits once: their queues refer to the same `Piece`, which is copied frame by frame as the
-frames leave, and counts once in what all peers leave unread.
+Streams that send the same bytes refer to the same `Piece`, which is copied frame by frame and charged once.
 
 Invariants: `queued` is the sum of the bytes in `queue` not yet sent; a stream is in `ring` once when `in_ring` is set;
 a stream with bytes to send and an open window is in `ring`.
@@ -17,11 +16,12 @@ The windows that we grant are opened again when half of them is used, unless the
 from __future__ import annotations
 
 from quorate.hints import Final, deque
+from quorate.sched.budget import Budget
+from quorate.sched.limits import Limits
 from quorate.wire import frames
-from quorate.wire.endpoint import Sender
+from quorate.wire.endpoint import Sender, TransportStats
 from quorate.wire.frames import Http2Error
 from quorate.wire.headers import EMPTY_TABLE
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.pieces import Piece, PieceQueue
 
 LEFT_MAX: Final = 100  # streams in the ring that have nothing to send any more
@@ -42,6 +42,7 @@ class Stream:
         self.send_window = send_window  # may become negative (RFC 9113, 6.9.2)
         self.paused = False  # the receiver wants no more window granted, and no messages
         self.sated = False  # it wants no more window granted, and takes what still comes
+        self.behind = False  # it has received messages that wait for the next iteration
         self.held = 0  # received bytes that the stream keeps; counted against Limits.max_assembly_bytes
         self.deadline_ns = 0  # 0 = none
         self.queue: PieceQueue | None = None
@@ -102,6 +103,25 @@ class FlowControl(Sender):
         self._control_bytes = 0
         self._ring: deque[Stream] = deque()
         self._left = 0  # how many in the ring have nothing to send
+        self._backlogged = 0  # streams with queued bytes
+
+    def backpressured(self, stream: Stream) -> bool:
+        """Tell whether a stream should wait before it produces more.
+
+        A stream without a backlog of its own waits only if several others have one, and then only if it could not send
+        right away or the member's budget is exhausted.
+        """
+        if self.queued_bytes == 0 or (stream.queued == 0 and self._backlogged <= self.limits.free_streams):
+            return False
+        return self.over_budget() or (self.queued_bytes > self.limits.max_queued_bytes and not self.can_send(stream, 1))
+
+    def exhausted_budget(self) -> Budget | None:
+        """Return an exhausted budget that unread data of this peer is charged to, if there is one."""
+        for stream in self.streams.values():
+            budget = stream.queue.exhausted_budget() if stream.queue is not None else None
+            if budget is not None:
+                return budget
+        return None
 
     def take_output(self) -> bytes:
         """Return everything queued; the caller must write it. What waited for room in the output moves up."""
@@ -173,8 +193,9 @@ class FlowControl(Sender):
         if queue is None:
             queue = PieceQueue()
             stream.queue = queue
-        queue.put(piece, self.stats)
-        size = piece.size
+        queue.put(piece, self.stats.unsent)
+        size = len(piece.data)
+        self._backlogged += stream.queued == 0
         self.unread_bytes += size
         stream.queued += size
         self.queued_bytes += size
@@ -225,6 +246,7 @@ class FlowControl(Sender):
         size = min(stream.send_window, self.send_window, self.peer_frame_bytes, stream.queued)
         stream.queued -= size
         self.queued_bytes -= size
+        self._backlogged -= stream.queued == 0
         self.moved += size
         stream.send_window -= size
         self.send_window -= size
@@ -244,6 +266,7 @@ class FlowControl(Sender):
             queue.clear()
             self.queued_bytes -= stream.queued
             stream.queued = 0
+            self._backlogged -= 1
             if stream.in_ring:
                 self._left += 1
                 if self._left > LEFT_MAX and self._left > len(self._ring) // 2:

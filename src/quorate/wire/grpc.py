@@ -29,7 +29,6 @@ SECOND_MESSAGE: Final = RpcError(
 )
 NO_UNARY_MESSAGE: Final = RpcError(errors.UNKNOWN, "EOF")
 IDENTITY_COMPRESSED: Final = RpcError(errors.INTERNAL, "grpc: compressed flag set with identity or empty encoding")
-OUT_OF_BUDGET: Final = RpcError(errors.RESOURCE_EXHAUSTED, "grpc: too many unfinished messages on the connection")
 TRUNCATED: Final = RpcError(errors.UNKNOWN, "unexpected EOF")
 
 MAX_TIMEOUT_NS: Final = 2**63 - 1

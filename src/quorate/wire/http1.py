@@ -5,7 +5,7 @@ h11 parses heads and frames replies; this adds limits of header and body, time l
 complete and taken: so a client gets one reply a turn, and none while it does not read. What takes longer than
 `slice_ns` to parse goes on in the next turn.
 
-Left out: upgrades (a request for h2c or a websocket is answered as a plain one).
+A handler can `upgrade` the connection; everything that follows is then a streamed body in each direction.
 """
 
 from __future__ import annotations
@@ -16,15 +16,17 @@ from typing import Any, Final
 
 import h11
 
+from quorate.sched.limits import Limits
 from quorate.wire import endpoint
 from quorate.wire.chunks import ChunkReader
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import ENTRY_OVERHEAD
 from quorate.wire.http1reply import Http1Output, Http1Reply
-from quorate.wire.limits import Limits, TransportStats
-from quorate.wire.web import DEFAULT_LIMIT, STATUS_TEXTS, STREAMED, HttpHandler, HttpRequest
+from quorate.wire.web import DEFAULT_LIMIT, STATUS_TEXTS, STREAMED, Field, HttpHandler, HttpRequest
 
 BLANK_LINE: Final = re.compile(rb"\n\r?\n")
 LAST_CHUNK: Final = b"0\r\n\r\n"
+UPGRADED_STEP_BYTES: Final = 2048  # between two looks at the clock; this can be 300 WebSocket frames
 
 IDLE: Final = 0  # between requests
 HEADER: Final = 1  # a request has begun
@@ -115,9 +117,10 @@ class Http1Connection(Http1Output):
         """Close what has idled or dawdled too long."""
         if self.closed:
             return
-        if self.is_stuck(now_ns):
+        reason = self.eviction(now_ns)
+        if reason:
             self.drop_output()
-            self.shut("replies are not read")
+            self.shut(reason)
             return
         if self._state == ANSWERING:
             if self._eof:
@@ -138,7 +141,7 @@ class Http1Connection(Http1Output):
 
     def worth(self) -> int:
         """Return what closing would cost the client."""
-        if self._state == ANSWERING or self._behind:
+        if self._state == ANSWERING or self._behind or (self._reply is not None and self._reply.started):
             return endpoint.BUSY
         return endpoint.IDLE if self._served else endpoint.UNUSED
 
@@ -187,6 +190,11 @@ class Http1Connection(Http1Output):
     def _read_body(self) -> bool:
         """Take a part of the body; False when more must come first."""
         size = len(self._in)
+        if self.upgraded:
+            data = bytes(self._in[:UPGRADED_STEP_BYTES])
+            del self._in[:UPGRADED_STEP_BYTES]
+            self._take_body(data)
+            return True
         chunks = self._chunks
         if chunks is None:
             size = min(size, self._body_left)
@@ -283,14 +291,13 @@ class Http1Connection(Http1Output):
             self._refuse(413, "request body too large")
         else:
             self._body += data
-            self.stats.held_bytes += len(data)
-            limits = self.limits
-            share = limits.share_bytes + limits.max_receive_bytes
-            if self.stats.held_bytes > limits.max_total_held_bytes and len(self._body) > share:
-                self._refuse(503, "too many unfinished bodies")
+            self.stats.requests.used += len(data)
+            budget = self.stats.requests
+            if budget.exhausted() and len(self._body) > self.limits.reserve_bytes + self.limits.max_receive_bytes:
+                self._refuse(503, budget.reject().text)
 
     def _drop_body(self) -> None:
-        self.stats.held_bytes -= len(self._body)
+        self.stats.requests.used -= len(self._body)
         self._body = bytearray()
 
     def _complete(self) -> None:
@@ -314,7 +321,7 @@ class Http1Connection(Http1Output):
     def _refuse(self, status: int, text: str) -> None:
         """Answer in place of the handler if nothing has been sent, and close."""
         if self.h11.our_state in (h11.IDLE, h11.SEND_RESPONSE):
-            body = STATUS_TEXTS.get(status, b"Bad Request")
+            body = text.encode() if status == 503 else STATUS_TEXTS.get(status, b"Bad Request")
             headers = [(b"content-type", b"text/plain; charset=utf-8"), (b"connection", b"close")]
             response = h11.Response(
                 status_code=status,
@@ -331,8 +338,17 @@ class Http1Connection(Http1Output):
 
     # Out
 
+    def upgrade(self, headers: list[Field]) -> None:
+        """Switch to another protocol, from within the handler."""
+        super().upgrade(headers)
+        self._state = BODY
+        self._limit = STREAMED
+
     def send_end(self) -> None:
         """Complete the reply, and go on with what the client sent meanwhile."""
+        if self.upgraded:
+            self.shut("")
+            return
         self._send(h11.EndOfMessage())
         self._request = None
         self._reply = None

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 import h11
 
-from quorate.wire.endpoint import Sender
-from quorate.wire.limits import Limits, TransportStats
+from quorate.sched.budget import Budget
+from quorate.sched.limits import Limits
+from quorate.wire.endpoint import Sender, TransportStats
 from quorate.wire.pieces import Piece, PieceQueue
 from quorate.wire.web import STATUS_TEXTS, Field, HttpReply, HttpRequest
 
@@ -19,6 +21,7 @@ class Http1Output(Sender):
         super().__init__(limits, stats)
         self.h11 = h11.Connection(h11.SERVER)
         self.draining = False
+        self.upgraded = False  # the connection carries another protocol
         self.date: Callable[[], bytes] | None = None
         """Gives the value of the Date header."""
         self._out = PieceQueue()
@@ -36,6 +39,10 @@ class Http1Output(Sender):
         self._out.clear()
         self.queued_bytes = self.unread_bytes = 0
 
+    def exhausted_budget(self) -> Budget | None:
+        """Return an exhausted budget that unread data of this peer is charged to, if there is one."""
+        return self._out.exhausted_budget()
+
     def has_output(self) -> bool:
         """Tell whether `take_output` would give anything."""
         return self.queued_bytes > 0
@@ -46,8 +53,8 @@ class Http1Output(Sender):
             self._put(Piece(data))
 
     def _put(self, piece: Piece) -> None:
-        self._out.put(piece, self.stats)
-        self.queued_bytes += piece.size
+        self._out.put(piece, self.stats.unsent)
+        self.queued_bytes += len(piece.data)
         self.unread_bytes = self._out.size
         self.signal()
 
@@ -63,19 +70,27 @@ class Http1Output(Sender):
 
     def send_body(self, chunk: bytes) -> None:
         """Send body bytes."""
-        self._send(h11.Data(data=chunk))
+        if self.upgraded:
+            self.write(chunk)
+        else:
+            self._send(h11.Data(data=chunk))
 
-    def send_shared(self, piece: Piece) -> None:
-        """Send body bytes that are kept for others, too."""
-        self._send(h11.Data(data=piece.data), piece)
+    def send_pieces(self, pieces: list[Piece]) -> None:
+        """Send body bytes as one chunk, without copying them."""
+        body: Any = range(sum([len(piece.data) for piece in pieces]))  # a placeholder: h11 only needs the length
+        sender: Any = self.h11
+        for part in [body] if self.upgraded else sender.send_with_data_passthrough(h11.Data(data=body)):
+            for piece in pieces if part is body else [Piece(part)]:
+                self._put(piece)
 
-    def _send(self, event: h11.Event, shared: Piece | None = None) -> None:
+    def upgrade(self, headers: list[Field]) -> None:
+        """Send 101 Switching Protocols."""
+        self._send(h11.InformationalResponse(status_code=101, headers=headers, reason=STATUS_TEXTS[101]))
+        self.upgraded = True
+
+    def _send(self, event: h11.Event) -> None:
         try:
-            if shared is None:
-                self.write(self.h11.send(event))
-                return
-            for part in self.h11.send_with_data_passthrough(event) or ():
-                self._put(shared if part is shared.data else Piece(part))
+            self.write(self.h11.send(event))
         except h11.LocalProtocolError as error:
             # The handler gave a header or a length that cannot be sent.
             self.stats.handler_errors += 1
@@ -109,10 +124,15 @@ class Http1Reply(HttpReply):
         if self.started and not self.ended and chunk and not self._is_head:
             self._conn.send_body(chunk)
 
-    def write_shared(self, piece: Piece) -> None:
-        """Send more of the body that others get, too."""
+    def write_pieces(self, pieces: list[Piece]) -> None:
+        """Send more of the body as one chunk."""
         if self.started and not self.ended and not self._is_head:
-            self._conn.send_shared(piece)
+            self._conn.send_pieces(pieces)
+
+    def upgrade(self, headers: list[Field]) -> None:
+        """Switch to another protocol."""
+        self.started = True
+        self._conn.upgrade(headers)
 
     def end(self) -> None:
         """Complete the reply."""
@@ -132,6 +152,6 @@ class Http1Reply(HttpReply):
         """Return how many bytes wait for the client."""
         return self._conn.queued_bytes
 
-    def crowded(self) -> bool:
+    def backpressured(self) -> bool:
         """Tell whether the client should be sent nothing more until it reads."""
-        return self._conn.is_crowded()
+        return self._conn.over_budget()

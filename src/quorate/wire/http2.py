@@ -21,8 +21,10 @@ Left out: priorities (read and ignored), server push (refused), a dynamic table 
 from __future__ import annotations
 
 from quorate.hints import Callable, Final
+from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.defence import Defence
+from quorate.wire.endpoint import TransportStats
 from quorate.wire.flow import Stream
 from quorate.wire.frames import (
     DATA,
@@ -39,7 +41,6 @@ from quorate.wire.frames import (
     Http2Error,
 )
 from quorate.wire.headers import TABLE_SIZE, HeaderBlock, HeaderDecoder
-from quorate.wire.limits import Limits, TransportStats
 
 LOOK_FRAMES: Final = 8  # so many, or so many KiB of them, are handled between two looks at the clock
 MUCH_BYTES: Final = 8 << 10  # in one read
@@ -333,7 +334,7 @@ class Connection(Defence):
             self.received_headers(stream_id, block, ended)
             return
         self._block = HeaderBlock(stream_id, ended, block)
-        self.stats.held_bytes += len(block)
+        self.stats.requests.used += len(block)
 
     def received_headers(self, stream_id: int, block: bytes, ended: bool) -> None:
         """Take a whole header block."""
@@ -345,10 +346,9 @@ class Connection(Defence):
             raise Http2Error(frames.PROTOCOL_ERROR, "CONTINUATION without HEADERS")
         block.parts.append(payload)
         block.size += len(payload)
-        self.stats.held_bytes += len(payload)
+        self.stats.requests.used += len(payload)
         limits = self.limits
-        crowded = self.stats.held_bytes > limits.max_total_held_bytes
-        most = limits.max_header_list_bytes if crowded else limits.max_header_block_bytes
+        most = limits.max_header_list_bytes if self.stats.requests.exhausted() else limits.max_header_block_bytes
         if block.size > most or len(block.parts) > limits.max_continuations:
             raise Http2Error(frames.ENHANCE_YOUR_CALM, "header block too large")
         if flags & FLAG_END_HEADERS:
@@ -357,7 +357,7 @@ class Connection(Defence):
 
     def _drop_block(self) -> None:
         if self._block is not None:
-            self.stats.held_bytes -= self._block.size
+            self.stats.requests.used -= self._block.size
             self._block = None
 
     def _other(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:

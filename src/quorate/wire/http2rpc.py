@@ -7,10 +7,10 @@ blocks and the message: HEADERS, DATA, trailers.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from quorate import errors
 from quorate.errors import RpcError
+from quorate.sched.limits import BACKLOG_BYTES, COUNTED_REQUEST_BYTES
 from quorate.wire import frames, grpc
 from quorate.wire.deframe import LONG_BYTES, GrpcStream
 from quorate.wire.grpc import OK_TRAILERS, OK_TRAILERS_PREFIX, PREFIX_BYTES
@@ -18,9 +18,6 @@ from quorate.wire.http2 import Connection
 from quorate.wire.pieces import Piece
 from quorate.wire.request import RequestHead
 from quorate.wire.rpc import Method, ServerCall, StreamHandler
-
-PORTION_BYTES: Final = 1 << 20  # of a response that leaves while it is made: so much that the steps cost little
-HELD_BYTES: Final = 16 << 10  # a request of so many counts as held until its call is over
 
 
 class RpcStream(GrpcStream):
@@ -72,7 +69,8 @@ class RpcStream(GrpcStream):
                 self.broken(grpc.SECOND_MESSAGE)
                 return
             self.asked = True
-            if len(message) >= HELD_BYTES and method.kind == "server_stream" and not self._afford(len(message)):
+            counted = len(message) >= COUNTED_REQUEST_BYTES and method.kind == "server_stream"
+            if counted and not self._afford(len(message)):
                 return
             method.received += 1
             if call.on_message is not None:
@@ -99,7 +97,7 @@ class RpcStream(GrpcStream):
         call = self.call
         if unary is None or call is None:
             return
-        if len(message) >= HELD_BYTES and not self._afford(len(message)):
+        if len(message) >= COUNTED_REQUEST_BYTES and not self._afford(len(message)):
             return
         try:
             unary(call, message)
@@ -115,7 +113,7 @@ class RpcStream(GrpcStream):
 
     def unaffordable(self) -> None:
         """End the call, for too much waits already."""
-        self.broken(grpc.OUT_OF_BUDGET)
+        self.broken(self.conn.stats.requests.reject())
 
     def half_closed(self) -> None:
         """Tell a streaming service; where a method takes one message, it must have come."""
@@ -312,7 +310,7 @@ class Http2Call(ServerCall):
 
     def portion(self) -> int:
         """Return how much of a response is sent at once."""
-        return PORTION_BYTES
+        return BACKLOG_BYTES
 
     def start_response(self, length: int) -> None:
         """Begin a message of so many bytes."""
@@ -341,17 +339,12 @@ class Http2Call(ServerCall):
             self._begin_message(len(message))
             self._stream.send_message(message)
 
-    def send_shared(self, head: bytes, rest: Piece) -> None:
-        """Queue a message of a stream; a long rest is not copied."""
-        if len(rest.data) < LONG_BYTES:
-            self.send(head + rest.data)
-        else:
-            self.send_pieces(head, [rest])
-
     def send_pieces(self, head: bytes, rest: list[Piece]) -> None:
-        """Queue a message of a stream; its rest is put together as it leaves."""
-        if not self.ended:
-            size = len(head) + sum([piece.size for piece in rest])
+        """Queue a message of a stream; a long rest is not copied."""
+        if len(rest) == 1 and len(rest[0].data) < LONG_BYTES:
+            self.send(head + rest[0].data)
+        elif not self.ended:
+            size = len(head) + sum([len(piece.data) for piece in rest])
             self._begin_message(size)
             self._stream.send_pieces(head, rest, size)
 
@@ -391,6 +384,6 @@ class Http2Call(ServerCall):
         """Return how many bytes wait for the client."""
         return self._stream.queued
 
-    def crowded(self) -> bool:
+    def backpressured(self) -> bool:
         """Tell whether the client should be sent nothing more until it reads."""
-        return self._stream.conn.is_crowded()
+        return self._stream.conn.backpressured(self._stream)

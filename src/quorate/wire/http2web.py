@@ -48,7 +48,7 @@ class WebStream(Stream):
     def unaffordable(self) -> None:
         """Refuse the request."""
         if self.reply is not None:
-            self.reply.respond(503, [], b"")
+            self.reply.error(503, self.conn.stats.requests.reject().text)
 
     def _handle(self) -> None:
         reply = self.reply
@@ -93,9 +93,12 @@ class WebStream(Stream):
             return
         if start < end:
             self._body += data[start:end]
-            if self._body_bytes > self._limit or not self.conn.hold(self, end - start):
+            if self._body_bytes > self._limit:
                 if self.reply is not None:
                     self.reply.respond(413, [], b"")
+                return
+            if not self.conn.hold(self, end - start):
+                self.unaffordable()
                 return
         if ended:
             message = bytes(self._body)
@@ -177,10 +180,11 @@ class WebReply(HttpReply):
         if self.started and not self.ended and not self._stream.is_head:
             self._stream.conn.send_data(self._stream, chunk)
 
-    def write_shared(self, piece: Piece) -> None:
-        """Send more of the body, not nothing, that others get, too."""
+    def write_pieces(self, pieces: list[Piece]) -> None:
+        """Send more of the body without copying it."""
         if self.started and not self.ended and not self._stream.is_head:
-            self._stream.conn.send_piece(self._stream, piece)
+            for piece in pieces:
+                self._stream.conn.send_piece(self._stream, piece)
 
     def end(self) -> None:
         """Complete the reply."""
@@ -206,6 +210,6 @@ class WebReply(HttpReply):
         """Return how many bytes wait for the client."""
         return self._stream.queued
 
-    def crowded(self) -> bool:
+    def backpressured(self) -> bool:
         """Tell whether the client should be sent nothing more until it reads."""
-        return self._stream.conn.is_crowded()
+        return self._stream.conn.backpressured(self._stream)

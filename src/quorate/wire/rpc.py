@@ -14,6 +14,7 @@ from mypy_extensions import mypyc_attr
 from quorate.errors import RpcError
 from quorate.measure import Histogram
 from quorate.ports import Completion
+from quorate.sched.scheduler import Job
 from quorate.wire.pieces import Piece
 
 NEVER_NS: Final = 1 << 62
@@ -58,13 +59,9 @@ class ServerCall(Completion):
         """Queue one response message of a stream; it leaves at the end of the turn, as flow control permits."""
         raise NotImplementedError
 
-    def send_shared(self, head: bytes, rest: Piece) -> None:
-        """Queue one response message of a stream, whose rest others get, too: it is kept once for all."""
-        self.send(head + rest.data)
-
     def send_pieces(self, head: bytes, rest: list[Piece]) -> None:
-        """Do so with a rest of any length, in pieces that may be put together as they leave."""
-        self.send(head + b"".join([piece.whole() for piece in rest]))
+        """Queue one response message of a stream whose `rest` other clients get, too, without copying that."""
+        self.send(head + b"".join([piece.data for piece in rest]))
 
     def finish(self) -> None:
         """End a stream with status OK."""
@@ -94,8 +91,8 @@ class ServerCall(Completion):
         """Return how many bytes of this call wait for the client's flow-control window or its socket."""
         raise NotImplementedError
 
-    def crowded(self) -> bool:
-        """Tell whether so much waits to be read by this client that it should be sent nothing more now."""
+    def backpressured(self) -> bool:
+        """Tell whether this call should wait with its next message, because its connection has too much unread."""
         return False
 
     # A long response of a unary method may leave while it is made, and so may a long message of a stream, which is over
@@ -120,6 +117,19 @@ class ServerCall(Completion):
     def end_response(self) -> None:
         """End it with status OK."""
         raise NotImplementedError
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class CallJob(Job):
+    """Long work for a call, which ends if a step raises."""
+
+    def __init__(self, call: ServerCall) -> None:
+        self.client = call.peer()
+        self._call = call
+
+    def broke(self, error: Exception) -> None:
+        """End the call."""
+        self._call.broke(error)
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

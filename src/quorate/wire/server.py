@@ -3,9 +3,8 @@
 A request is an RPC (`http2rpc`), one for the HTTP handler (`http2web`), or refused at once. When a reply ends before
 the client's side does, RST_STREAM(NO_ERROR) follows it.
 
-Further unary and HTTP requests wait in `_waiting` when replies pile up unread, beyond `max_queued_bytes` or beyond a
-share of what all connections may have; and when those served in this turn have taken `slice_ns`, so that no connection
-holds up the others, or all connections together `turn_ns`. What waits counts against `max_assembly_bytes`.
+A unary or HTTP request waits in `_waiting` while it is backpressured (see `flow`), when the connection has used its
+time slice, or after the iteration's deadline. Waiting requests are charged to the budget for requests.
 """
 
 from __future__ import annotations
@@ -16,22 +15,20 @@ from typing import Final
 from quorate import errors
 from quorate.errors import RpcError
 from quorate.gotext import quote
+from quorate.sched.limits import DECOMPRESSED_BYTES, QUEUED_CALL_BYTES, Limits
 from quorate.wire import frames
 from quorate.wire.defence import PingPolicy
-from quorate.wire.endpoint import BUSY, IDLE, UNUSED
+from quorate.wire.endpoint import BUSY, IDLE, UNUSED, TransportStats
 from quorate.wire.flow import Stream
 from quorate.wire.frames import Http2Error
 from quorate.wire.http2 import DRAIN_PING, Connection
 from quorate.wire.http2rpc import RpcStream
 from quorate.wire.http2web import WebStream
-from quorate.wire.limits import Limits, TransportStats
 from quorate.wire.request import HTTP, MALFORMED, RequestHead, RequestReader, oversized
 from quorate.wire.rpc import Method, Router
 from quorate.wire.web import HttpHandler
 
-WAITING_BYTES: Final = 256  # what a request that waits costs beside its message
 GAPS_KEPT: Final = 64
-UNPACKED_MAX: Final = 256 << 10  # of compressed messages in one turn, for a thousandth of it may have come
 
 
 class ServerConnection(Connection):
@@ -153,7 +150,7 @@ class ServerConnection(Connection):
 
     def when_free(self, stream: Stream, message: bytes) -> None:
         """Serve a whole request, now or when its turn has come."""
-        if self._late or self._waiting or self.is_full():
+        if self._late or self._waiting or self.backpressured(stream):
             self.put_off(stream, message)
             self.signal()
             return
@@ -172,14 +169,14 @@ class ServerConnection(Connection):
     def unpacked(self, size: int) -> None:
         """Count a compressed message: what comes behind much of that waits for the next turn."""
         self._unpacked += size
-        if self._unpacked > UNPACKED_MAX:
+        if self._unpacked > DECOMPRESSED_BYTES:
             self._late = True
             self._behind = True
             self.signal()
 
     def put_off(self, stream: Stream, message: bytes) -> None:
         """Let a request wait."""
-        if self.hold(stream, len(message) + WAITING_BYTES):
+        if self.hold(stream, len(message) + QUEUED_CALL_BYTES):
             self._waiting[stream.id] = (stream, message)
         else:
             stream.unaffordable()
@@ -203,13 +200,12 @@ class ServerConnection(Connection):
     def _serve_waiting(self) -> None:
         self._served_ns = self.clock()
         for stream_id in list(self._waiting):
-            if self.is_full():
-                return  # until something is read
-            waiting = self._waiting.pop(stream_id, None)
-            if waiting is not None:
-                stream, message = waiting
-                self.release(stream)
-                stream.serve(message)
+            waiting = self._waiting.get(stream_id)
+            if waiting is None or (not waiting[0].behind and self.backpressured(waiting[0])):
+                continue  # gone, or waiting until the client reads
+            stream, message = self._waiting.pop(stream_id)
+            self.release(stream)
+            stream.serve(message)
             if self.clock() - self._served_ns > self.limits.slice_ns:
                 self._late = True
                 self.signal()

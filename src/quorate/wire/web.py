@@ -135,9 +135,13 @@ class HttpReply:
         """Send more of a streamed reply, at the end of the turn."""
         raise NotImplementedError
 
-    def write_shared(self, piece: Piece) -> None:
-        """Send more of it that others get, too: it is kept once for all."""
-        self.write(piece.data)
+    def write_pieces(self, pieces: list[Piece]) -> None:
+        """Send pieces, none of them empty, as one `write`: over HTTP/1.1 they make one chunk. They are not copied."""
+        self.write(b"".join([piece.data for piece in pieces]))
+
+    def upgrade(self, headers: list[Field]) -> None:
+        """Switch an HTTP/1.1 connection to another protocol: `write` and the request's `on_body` carry its bytes."""
+        raise NotImplementedError
 
     def end(self) -> None:
         """Complete a streamed reply."""
@@ -151,7 +155,7 @@ class HttpReply:
         """Return how many bytes of this reply wait for the client."""
         raise NotImplementedError
 
-    def crowded(self) -> bool:
+    def backpressured(self) -> bool:
         """Tell whether so much waits to be read by this client, with other replies, that it should be sent no more."""
         return False
 

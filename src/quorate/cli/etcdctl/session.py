@@ -29,9 +29,9 @@ from quorate.client.target import TlsOptions, parse_target, uses_tls
 from quorate.errors import RpcError
 from quorate.gotext import encode
 from quorate.hints import TYPE_CHECKING, Any, TypeVar
+from quorate.sched.limits import Limits
 from quorate.wire import grpc
 from quorate.wire.headers import Field
-from quorate.wire.limits import Limits
 
 if TYPE_CHECKING:
     from quorate.client.method import Message, Method

@@ -24,10 +24,11 @@ from quorate.runtime.tls.files import TlsError
 from quorate.runtime.tls.hello import KEPT_BYTES, asked_name
 from quorate.runtime.tls.identity import Identity, identify, name_matches_reverse, serial_hex
 from quorate.runtime.tls.pipe import TlsPipe
+from quorate.sched.limits import CLIENT_SLICE_NS
+from quorate.sched.scheduler import CLIENT
 
 ON_CLIENTS: Final = "rejected connection on client endpoint"
 ON_PEERS: Final = "rejected connection on peer endpoint"
-SLICE_NS: Final = 5_000_000
 _CALLER: Final = "embed/config_logging.go"
 
 
@@ -78,7 +79,7 @@ class TlsGate:
             self.loop.aio.call_soon(self._shake_some)
 
     def _shake_some(self) -> None:
-        until_ns = self.loop.monotonic_ns() + SLICE_NS
+        until_ns = self.loop.scheduler.slice_end(CLIENT, CLIENT_SLICE_NS)
         try:
             while self._shaking:
                 self._shaking.popleft().go_on()

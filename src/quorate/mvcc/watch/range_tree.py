@@ -14,7 +14,7 @@ To add or remove a watcher costs O(log n), to find m ranges O((m + 1) log n) at 
 
 from __future__ import annotations
 
-from quorate.mvcc.watcher import FROM_KEY, Watcher
+from quorate.mvcc.watch.watcher import FROM_KEY, Watcher
 
 
 class _Node:

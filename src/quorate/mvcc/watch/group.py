@@ -13,8 +13,8 @@ from __future__ import annotations
 from bisect import insort
 from typing import Final
 
-from quorate.mvcc.range_tree import RangeTree
-from quorate.mvcc.watcher import FROM_KEY, ONE_KEY, Watcher
+from quorate.mvcc.watch.range_tree import RangeTree
+from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, Watcher
 
 PREFIX_MAX: Final = 64
 """Longer prefixes are ranges like any other: each length costs a lookup for each key that changes."""
@@ -44,7 +44,6 @@ class WatcherGroup:
 
     def __init__(self) -> None:
         self.size = 0
-        self.wanting_prev = 0  # how many of them want the previous KeyValue
         self._keys: dict[bytes, _Place] = {}
         self._prefixes: dict[int, dict[bytes, _Place]] = {}
         self._lengths: list[int] = []  # of _prefixes, ascending
@@ -53,7 +52,6 @@ class WatcherGroup:
     def add(self, watcher: Watcher) -> None:
         """Add a watcher that is not in the group."""
         self.size += 1
-        self.wanting_prev += watcher.prev_kv
         key = watcher.key
         if watcher.end == ONE_KEY:
             self._join(self._keys, key, watcher)
@@ -70,7 +68,6 @@ class WatcherGroup:
     def remove(self, watcher: Watcher) -> None:
         """Remove a watcher that is in the group."""
         self.size -= 1
-        self.wanting_prev -= watcher.prev_kv
         key = watcher.key
         if watcher.end == ONE_KEY:
             self._leave(self._keys, key, watcher)

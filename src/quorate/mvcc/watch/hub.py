@@ -1,0 +1,402 @@
+"""The watch hub: delivers each watcher's events in order, exactly once (etcd: mvcc/watchable_store.go, watcher.go).
+
+A watcher is in one of three states, and in at most one container:
+
+    state      container          event                                               next state
+    (new)                         created                                             UNSYNCED, or SYNCED if it starts
+                                                                                      after the current revision
+    SYNCED     the hub's group    a write in its range is sent                        SYNCED
+                                  the write is not sent: the sink is not ready, too   UNSYNCED
+                                  many watch it, or it is large or applied in parts
+                                  a snapshot replaces the store                       UNSYNCED
+    UNSYNCED   its stream's queue a batch from the history is sent                    UNSYNCED
+                                  it has all revisions, and no write is in progress   SYNCED
+                                  its next revision is compacted                      ENDED, after `sink.compacted`
+    any                           canceled, or its stream is closed                   ENDED
+
+Guarantees: all events of a revision come in one call of the sink. The revision in that call never names an undelivered
+event. No sink is called from inside `watch`. Nothing is buffered for an unsynced watcher; it only has `min_rev`.
+
+A stream with unsynced watchers is a job of its client, and pins the history that they need (see `pins`). They take
+turns, one batch each (see `catch_up`).
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Sequence
+from typing import Final
+
+from quorate.measure import DISK_SECONDS, Histogram
+from quorate.mvcc.pins import Pin
+from quorate.mvcc.reader import StoreReader
+from quorate.mvcc.watch.catch_up import Batch, Batches
+from quorate.mvcc.watch.group import WatcherGroup
+from quorate.mvcc.watch.watcher import (
+    ENDED,
+    FROM_KEY,
+    ONE_KEY,
+    SYNCED,
+    UNSYNCED,
+    Parts,
+    Watcher,
+    WatchSink,
+    encode_event,
+)
+from quorate.sched import limits
+from quorate.sched.budget import Allocation, Budgets
+from quorate.sched.scheduler import BLOCKED, DONE, MORE, Job
+from quorate.wire.pieces import Piece
+
+EMPTY_RANGE: Final = "mvcc: watcher range is empty"
+DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
+
+# The cost of work, in the units of limits.WATCH_STEP_COST.
+_WATCHER_COST: Final = 10  # of a response, or of a change of state
+_BYTES_PER_COST: Final = 1024
+
+_COMPACTED: Final = -2  # the `min_rev` of a watcher that starts before the compact revision
+_STALE: Final = -1  # a pin's revision when it has to be calculated again
+
+
+class WatchError(Exception):
+    """A watch that cannot be created; `text` is the cancel_reason."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(text)
+        self.text = text
+
+
+class WatchHub:
+    """All watchers of a member. `part_bytes` is the size of a fragment. `Store` attaches itself before any watch."""
+
+    history: StoreReader
+    batches: Batches
+
+    def __init__(self, budgets: Budgets, step_cost: int = limits.WATCH_STEP_COST, part_bytes: int = 2 << 20) -> None:
+        self.streams: dict[int, WatchStream] = {}  # by serial
+        self.synced = WatcherGroup()
+        self.serial = 0  # the last one given to a stream or watcher
+        self.step_cost = step_cost
+        self.deferring = False  # watchers will read the transaction in progress from the history
+        self.events = 0  # sent so far
+        self.responses = 0
+        self.response_seconds = Histogram(DISK_SECONDS)
+        self.event_seconds = Histogram(DISK_SECONDS)
+        self._budgets = budgets
+        self._part_bytes = part_bytes
+        self._notified: list[Watcher] = []  # those with pending events,
+        self._matches = 0  # the number of these events,
+        self._bytes = 0  # and their size, each counted once
+        self._measured = (0, 0)  # `responses` and `events` at the last measurement
+
+    def attach(self, history: StoreReader) -> None:
+        self.history = history
+        self.batches = Batches(history, self._budgets, self.step_cost, self._part_bytes)
+
+    def watchers(self) -> int:
+        return sum([len(stream.watchers) for stream in self.streams.values()])
+
+    def slow_watchers(self) -> int:
+        return sum([len(stream.unsynced) for stream in self.streams.values()])
+
+    def previous(self, watchers: list[Watcher], key: bytes) -> bytes | None:
+        """Return a key's record before the transaction in progress, if one of the key's watchers needs it now."""
+        if not self.deferring:
+            for watcher in watchers:
+                if watcher.prev_kv:
+                    return self.history.record_at(key, self.history.current_rev)
+        return None
+
+    def collect(self, watchers: list[Watcher], key: bytes, record: bytes | None, prev: bytes | None) -> None:
+        """Take a put, or without `record` a deletion, of the transaction in progress for the key's synced watchers."""
+        rev = self.history.current_rev + 1
+        self._matches += len(watchers)
+        self._bytes += len(record or key) + len(prev or b"")
+        if self._matches > 4 * self.step_cost or self._bytes > 2 * self._part_bytes:
+            self.defer()
+        if self.deferring:
+            self._unsync(watchers, rev)
+            return
+        plain = with_prev = b""
+        for watcher in watchers:
+            if watcher.min_rev <= rev and not (watcher.no_delete if record is None else watcher.no_put):
+                if not watcher.pending:
+                    self._notified.append(watcher)
+                if watcher.prev_kv and prev is not None:
+                    with_prev = with_prev or encode_event(key, record, rev, prev)
+                    watcher.pending.append(with_prev)
+                else:
+                    plain = plain or encode_event(key, record, rev, None)
+                    watcher.pending.append(plain)
+
+    def defer(self) -> None:
+        """Leave the transaction in progress to be read from the history, because it is large or pauses."""
+        self.deferring = True
+        notified, self._notified = self._notified, []
+        self._unsync(notified, self.history.current_rev + 1)
+
+    def publish(self) -> None:
+        """Send the events of the transaction that has just become the current revision, as far as one step allows."""
+        self.deferring = False
+        self._matches = self._bytes = 0
+        if not self._notified:
+            return
+        notified, self._notified = self._notified, []
+        rev, began_ns = self.history.current_rev, self.history.loop.monotonic_ns()
+        recent: list[tuple[list[bytes], Parts]] = []  # most watchers get the same events, with or without `prev_kv`
+        cost = 0
+        for watcher in notified:
+            if watcher.state != SYNCED:
+                continue  # its sink has closed the stream
+            stream, events = self.streams[watcher.stream], watcher.pending
+            if cost >= self.step_cost or not stream.sink.ready():
+                self._unsync([watcher], rev)
+                continue
+            watcher.pending = []
+            parts = self._parts(events, recent)
+            cost += _WATCHER_COST + len(events) + parts.size // _BYTES_PER_COST
+            self.send(stream, watcher, rev, parts.join(), len(events))
+        self.measure(began_ns)
+
+    def _parts(self, events: list[bytes], recent: list[tuple[list[bytes], Parts]]) -> Parts:
+        for known, parts in recent:
+            if known == events:
+                return parts
+        parts = Parts(self._part_bytes, Allocation(0))
+        for event in events:
+            parts.add(event)
+        recent[:] = [(events, parts), *recent[:1]]
+        return parts
+
+    def restored(self, rev: int) -> None:
+        """Let all watchers catch up from a store that has replaced the one whose current revision was `rev`."""
+        self._unsync(self.synced.members(), rev + 1)
+
+    def _unsync(self, watchers: list[Watcher], rev: int) -> None:
+        """Make synced watchers continue at `rev`, from the history."""
+        for watcher in watchers:
+            if watcher.state == SYNCED:
+                self.synced.remove(watcher)
+                watcher.pending = []
+                watcher.min_rev = max(watcher.min_rev, rev)
+                self.streams[watcher.stream].enqueue(watcher)
+
+    def send(self, stream: WatchStream, watcher: Watcher, rev: int, parts: list[Piece], events: int) -> None:
+        self.responses += 1
+        self.events += events
+        stream.sink.events(watcher.watch_id, rev, parts)
+
+    def measure(self, began_ns: int) -> None:
+        """Record the average time of the responses that were sent since `began_ns`."""
+        responses, events = self.responses - self._measured[0], self.events - self._measured[1]
+        if responses:
+            seconds = (self.history.loop.monotonic_ns() - began_ns) / 1e9
+            self.response_seconds.observe(seconds / responses, responses)
+            self.event_seconds.observe(seconds / events, responses)
+            self._measured = (self.responses, self.events)
+
+
+class WatchStream(Job):
+    """The watchers of one Watch call, which deliver to one sink."""
+
+    def __init__(self, hub: WatchHub, sink: WatchSink, client: str) -> None:
+        self.client = client
+        self.sink = sink
+        self.watchers: dict[int, Watcher] = {}  # by watch id; compacted ones stay until they are canceled
+        self.unsynced: OrderedDict[int, Watcher] = OrderedDict()  # by watch id, in turn
+        self.pin = _StreamPin(hub, sink, self.unsynced)
+        self._hub = hub
+        self._batch: Batch | None = None  # of the first unsynced watcher
+        self._waiting = 0  # how many unsynced watchers in a row could not continue
+        self._next_id = 0
+        self._scheduled = False
+        self._closed = False
+        self._serial = hub.serial = hub.serial + 1
+        hub.streams[self._serial] = self
+
+    def watch(
+        self, key: bytes, end: bytes, start_rev: int, watch_id: int, filters: Sequence[int], prev_kv: bool
+    ) -> int:
+        """Start a watcher of `key`, of [key, end), or with `end` b"\\0" of all keys from `key` on; return its id.
+
+        `start_rev` 0 means from the next revision on; it is not negative. `watch_id` 0 takes the lowest free id at or
+        above a counter. Raises WatchError.
+        """
+        if end != ONE_KEY and end != FROM_KEY and key >= end:
+            raise WatchError(EMPTY_RANGE)
+        if watch_id == 0:
+            while self._next_id in self.watchers:
+                self._next_id += 1
+            watch_id = self._next_id
+            self._next_id += 1
+        elif watch_id in self.watchers:
+            raise WatchError(DUPLICATE_ID)
+        hub = self._hub
+        hub.serial += 1
+        watcher = Watcher(hub.serial, self._serial, watch_id, key, end, start_rev, filters, prev_kv)
+        self.watchers[watch_id] = watcher
+        watcher.min_rev = start_rev or hub.history.current_rev + 1
+        if watcher.min_rev < hub.history.compact_rev:
+            watcher.min_rev = _COMPACTED
+        if not self._sync(watcher):
+            self.enqueue(watcher)
+        return watch_id
+
+    def cancel(self, watch_id: int) -> bool:
+        """End a watcher; False if there is none with that id."""
+        watcher = self.watchers.pop(watch_id, None)
+        if watcher is not None:
+            self._end(watcher)
+        return watcher is not None
+
+    def close(self) -> None:
+        """End all watchers; very many end in later steps. Nothing is delivered from now on."""
+        self._closed = True
+        self.sink = self.pin.sink = WatchSink()
+        if self._close_some() == MORE:
+            self.wake()
+
+    def in_sync(self, watch_id: int) -> bool:
+        """Tell whether a watcher has all events up to the current revision, and that revision is in its range."""
+        watcher, current = self.watchers[watch_id], self._hub.history.current_rev
+        return (watcher.state == SYNCED or watcher.min_rev > current) and watcher.start_rev <= current
+
+    def progress_all(self) -> bool:
+        """Tell whether there are watchers and all are in sync; the caller may then announce the current revision."""
+        return bool(self.watchers) and all(self.in_sync(watch_id) for watch_id in self.watchers)
+
+    def wake(self) -> None:
+        """Schedule the stream if it has work to do."""
+        if not self._scheduled and (self.unsynced or (self._closed and self.watchers)):
+            self._scheduled = True
+            self._hub.history.loop.scheduler.add(self)
+
+    # Transitions
+
+    def enqueue(self, watcher: Watcher) -> None:
+        """Make a watcher UNSYNCED."""
+        watcher.state = UNSYNCED
+        self.unsynced[watcher.watch_id] = watcher
+        self.pin.renew()
+        self.wake()
+
+    def _sync(self, watcher: Watcher) -> bool:
+        """Make a watcher SYNCED if it would miss nothing."""
+        if watcher.min_rev <= self._hub.history.current_rev or self._hub.deferring:
+            return False
+        self._dequeue(watcher)
+        watcher.state = SYNCED
+        self._hub.synced.add(watcher)
+        return True
+
+    def _end(self, watcher: Watcher) -> None:
+        """Make a watcher ENDED."""
+        if watcher.state == SYNCED:
+            self._hub.synced.remove(watcher)
+        self._dequeue(watcher)
+        watcher.state = ENDED
+
+    def _dequeue(self, watcher: Watcher) -> None:
+        if self._batch is not None and next(iter(self.unsynced)) == watcher.watch_id:
+            self._drop_batch()
+        if self.unsynced.pop(watcher.watch_id, None) is not None and not self.unsynced:
+            self._hub.history.pins.remove(self.pin)
+
+    def _drop_batch(self) -> None:
+        if self._batch is not None:
+            self._batch.allocation.let_go()
+            self._batch = None
+
+    # Steps
+
+    def step(self) -> int:
+        began_ns = self._hub.history.loop.monotonic_ns()
+        state = self._catch_up()
+        self._hub.measure(began_ns)
+        if self._closed:
+            state = self._close_some()
+        self._scheduled = state != DONE
+        return state
+
+    def _close_some(self) -> int:
+        for _ in range(min(len(self.watchers), 1 + self._hub.step_cost // _WATCHER_COST)):
+            self._end(self.watchers.popitem()[1])
+        if self.watchers:
+            return MORE
+        self._hub.streams.pop(self._serial, None)
+        return DONE
+
+    def _catch_up(self) -> int:
+        cost = 0
+        while self.unsynced and not self._closed:
+            if cost >= self._hub.step_cost:
+                return MORE
+            if self._waiting >= len(self.unsynced):
+                self._waiting = 0
+                return BLOCKED
+            if not self.sink.ready():
+                self._drop_batch()
+                return DONE if self.sink.waiting_bytes() else BLOCKED
+            self.pin.renew()
+            cost += _WATCHER_COST + self._advance(self.unsynced[next(iter(self.unsynced))])
+        return DONE
+
+    def _advance(self, watcher: Watcher) -> int:
+        """Do the next piece of work for the first unsynced watcher and return its cost."""
+        hub, history = self._hub, self._hub.history
+        if watcher.min_rev < history.pins.deleted_rev:
+            self._end(watcher)
+            self.sink.compacted(watcher.watch_id, history.compact_rev)
+            return 0
+        if watcher.min_rev > history.current_rev:
+            return 0 if self._sync(watcher) else self._skip(watcher)
+        batch = self._batch = self._batch or hub.batches.open(watcher)
+        cost = 0 if batch.next else hub.batches.read(batch)
+        if not batch.next:
+            return cost if cost >= 0 else self._skip(watcher)
+        self._waiting = 0
+        self._batch = None
+        watcher.min_rev = batch.next
+        if not self._sync(watcher):
+            self.unsynced.move_to_end(watcher.watch_id)
+        if batch.events:
+            hub.send(self, watcher, batch.next - 1, batch.parts.join(), batch.events)
+        batch.allocation.let_go()
+        return cost + batch.events + batch.parts.size // _BYTES_PER_COST
+
+    def _skip(self, watcher: Watcher) -> int:
+        """Let a watcher that has to wait give its turn to the next one."""
+        self._drop_batch()
+        self._waiting += 1
+        self.unsynced.move_to_end(watcher.watch_id)
+        return 0
+
+
+class _StreamPin(Pin):
+    """Keeps what a stream's unsynced watchers need, previous values included, as long as the client keeps reading."""
+
+    def __init__(self, hub: WatchHub, sink: WatchSink, unsynced: OrderedDict[int, Watcher]) -> None:
+        super().__init__(_STALE)
+        self._hub = hub
+        self.sink = sink
+        self._unsynced = unsynced
+        self._waiting_bytes = 0  # in the sink when a compaction last asked,
+        self._asked_ns = 0  # and when that was
+        self._read_ns = 0  # when the client was last seen to read
+
+    def renew(self) -> None:
+        self.rev = _STALE
+        self._hub.history.pins.put(self)
+
+    def hurry(self) -> None:
+        history = self._hub.history
+        if self.rev == _STALE:
+            needed = [each.min_rev for each in self._unsynced.values() if each.min_rev >= history.pins.deleted_rev]
+            self.rev = min(needed) - 1 if needed else history.current_rev
+        now_ns, waiting = history.loop.monotonic_ns(), self.sink.waiting_bytes()
+        if self.sink.ready() or waiting < self._waiting_bytes or now_ns - self._asked_ns > limits.STALLED_WATCH_NS:
+            self._read_ns = now_ns
+        self._asked_ns, self._waiting_bytes = now_ns, waiting
+        if now_ns - self._read_ns > limits.STALLED_WATCH_NS:
+            history.pins.remove(self)

@@ -1,0 +1,107 @@
+"""A watcher, the sink that it delivers to, and the encoding of its events."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from mypy_extensions import mypyc_attr
+
+from quorate.mvcc.record import encode_delete_event, encode_deleted, encode_put_event
+from quorate.protowire import field_length, message_fields
+from quorate.sched.budget import Allocation
+from quorate.wire.pieces import Piece
+
+ONE_KEY: Final = b""
+FROM_KEY: Final = b"\x00"
+
+FILTER_NO_PUT: Final = 0
+FILTER_NO_DELETE: Final = 1
+
+# A watcher's states; `hub` has the transitions.
+SYNCED: Final = 0
+UNSYNCED: Final = 1
+ENDED: Final = 2
+
+_EVENTS: Final = 11  # the field number in a WatchResponse
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class WatchSink:
+    """Receives the events of a stream's watchers. A method may close its own stream, but not otherwise call the hub."""
+
+    def ready(self) -> bool:
+        """Tell whether the client can take another response."""
+        return False
+
+    def waiting_bytes(self) -> int:
+        """Return the bytes that the client has not read. If there are any, call `WatchStream.wake` when it has."""
+        return 0
+
+    def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:
+        """Take all remaining events up to `rev`, as fields of a WatchResponse. Each part fits into one fragment."""
+        raise NotImplementedError
+
+    def compacted(self, watch_id: int, compact_rev: int) -> None:
+        """The watcher has ended, because its next revision is compacted."""
+        raise NotImplementedError
+
+
+class Watcher:
+    """One watch of a stream."""
+
+    def __init__(
+        self,
+        serial: int,
+        stream: int,
+        watch_id: int,
+        key: bytes,
+        end: bytes,
+        start_rev: int,
+        filters: Sequence[int],
+        prev_kv: bool,
+    ) -> None:
+        self.serial = serial  # distinct over all streams
+        self.stream = stream  # the serial of its stream
+        self.watch_id = watch_id
+        self.key = key
+        self.end = end  # ONE_KEY, FROM_KEY, or the exclusive upper bound
+        self.start_rev = start_rev
+        self.min_rev = start_rev  # it needs no event before this revision
+        self.no_put = FILTER_NO_PUT in filters
+        self.no_delete = FILTER_NO_DELETE in filters
+        self.prev_kv = prev_kv
+        self.state = UNSYNCED
+        self.pending: list[bytes] = []  # its events of the transaction in progress
+
+
+def encode_event(key: bytes, record: bytes | None, main: int, prev: bytes | None) -> bytes:
+    """Return the Event of a put, or of a deletion if there is no `record`."""
+    return encode_delete_event(encode_deleted(key, main), prev) if record is None else encode_put_event(record, prev)
+
+
+class Parts:
+    """Joins events into parts below `part_bytes`, where etcd cuts fragments. A larger event is a part by itself."""
+
+    def __init__(self, part_bytes: int, allocation: Allocation) -> None:
+        self.size = 0
+        self.events: list[bytes] = []  # those that are not in a part yet
+        self._parts: list[Piece] = []
+        self._part_bytes = part_bytes
+        self._joined = 0  # bytes
+        self._allocation = allocation
+
+    def add(self, event: bytes) -> None:
+        length = field_length(event)
+        if self.size - self._joined + length >= self._part_bytes:
+            self.join()
+        self.events.append(event)
+        self.size += length
+
+    def join(self) -> list[Piece]:
+        """End the current part and return all parts."""
+        if self.events:
+            self._parts.append(Piece(message_fields(_EVENTS, self.events), self._allocation))
+            self.events = []
+            self._joined = self.size
+        return self._parts

@@ -1,0 +1,99 @@
+"""Memory budgets: how much memory clients can make a member hold, by purpose.
+
+An exhausted budget delays or refuses only requests that need more of that budget. /metrics reports each budget's use,
+limit and rejections.
+"""
+
+from __future__ import annotations
+
+from quorate.errors import RESOURCE_EXHAUSTED, RpcError
+from quorate.hints import Callable
+from quorate.sched import limits
+
+
+class Budget:
+    """The bytes held for one purpose. Connections add to `used` directly and track their own shares."""
+
+    def __init__(self, name: str, limit: int) -> None:
+        self.name = name
+        self.limit = limit
+        self.used = 0
+        self.rejections = 0
+        self.clients: dict[str, int] = {}  # bytes taken with `take`, by client address
+
+    def exhausted(self) -> bool:
+        """Tell whether the limit is reached."""
+        return self.used >= self.limit
+
+    def take(self, client: str, size: int, share: int) -> bool:
+        """Charge a client `size` bytes, unless that exceeds the limit or the client's `share` of it."""
+        if size > 0 and (self.used + size > self.limit or self.clients.get(client, 0) + size > share):
+            return False
+        self.give(client, -size)
+        return True
+
+    def give(self, client: str, size: int) -> None:
+        """Return bytes that a client has taken."""
+        self.used -= size
+        left = self.clients.pop(client, 0) - size
+        if left > 0:
+            self.clients[client] = left
+
+    def reject(self) -> RpcError:
+        """Count a rejection and return the error for the client."""
+        self.rejections += 1
+        return RpcError(
+            RESOURCE_EXHAUSTED,
+            f'etcdserver: memory budget "{self.name}" ({self.limit} bytes) or this client\'s share of it is exhausted; '
+            "retry later, request less at once, or raise --max-client-memory-bytes",
+        )
+
+
+class Budgets:
+    """The budgets of one member. A `total` other than 0 scales them, in proportion, to that sum."""
+
+    def __init__(self, total: int = 0, responses_bytes: int = limits.RESPONSES_BYTES) -> None:
+        self.requests = Budget("requests", limits.REQUESTS_BYTES)
+        self.unsent = Budget("unsent_responses", limits.UNSENT_BYTES)
+        self.responses = Budget("responses", max(responses_bytes, 0))
+        self.watch_revisions = Budget("watch_revisions", limits.WATCH_REVISIONS_BYTES)
+        self.long_keys = Budget("long_keys", limits.LONG_KEYS_BYTES)
+        self.proposals = Budget("proposals", limits.PROPOSALS_BYTES)
+        self.token_waits = Budget("token_waits", limits.TOKEN_WAITS_BYTES)
+        self.all = [self.requests, self.unsent, self.responses, self.watch_revisions]
+        self.all += [self.long_keys, self.proposals, self.token_waits]
+        unscaled = sum([budget.limit for budget in self.all])
+        for budget in self.all:
+            budget.limit = budget.limit * (total or unscaled) // unscaled
+
+
+class Allocation:
+    """Memory that several queues may refer to. It is charged once, for as long as it has any user."""
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.budget: Budget | None = None  # that of its first user
+        self.on_release: Callable[[], None] | None = None  # called once, when the last user lets go
+        self._users = 0
+
+    def keep(self, budget: Budget) -> None:
+        """Add a user."""
+        if self._users == 0:
+            self.budget = self.budget or budget
+            self.budget.used += self.size
+        self._users += 1
+
+    def grow(self, size: int) -> None:
+        """Change the size."""
+        self.size += size
+        if self._users and self.budget is not None:
+            self.budget.used += size
+
+    def let_go(self) -> None:
+        """Remove a user."""
+        self._users -= 1
+        if self._users == 0 and self.budget is not None:
+            self.budget.used -= self.size
+            released, self.on_release = self.on_release, None
+            if released is not None:
+                released()

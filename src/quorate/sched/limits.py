@@ -1,0 +1,120 @@
+"""The limits on the time and memory that clients can take from a member, each with its reason."""
+
+from __future__ import annotations
+
+from quorate.hints import Final
+from quorate.units import MILLISECOND, SECOND
+
+KIB: Final = 1 << 10
+MIB: Final = 1 << 20
+
+# Time. One thread serves everything, so these add up to the latency of a small request on a busy member.
+ITERATION_NS: Final = 20 * MILLISECOND  # the deadline of a loop iteration: a fifth of the default heartbeat interval
+CONSENSUS_SLICE_NS: Final = 8 * MILLISECOND  # Raft and apply: the longest slice, because all writes wait for them
+CLIENT_SLICE_NS: Final = 5 * MILLISECOND  # one connection's requests, queued reads, or one listener's TLS handshakes
+JOB_SLICE_NS: Final = 2 * MILLISECOND  # long work: short, because a write needs several iterations
+STEP_NS: Final = MILLISECOND  # one step of long work, and the slice that is left after the deadline
+FSYNC_YIELD_NS: Final = 5 * MILLISECOND  # jobs pause this long at most for the WAL thread, which needs the GIL
+RETRY_NS: Final = 10 * MILLISECOND  # a blocked job is tried again after this
+RETRIED_JOBS: Final = 64  # per client and retry, so that a client's thousands of blocked streams cost little
+ACTIVE_JOBS: Final = 8  # of one client run in turn; the rest have not started and hold no memory
+UNTIMED_STEPS: Final = 16  # end a slice if the clock stands still, as in the simulator
+
+# Memory budgets of a member. --max-client-memory-bytes scales them all; by default they add up to 4 GiB.
+REQUESTS_BYTES: Final = 1024 * MIB  # partly received and queued requests: 500 of the largest default size
+UNSENT_BYTES: Final = 512 * MIB  # responses that clients have not read: 500 backlogged streams
+RESPONSES_BYTES: Final = 1024 * MIB  # responses being built: half of the default database quota
+WATCH_REVISIONS_BYTES: Final = 960 * MIB  # large revisions on their way to watchers, each held once per key range
+LONG_KEYS_BYTES: Final = 256 * MIB  # keys of watches and of waiting locks, which are held indefinitely
+PROPOSALS_BYTES: Final = 256 * MIB  # uncommitted writes, which pile up while there is no leader
+TOKEN_WAITS_BYTES: Final = 64 * MIB  # calls whose auth token this member has not applied yet
+MIN_TOTAL_BYTES: Final = 128 * MIB  # below this the smallest budget would not hold one request
+
+# What a client gets regardless of the budgets, so that other clients cannot stop its ordinary requests.
+SHORT_RESPONSE_BYTES: Final = 256 * KIB
+SHORT_KEY_BYTES: Final = KIB
+
+# One stream or call.
+REQUEST_OVERHEAD_BYTES: Final = 512 * KIB  # a gRPC message may exceed --max-request-bytes by this, as in etcd
+BACKLOG_BYTES: Final = MIB  # unsent bytes at which a producer pauses: enough to keep a fast link busy
+CONTROL_BACKLOG_BYTES: Final = 4 * MIB  # unread replies to a stream's own requests, at which its requests wait
+KEEPALIVES_MAX: Final = 1 << 16  # queued renewals of one stream: more than a client has leases
+KEPT_RANGE_BYTES: Final = 32 * MIB  # of a long range are buffered; the rest is measured, then read again
+QUEUED_CALL_BYTES: Final = 256  # charged for each queued request, however short
+TOKEN_WAIT_CALL_BYTES: Final = 16 * KIB  # charged for each call that waits for its token: bounds their number
+COUNTED_REQUEST_BYTES: Final = 16 * KIB  # a request this long is charged until its call ends
+DECOMPRESSED_BYTES: Final = 256 * KIB  # per connection and iteration, because gzip can expand 1000:1
+
+# Writes.
+PROPOSALS_MAX: Final = 1 << 16  # pending proposals, however small
+APPLY_BACKLOG: Final = 5_000  # unapplied entries at which writes are refused (etcd: maxGapBetweenApplyAndCommitIndex)
+PRIORITY_APPLY_BACKLOG: Final = 10_000  # the same for lease revocations with the PriorityRequest feature gate
+UNSAVED_BYTES: Final = 16 * MIB  # applied but not committed to the database; more makes long commits on a slow disk
+
+# Watches.
+WATCH_STEP_COST: Final = 5_000  # work in one step, in units of one small event: 500 responses or 500 records
+WATCH_BATCH_BYTES: Final = MIB  # revisions are merged up to this, well below gRPC's default limit of 4 MiB
+WATCH_BATCH_REVISIONS: Final = 1_000  # and up to this many (etcd: watchBatchMaxRevs)
+WATCH_CACHE_BYTES: Final = 8 * MIB  # recent batches, which lagging watchers of the same range share
+COMPACTION_WAIT_NS: Final = 60 * SECOND  # a compaction waits this long for long reads and lagging watchers,
+STALLED_WATCH_NS: Final = 2 * SECOND  # but only this long for a watcher whose client reads nothing
+
+STREAMS_MAX: Final = 10_000  # per connection; etcd allows 2**32 - 1, but each open stream costs memory
+
+
+def streams_allowed(wanted: int) -> int:
+    """Return the streams per connection for a value of --max-concurrent-streams; 0 means no limit, as in grpc-go."""
+    return min(wanted or STREAMS_MAX, STREAMS_MAX)
+
+
+class Limits:
+    """The limits of one connection. The defaults are etcd's where etcd has one (embed/config.go)."""
+
+    def __init__(self, max_receive_bytes: int = 2 * MIB, max_concurrent_streams: int = STREAMS_MAX) -> None:
+        self.max_receive_bytes = max_receive_bytes  # one gRPC message, compressed or not
+        self.max_concurrent_streams = max_concurrent_streams
+        # Receive windows. The stream's is larger than a usual message, so that a unary request waits for no update.
+        self.stream_window = min(max(4 * MIB, max_receive_bytes + 64 * KIB), 16 * MIB)
+        self.connection_window = 16 * MIB
+        self.max_frame_bytes = 16 * KIB  # HTTP/2's default
+        # Header lists, decoded and with 32 bytes added per field (RFC 7541, 4.1). A larger one fails its request; one
+        # of more than max_header_block_bytes, compressed or not, closes the connection.
+        self.max_header_list_bytes = 64 * KIB
+        self.max_header_block_bytes = MIB
+        self.max_continuations = 80
+        self.max_assembly_bytes = REQUESTS_BYTES // 4  # one connection's share of the budget for requests
+        self.max_body_bytes = 2 * MIB  # the body of an HTTP request that a handler needs complete
+        self.output_high_bytes = 256 * KIB  # DATA beyond this waits in the streams' queues, where they take turns
+        self.max_control_bytes = 256 * KIB  # unread replies to control frames
+        self.max_queued_bytes = UNSENT_BYTES // 8  # one connection's share of the budget for unsent responses
+        self.free_streams = 2  # this many backlogged streams never delay the other streams of their connection
+        self.reserve_bytes = MIB  # what a connection may hold of an exhausted budget
+        # A connection that holds more of an exhausted budget is closed unless it reads this much in this time.
+        self.stall_bytes = 64 * KIB
+        self.stall_ns = 10 * SECOND
+        self.slice_ns = CLIENT_SLICE_NS
+        # Streams that the client resets before any response: it may cancel all of its calls at once.
+        self.reset_burst = max(max_concurrent_streams, 1000)
+        self.resets_per_second = 200
+        # Frames without payload for a call: SETTINGS, PING, PRIORITY, WINDOW_UPDATE, empty DATA, unknown types.
+        self.control_burst = 4096
+        self.controls_per_second = 200
+        self.controls_per_frame = 8  # are free per response frame, for which grpc-go sends up to 3 updates and a ping
+        self.streams_a_control = 64  # a window setting counts as one control frame per this many open streams
+        self.small_data_bytes = 256  # shorter DATA that does not complete a message counts as a control frame
+        self.min_ping_interval_ns = 5 * SECOND
+        self.max_ping_strikes = 2
+        self.ping_without_calls = False
+        self.keepalive_ns = 7200 * SECOND  # 0: no pings
+        self.keepalive_timeout_ns = 20 * SECOND
+        self.handshake_ns = 10 * SECOND  # preface and first SETTINGS; the header of a first HTTP/1.1 request
+        self.partial_ns = 60 * SECOND  # a frame or header block that is begun and not completed
+        self.idle_http1_ns = 300 * SECOND
+        self.drain_ping_ns = SECOND
+
+    def keep_alive(self, interval_ns: int, timeout_ns: int) -> None:
+        """Set the keepalive ping interval and timeout; 0 keeps the default, as in grpc-go."""
+        if interval_ns > 0:
+            self.keepalive_ns = interval_ns
+        if timeout_ns > 0:
+            self.keepalive_timeout_ns = timeout_ns
