@@ -1,10 +1,13 @@
 """What everybody else waits while one client asks for much or sends rubbish: ours beside real etcd.
 
-    python -m tests.attacks.table [--keys 150000] [--seconds 5] [--kind ours --kind real] [ROW ...]
+    python -m tests.attacks.table [--keys 150000] [--seconds 5] [--reader-seconds 15]
+        [--kind ours --kind real] [ROW ...]
 
 A probe puts a small key every 5 ms through the JSON gateway, on a connection of its own. Meanwhile the row's clients
 go on for some seconds, in a process of their own. Shown are the probe's waits, what the member's memory grew by, and
 whether its leader changed.
+
+A second table has the rows of tests/attacks/slow_readers.py: slow and stalled watchers of one 150 MB revision.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.v3election_pb2 import LeaderRequest
 from quorate.wire import frames
 from tests import rpc
+from tests.attacks import slow_readers
 from tests.attacks.rig import KV, MB, OPTIONS, Raw, call
 from tests.oracle import Member
 
@@ -252,22 +256,15 @@ def measure(member: Member, row: str, seconds: float) -> tuple[Probe, float, boo
     return probe, max(0, peak - base) / MB, member.metric(LEADERS) != before
 
 
-def main() -> None:
-    """Print the table."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--keys", type=int, default=150_000)
-    parser.add_argument("--seconds", type=float, default=5)
-    parser.add_argument("--kind", action="append", choices=["ours", "real"])
-    parser.add_argument("rows", nargs="*", choices=[*ROWS, []])
-    chosen = parser.parse_args()
+def print_table(rows: list[str], kinds: list[str], keys: int, seconds: float) -> None:
     print("| meanwhile | member | p50 ms | p99 ms | worst ms | memory MB | leader |\n|---|---|---|---|---|---|---|")
-    for kind in chosen.kind or ["ours", "real"]:
+    for kind in kinds:
         member = Member(kind)
         try:
             member.start()
-            fill(member, chosen.keys)
-            for name in chosen.rows or ROWS:
-                probe, grown, changed = measure(member, name, chosen.seconds)
+            fill(member, keys)
+            for name in rows:
+                probe, grown, changed = measure(member, name, seconds)
                 waits = f"{probe.at(0.5):.1f} | {probe.at(0.99):.1f} | {max(probe.waits_ms):.0f}"
                 print(
                     f"| {ROWS[name][0]} | {kind} | {waits} | {grown:.0f} | {'changed' if changed else 'same'} |",
@@ -275,6 +272,23 @@ def main() -> None:
                 )
         finally:
             member.close()
+
+
+def main() -> None:
+    """Print the tables."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--keys", type=int, default=150_000)
+    parser.add_argument("--seconds", type=float, default=5)
+    parser.add_argument("--reader-seconds", type=float, default=15, help="duration of each row of the second table")
+    parser.add_argument("--kind", action="append", choices=["ours", "real"])
+    parser.add_argument("rows", nargs="*", choices=[*ROWS, *slow_readers.ROWS, []])
+    chosen = parser.parse_args()
+    kinds, names = chosen.kind or ["ours", "real"], chosen.rows or [*ROWS, *slow_readers.ROWS]
+    if rows := [name for name in names if name in ROWS]:
+        print_table(rows, kinds, chosen.keys, chosen.seconds)
+        print()
+    if rows := [name for name in names if name in slow_readers.ROWS]:
+        slow_readers.print_table(rows, kinds, chosen.reader_seconds)
 
 
 if __name__ == "__main__":
