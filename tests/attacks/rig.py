@@ -180,8 +180,8 @@ def raws(port: int, count: int, greeting: bytes | None = None, receive_buffer: i
 
 
 def rpc_fields(path: bytes, *more: tuple[bytes, bytes]) -> list[tuple[bytes, bytes]]:
-    fields = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", path), (b"content-type", b"application/grpc")]
-    return [*fields, (b"te", b"trailers"), *more]
+    fields = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", path), (b":authority", b"localhost")]
+    return [*fields, (b"content-type", b"application/grpc"), (b"te", b"trailers"), *more]
 
 
 def headers(stream: int, path: bytes, *more: tuple[bytes, bytes], end: bool = False) -> bytes:

@@ -72,8 +72,7 @@ class Reader:
             fragment=self.fragment,
         )
         request = pb.WatchRequest(create_request=create).SerializeToString()
-        # Upstream rejects a call without `:authority`.
-        fields = encode_fields([(b":authority", b"127.0.0.1"), *rpc_fields(b"/etcdserverpb.Watch/Watch")])
+        fields = encode_fields(rpc_fields(b"/etcdserverpb.Watch/Watch"))
         self.raw.send(frames.header_frames(0, 1, fields) + data(1, request, end=False))
 
     def wait_for(self, frame_type: int) -> None:
