@@ -204,3 +204,19 @@ def test_no_level_has_a_long_name() -> None:
     store.compact(store.current_rev, None)
     member.loop.run()
     assert by_name(asked(tally, 3).levels(b"", 99)) == {name: scanned(member, b"")[name] for name in usual}
+
+
+def test_following_a_deletion_reads_large_values_one_at_a_time() -> None:
+    member = Member()
+    for number in range(20):
+        member.store.put(b"k/%d" % number, bytes(300_000), 0, False)
+    tally = asked(Tally(member.store), 100)
+    txn = member.store.begin()
+    txn.delete_range(b"k", b"l", False)
+    txn.end()
+    tally.ask()
+    steps = 1
+    while tally.step(100):
+        steps += 1
+    assert steps >= 20
+    assert by_name(tally.levels(b"", 9)) == scanned(member, b"")

@@ -42,7 +42,7 @@ from quorate.wire.rpc import CallJob, ServerCall
 M = TypeVar("M", bound=Message)
 
 _SESSION_TTL_S: Final = 60
-_EVENTS_MAX: Final = 128
+_QUEUED_MAX: Final = 4  # responses of the hub that a procedure has not taken
 
 
 class Abandoned(Exception):  # noqa: N818 (no error: the client has gone)
@@ -253,7 +253,7 @@ class NextEvent(Step, WatchSink):
         self.rev = 0
         self._server = server
         self._call = call
-        self._queue: deque[tuple[int, bytes]] = deque()
+        self._queue: deque[tuple[int, FieldScanner]] = deque()  # each scanner is at its next event
         self._error: RpcError | None = server.authorizer.read_error(call, key, end)
         self._task: Task | None = None
         self._woken = False
@@ -279,13 +279,13 @@ class NextEvent(Step, WatchSink):
     def ready(self) -> bool:
         """Tell whether the procedure, and the client behind it, keep up."""
         call = self._call
-        return len(self._queue) < _EVENTS_MAX and call.queued_bytes() < BACKLOG_BYTES and not call.backpressured()
+        return len(self._queue) < _QUEUED_MAX and call.queued_bytes() < BACKLOG_BYTES and not call.backpressured()
 
     def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:  # noqa: ARG002
         for part in parts:
             events = FieldScanner(part.data)
-            while events.next():
-                self._queue.append((rev, events.content()))
+            events.next()
+            self._queue.append((rev, events))  # the bytes stay shared with other watchers until they are needed
         self._wake()
 
     def compacted(self, watch_id: int, compact_rev: int) -> None:  # noqa: ARG002
@@ -310,7 +310,10 @@ class NextEvent(Step, WatchSink):
         if not self._queue:
             task.resume(self._error)
             return
-        self.rev, self.event = self._queue.popleft()
+        self.rev, events = self._queue[0]
+        self.event = events.content()
+        if not events.next():
+            self._queue.popleft()
         task.resume()
 
 

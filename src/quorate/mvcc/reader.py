@@ -199,7 +199,7 @@ class StoreReader:
         if record is None:
             main, sub = self.index.current(key)
             if main:
-                record = self._stored(main, sub)
+                record = self.stored(main, sub)
                 self.cache.put(key, record)
         return record
 
@@ -254,9 +254,10 @@ class StoreReader:
             record = self.cache.get(key)
             if record is not None:
                 return record
-        return self._stored(main, sub)
+        return self.stored(main, sub)
 
-    def _stored(self, main: int, sub: int) -> bytes:
+    def stored(self, main: int, sub: int) -> bytes:
+        """Return the record of a put that the index knows, from the backend."""
         record = self.backend.get(KEY, revision_key(main, sub))
         if record is None:
             raise CorruptError("db", -1, f"revision {main}_{sub} is in the index but not in the key bucket")

@@ -156,7 +156,7 @@ class Tally:
         if building:
             self._add(rows)
         else:
-            self._follow(rows)
+            rest = self._follow(rows) or rest
         self._next = rest or end
         pin.rev = max(main_of(self._next) - 1, self._base)
         return main_of(self._next) <= now
@@ -297,32 +297,24 @@ class Tally:
                     continue
             self._change(key, _ABSENT, _ABSENT, len(key) + value)
 
-    def _follow(self, rows: list[tuple[bytes, bytes]]) -> None:
-        """Count changes, each against what it has replaced."""
-        keys: list[bytes] = []
-        olds: list[int] = []
-        news: list[int] = []
-        replaced: list[tuple[bytes, int]] = []
-        for place, (revision, record) in enumerate(rows):
+    def _follow(self, rows: list[tuple[bytes, bytes]]) -> bytes:
+        """Count changes, each against the record that it replaced, until a page of those has been read.
+
+        Return the first revision that was not counted, b"" if all were.
+        """
+        left = self._store.options.page_bytes
+        for revision, record in rows:
+            if left <= 0:
+                return revision
             key, value = key_and_value_length(record)
             main, sub = self._index.before(key, main_of(revision), sub_of(revision))
+            old, history = _ABSENT, len(key) if is_tombstone(revision) else 0
             if main:
-                replaced.append((revision_key(main, sub), place))
-            keys.append(key)
-            olds.append(_ABSENT)
-            news.append(_ABSENT if is_tombstone(revision) else value)
-        replaced.sort()
-        stored = self._store.backend.get_many(KEY, [revision for revision, _ in replaced])
-        for number, (revision, place) in enumerate(replaced):
-            before = stored[number]
-            if before is None:
-                raise CorruptError("db", -1, f"revision {revision.hex()} is in the index but not in the key bucket")
-            olds[place] = key_and_value_length(before)[1]
-        for place, key in enumerate(keys):
-            history = len(key) if news[place] == _ABSENT else 0
-            if olds[place] != _ABSENT:
-                history += len(key) + olds[place]
-            self._change(key, olds[place], news[place], history)
+                old = key_and_value_length(self._store.stored(main, sub))[1]
+                history += len(key) + old
+                left -= old
+            self._change(key, old, _ABSENT if is_tombstone(revision) else value, history)
+        return b""
 
     def deleted(self, rows: list[tuple[bytes, bytes]]) -> None:
         """A compaction has deleted some revisions, nobody's present ones."""

@@ -24,7 +24,7 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.steps import NOTABLE_NS
 from quorate.runtime.tls.pipe import write_now
 from quorate.sched.budget import Budgets
-from quorate.sched.limits import ITERATION_NS, Limits
+from quorate.sched.limits import BULK_WRITE_BYTES, ITERATION_NS, Limits
 from quorate.sched.scheduler import CLIENT
 from quorate.units import SECOND
 from quorate.wire.endpoint import Endpoint, TransportStats
@@ -155,19 +155,21 @@ class Link(asyncio.Protocol):
             else:
                 self.transport.resume_reading()
 
-    def flush(self) -> None:
-        """Write what the endpoint has queued, and close behind it when it is done."""
+    def flush(self) -> int:
+        """Write what the endpoint has queued, and close after it when it is done. Return the number of bytes."""
         endpoint = self.endpoint
         transport = self.transport
         if endpoint is None or transport is None or self.write_paused or self.finished:
-            return
+            return 0
         data = endpoint.take_output()
+        size = len(data)
         if data and self.hub.eager and not self.secure and transport.get_write_buffer_size() == 0:
             data = write_now(transport, data)
         if data:
             transport.write(data)
         if endpoint.closed and not endpoint.has_output():
             self._finish(transport)
+        return size
 
     def _finish(self, transport: asyncio.Transport) -> None:
         self.finished = True
@@ -262,26 +264,32 @@ class Hub:
             self._flush()
 
     def _flush(self) -> None:
-        """Write, and let endpoints take up what has waited for this turn, for as long as there is time.
+        """Write, and let endpoints take up what has waited for this iteration, for as long as there is time.
 
-        Those that had none are the first in the next turn.
+        Connections with a backlog share BULK_WRITE_BYTES. Those that miss out on either come first next time.
         """
         dirty = self._dirty
         self._dirty = []
         self.stats.late = False
         end_ns = self.loop.scheduler.slice_end(self.priority, ITERATION_NS)
-        served = 0
+        served, bulk, high = 0, 0, self.limits.output_high_bytes
+        skipped: list[Link] = []
         for link in dirty:
+            if bulk >= BULK_WRITE_BYTES and link.endpoint is not None and link.endpoint.backlog() >= high:
+                skipped.append(link)
+                continue
             link.dirty = False
             try:
-                link.flush()
+                bulk += link.flush()
             except Exception as error:
                 self.broke(link, error)
             if not self.stats.late and self.loop.monotonic_ns() > end_ns:
                 self.stats.late = True
                 served = len(self._dirty)
-        if served:
-            self._dirty = self._dirty[served:] + self._dirty[:served]
+        if skipped and not self._dirty:
+            self.loop.at_turn_end(self._flush)
+        if served or skipped:
+            self._dirty = skipped + self._dirty[served:] + self._dirty[:served]
         self.stats.late = False
 
     def arm(self, link: Link) -> None:

@@ -14,6 +14,7 @@ CONSENSUS_SLICE_NS: Final = 8 * MILLISECOND  # Raft and apply: the longest slice
 CLIENT_SLICE_NS: Final = 5 * MILLISECOND  # one connection's requests, queued reads, or one listener's TLS handshakes
 JOB_SLICE_NS: Final = 2 * MILLISECOND  # long work: short, because a write needs several iterations
 STEP_NS: Final = MILLISECOND  # one step of long work, and the slice that is left after the deadline
+BULK_WRITE_BYTES: Final = 2 * MIB  # per iteration, to connections with a backlog; the kernel copies 1 MiB in about 1 ms
 FSYNC_YIELD_NS: Final = 5 * MILLISECOND  # jobs pause this long at most for the WAL thread, which needs the GIL
 RETRY_NS: Final = 10 * MILLISECOND  # a blocked job is tried again after this
 RETRIED_JOBS: Final = 64  # per client and retry, so that a client's thousands of blocked streams cost little
