@@ -238,15 +238,22 @@ class Sink(WatchSink):
         self.ended: list[tuple[int, int]] = []
         self.room = -1
         self.waiting = 0
+        self._overdrawn = False
 
     def ready(self) -> bool:
+        self._overdrawn = self._overdrawn and self.room == 0
         return self.room != 0
+
+    def _take(self) -> None:
+        """Without room, only the one batch may come that was begun before."""
+        assert self.room != 0 or not self._overdrawn
+        self._overdrawn = self.room == 0
 
     def waiting_bytes(self) -> int:
         return self.waiting
 
     def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:
-        assert self.room != 0
+        self._take()
         events, fields = [], FieldScanner(b"".join(part.data for part in parts))
         while fields.next():
             events.append(fields.content())
@@ -256,7 +263,7 @@ class Sink(WatchSink):
         self.calls.append((watch_id, rev, events))
 
     def compacted(self, watch_id: int, compact_rev: int) -> None:
-        assert self.room != 0
+        self._take()
         self.ended.append((watch_id, compact_rev))
 
     def seen(self, watch_id: int) -> list[Seen]:

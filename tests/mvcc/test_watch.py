@@ -850,6 +850,35 @@ def test_a_watcher_gets_in_sync_while_writes_continue(keys: int) -> None:
     assert (len(sink.seen(0)), member.hub.slow_watchers()) == (keys, 0)
 
 
+@pytest.mark.parametrize("step_cost", [3, 5000])
+def test_no_event_is_repeated_when_a_scan_continues_by_the_index(step_cost: int) -> None:
+    member = Member(hub=WatchHub(Budgets(), step_cost))
+    for n in range(1500):
+        member.store.put(b"k%03d" % (n % 600), b"", 0, False)
+        member.store.put(b"other", b"", 0, False)
+    sink, stream = start(member)
+    for first in range(1400, 1410):
+        watch(stream, b"k", b"l", rev=first, watch_id=first)
+    member.loop.run(100_000)
+    for first in range(1400, 1410):
+        assert [fields[2] for _, fields, _ in sink.seen(first)] == list(range(first + first % 2, 3001, 2))
+
+
+def test_a_long_batch_is_finished_although_other_events_keep_filling_the_stream() -> None:
+    member = Member()
+    member.loop.one_step_per_turn()
+    txn = member.store.begin()
+    for n in range(5000):
+        txn.put(b"k%04d" % n, b"", 0, False)
+    txn.end()
+    sink, stream = start(member)
+    watch(stream, b"k", b"l", rev=2)
+    for turn in range(100):
+        sink.room = 0 if turn % 3 == 2 else -1
+        member.loop.turn()
+    assert len(sink.seen(0)) == 5000
+
+
 def test_watchers_of_small_ranges_do_not_each_scan_a_large_revision() -> None:
     member = Member()
     txn = member.store.begin()

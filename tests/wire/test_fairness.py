@@ -397,7 +397,7 @@ def test_an_exhausted_budget_delays_only_the_connections_that_hold_it():
     for call in held[:3]:
         call.send(bytes(100_000))
     assert [call.backpressured() for call in held] == [True] * 4
-    assert not is_served(hog)
+    assert is_served(hog), "the backlog of streaming calls does not delay unary ones"
     (call,) = open_streams(other, 1)
     call.send(bytes(100))
     assert not call.backpressured()
@@ -424,6 +424,20 @@ def test_the_backlog_of_a_stream_does_not_stop_other_calls_of_its_connection(sta
     assert calls[0].backpressured()
     assert not idle.backpressured()
     assert is_served(server)
+
+
+def test_a_stream_that_is_read_does_not_hide_a_stalled_one():
+    server = Server()
+    server.stats.unsent.limit = 1_000_000
+    stalled, live = open_streams(server, 2)
+    stalled.send(bytes(2_000_000))
+    for _ in range(12):
+        live.send(bytes(100_000))
+        server.conn.receive(frames.window_update(3, 100_005))
+        server.conn.take_output()
+        server.clock.now_ns += SECOND
+        server.conn.tick(server.clock.now_ns)
+    assert 'memory budget "unsent_responses"' in server.conn.close_text
 
 
 def test_a_backpressured_stream_still_delivers_its_requests():

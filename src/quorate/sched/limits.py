@@ -88,7 +88,7 @@ class Limits:
         self.output_high_bytes = 256 * KIB  # DATA beyond this waits in the streams' queues, where they take turns
         self.max_control_bytes = 256 * KIB  # unread replies to control frames
         self.max_queued_bytes = UNSENT_BYTES // 8  # one connection's share of the budget for unsent responses
-        self.free_streams = 2  # this many backlogged streams never delay the other streams of their connection
+        self.free_streams = 2  # this many backlogged streams never delay the other streams of their kind
         self.reserve_bytes = MIB  # what a connection may hold of an exhausted budget
         # A connection that holds more of an exhausted budget is closed unless it reads this much in this time.
         self.stall_bytes = 64 * KIB

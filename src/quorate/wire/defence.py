@@ -100,7 +100,8 @@ class Defence(FlowControl):
             elif now_ns - self._partial_ns > self.limits.partial_ns:
                 self.fail(frames.ENHANCE_YOUR_CALM, "unfinished frame")
                 return
-        reason = self.eviction(now_ns)
+        backlogged = self.streams.values() if self.queued_bytes else ()
+        reason = self.eviction([stream.queue for stream in backlogged if stream.queue is not None], now_ns)
         if reason:
             self.fail(frames.ENHANCE_YOUR_CALM, reason)
             return

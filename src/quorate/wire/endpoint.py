@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from quorate.hints import Callable, Final
-from quorate.sched.budget import Budget, Budgets
+from quorate.sched.budget import Budgets
 from quorate.sched.limits import Limits
+from quorate.wire.pieces import PieceQueue
 
 UNUSED: Final = 0  # nothing was ever asked for
 IDLE: Final = 1
@@ -114,8 +115,6 @@ class Sender(Endpoint):
         self.stats = stats
         self.queued_bytes = 0
         self.unread_bytes = 0  # of the pieces that these belong to: one unread byte keeps its whole piece in memory
-        self.moved = 0  # bytes sent from the queues since `_stalled_ns`
-        self._stalled_ns = 0
 
     def backlog(self) -> int:
         """Return how many bytes wait to be sent."""
@@ -123,24 +122,17 @@ class Sender(Endpoint):
 
     def over_budget(self) -> bool:
         """Tell whether the budget for unsent responses is exhausted, and this peer holds more than its reserve."""
-        return self.stats.unsent.exhausted() and self._over_reserve()
+        return self.stats.unsent.exhausted() and self.unread_bytes > self._reserve()
 
-    def _over_reserve(self) -> bool:
-        return self.unread_bytes > min(
-            self.limits.reserve_bytes, self.stats.unsent.limit // (self.stats.connections or 1)
-        )
+    def _reserve(self) -> int:
+        return min(self.limits.reserve_bytes, self.stats.unsent.limit // (self.stats.connections or 1))
 
-    def exhausted_budget(self) -> Budget | None:
-        """Return an exhausted budget that unread data of this peer is charged to, if there is one."""
-        raise NotImplementedError
-
-    def eviction(self, now_ns: int) -> str:
-        """Return the reason to disconnect a peer that has stopped reading and holds an exhausted budget, or ""."""
-        if self.queued_bytes == 0 or self.moved >= self.limits.stall_bytes or self._stalled_ns == 0:
-            self.moved = 0
-            self._stalled_ns = now_ns if self.queued_bytes else 0
-        elif now_ns - self._stalled_ns > self.limits.stall_ns and self._over_reserve():
-            budget = self.exhausted_budget()
-            if budget is not None:
-                return f"responses are not read: {budget.reject().text}"
+    def eviction(self, queues: list[PieceQueue], now_ns: int) -> str:
+        """Return the reason to disconnect a peer whose stalled queues hold an exhausted budget, or ""."""
+        stalled = [queue for queue in queues if queue.stalled(now_ns, self.limits)]
+        if sum([queue.size for queue in stalled]) > self._reserve():
+            for queue in stalled:
+                budget = queue.exhausted_budget()
+                if budget is not None:
+                    return f"responses are not read: {budget.reject().text}"
         return ""

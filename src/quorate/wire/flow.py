@@ -16,7 +16,6 @@ The windows that we grant are opened again when half of them is used, unless the
 from __future__ import annotations
 
 from quorate.hints import Final, deque
-from quorate.sched.budget import Budget
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.endpoint import Sender, TransportStats
@@ -42,6 +41,7 @@ class Stream:
         self.send_window = send_window  # may become negative (RFC 9113, 6.9.2)
         self.paused = False  # the receiver wants no more window granted, and no messages
         self.sated = False  # it wants no more window granted, and takes what still comes
+        self.bidi = 0  # 1 for a bidirectional call, such as a watch
         self.behind = False  # it has received messages that wait for the next iteration
         self.held = 0  # received bytes that the stream keeps; counted against Limits.max_assembly_bytes
         self.deadline_ns = 0  # 0 = none
@@ -103,25 +103,19 @@ class FlowControl(Sender):
         self._control_bytes = 0
         self._ring: deque[Stream] = deque()
         self._left = 0  # how many in the ring have nothing to send
-        self._backlogged = 0  # streams with queued bytes
+        self._backlogged = [0, 0]  # streams with queued bytes: those of other calls, and `bidi` ones
 
     def backpressured(self, stream: Stream) -> bool:
         """Tell whether a stream should wait before it produces more.
 
-        A stream without a backlog of its own waits only if several others have one, and then only if it could not send
-        right away or the member's budget is exhausted.
+        A stream without a backlog of its own waits only if several others of its kind have one, and then only if it
+        could not send right away or the member's budget is exhausted. So watches never delay a get.
         """
-        if self.queued_bytes == 0 or (stream.queued == 0 and self._backlogged <= self.limits.free_streams):
+        if self.queued_bytes == 0:
+            return False
+        if stream.queued == 0 and self._backlogged[stream.bidi] <= self.limits.free_streams:
             return False
         return self.over_budget() or (self.queued_bytes > self.limits.max_queued_bytes and not self.can_send(stream, 1))
-
-    def exhausted_budget(self) -> Budget | None:
-        """Return an exhausted budget that unread data of this peer is charged to, if there is one."""
-        for stream in self.streams.values():
-            budget = stream.queue.exhausted_budget() if stream.queue is not None else None
-            if budget is not None:
-                return budget
-        return None
 
     def take_output(self) -> bytes:
         """Return everything queued; the caller must write it. What waited for room in the output moves up."""
@@ -195,7 +189,7 @@ class FlowControl(Sender):
             stream.queue = queue
         queue.put(piece, self.stats.unsent)
         size = len(piece.data)
-        self._backlogged += stream.queued == 0
+        self._backlogged[stream.bidi] += stream.queued == 0
         self.unread_bytes += size
         stream.queued += size
         self.queued_bytes += size
@@ -246,8 +240,7 @@ class FlowControl(Sender):
         size = min(stream.send_window, self.send_window, self.peer_frame_bytes, stream.queued)
         stream.queued -= size
         self.queued_bytes -= size
-        self._backlogged -= stream.queued == 0
-        self.moved += size
+        self._backlogged[stream.bidi] -= stream.queued == 0
         stream.send_window -= size
         self.send_window -= size
         self.sent_frames += 1
@@ -266,7 +259,7 @@ class FlowControl(Sender):
             queue.clear()
             self.queued_bytes -= stream.queued
             stream.queued = 0
-            self._backlogged -= 1
+            self._backlogged[stream.bidi] -= 1
             if stream.in_ring:
                 self._left += 1
                 if self._left > LEFT_MAX and self._left > len(self._ring) // 2:

@@ -117,7 +117,7 @@ class Http1Connection(Http1Output):
         """Close what has idled or dawdled too long."""
         if self.closed:
             return
-        reason = self.eviction(now_ns)
+        reason = self.eviction([self._out], now_ns)
         if reason:
             self.drop_output()
             self.shut(reason)

@@ -7,7 +7,6 @@ from typing import Any
 
 import h11
 
-from quorate.sched.budget import Budget
 from quorate.sched.limits import Limits
 from quorate.wire.endpoint import Sender, TransportStats
 from quorate.wire.pieces import Piece, PieceQueue
@@ -29,7 +28,6 @@ class Http1Output(Sender):
     def take(self) -> bytes:
         """Return what is queued, `output_high_bytes` at most."""
         data = b"".join(self._out.take(self.limits.output_high_bytes))
-        self.moved += len(data)
         self.queued_bytes -= len(data)
         self.unread_bytes = self._out.size
         return data
@@ -38,10 +36,6 @@ class Http1Output(Sender):
         """Drop everything queued."""
         self._out.clear()
         self.queued_bytes = self.unread_bytes = 0
-
-    def exhausted_budget(self) -> Budget | None:
-        """Return an exhausted budget that unread data of this peer is charged to, if there is one."""
-        return self._out.exhausted_budget()
 
     def has_output(self) -> bool:
         """Tell whether `take_output` would give anything."""

@@ -49,6 +49,7 @@ class RpcStream(GrpcStream):
         method = self.method
         call = Http2Call(self)
         self.call = call
+        self.bidi = int(method.kind == "bidi_stream")
         method.started += 1
         if method.traced and method.observer is not None:
             method.observer.began(call, method)

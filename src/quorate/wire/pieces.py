@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from quorate.hints import deque
 from quorate.sched.budget import Allocation, Budget
+from quorate.sched.limits import Limits
 
 
 class Piece:
@@ -23,6 +24,8 @@ class PieceQueue:
         self._pieces: deque[Piece] = deque()
         self._at = 0  # how much of the first piece has been taken
         self.size = 0  # of all pieces: a piece is kept until its last byte is taken
+        self._moved = 0  # bytes taken since `_since_ns`
+        self._since_ns = 0  # 0: the queue has been empty since `stalled` last looked
 
     def put(self, piece: Piece, budget: Budget) -> None:
         """Add a piece that is not empty."""
@@ -33,6 +36,7 @@ class PieceQueue:
     def take(self, size: int) -> list[bytes]:
         """Take up to `size` bytes. They are copies, because a view would keep a whole piece alive uncounted."""
         pieces = self._pieces
+        self._moved += size
         taken: list[bytes] = []
         while size > 0 and pieces:
             data = pieces[0].data
@@ -47,7 +51,16 @@ class PieceQueue:
             pieces.popleft().allocation.let_go()
             self._at = 0
             size -= left
+        if not pieces:
+            self._since_ns = 0
         return taken
+
+    def stalled(self, now_ns: int, limits: Limits) -> bool:
+        """Tell whether the client has taken next to nothing for a long time. To be called every second."""
+        if self._moved >= limits.stall_bytes or self._since_ns == 0 or not self._pieces:
+            self._moved, self._since_ns = 0, now_ns if self._pieces else 0
+            return False
+        return now_ns - self._since_ns > limits.stall_ns
 
     def exhausted_budget(self) -> Budget | None:
         """Return an exhausted budget that one of the pieces is charged to, if there is one."""

@@ -30,7 +30,7 @@ _SKIP_COST: Final = 2  # of skipping a record
 _KEY_COST: Final = 2  # of a lookup in the index
 _RECORD_COST: Final = 10  # of reading a record and encoding its event
 _BYTES_PER_COST: Final = 256
-_ROWS: Final = 50  # are fetched at once
+_ROWS: Final = 50  # are fetched at once, or fewer if steps are small
 _ENTRY_BYTES: Final = 1024  # what a cached batch takes besides its events
 
 # Of a batch: key, end, first revision, prev_kv, the two filters, and whether its first previous values are compacted.
@@ -48,6 +48,7 @@ class _Changes:
         self.cost = 0  # of the work so far
         self.last = history.current_rev
         self._history = history
+        self._rows = min(_ROWS, step_cost)
         self._key = key
         self._end = key + b"\x00" if end == ONE_KEY else b"" if end == FROM_KEY else end
         self._position = revision_key(first, 0)  # of the scan; b"" at its end
@@ -68,8 +69,8 @@ class _Changes:
         if self._skips_left > 0:
             return self._scan()
         if self._next_key:
-            keys = self._history.index.walk(self._next_key, self._end, _ROWS)
-            self._next_key = keys[-1] + b"\x00" if len(keys) >= _ROWS else b""
+            keys = self._history.index.walk(self._next_key, self._end, self._rows)
+            self._next_key = keys[-1] + b"\x00" if len(keys) >= self._rows else b""
             main, sub = main_of(self._position), sub_of(self._position)
             for key in keys:
                 self._push(key, main, sub)
@@ -78,6 +79,8 @@ class _Changes:
             return None
         revision, key = heappop(self._heap)
         self._push(key, main_of(revision), sub_of(revision) + 1)
+        if revision < self._position:
+            return []  # the last row of the scan: the position is just after it, at the same (main, sub)
         record = self._history.backend.get(KEY, revision)
         if record is not None:
             return [(revision, key, record)]
@@ -92,7 +95,8 @@ class _Changes:
             heappush(self._heap, (revision, key))
 
     def _scan(self) -> list[tuple[bytes, bytes, bytes]]:
-        rows, self._position = self._history.backend.part(KEY, self._position, revision_key(self.last + 1, 0), _ROWS)
+        end = revision_key(self.last + 1, 0)
+        rows, self._position = self._history.backend.part(KEY, self._position, end, self._rows)
         found: list[tuple[bytes, bytes, bytes]] = []
         for revision, record in rows:
             key = key_of(record)

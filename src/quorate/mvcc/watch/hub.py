@@ -335,8 +335,8 @@ class WatchStream(Job):
             if self._waiting >= len(self.unsynced):
                 self._waiting = 0
                 return BLOCKED
-            if not self.sink.ready():
-                self._drop_batch()
+            # A batch that was begun is finished and sent in any case. To drop it could starve its watcher.
+            if self._batch is None and not self.sink.ready():
                 return DONE if self.sink.waiting_bytes() else BLOCKED
             self.pin.renew()
             cost += _WATCHER_COST + self._advance(self.unsynced[next(iter(self.unsynced))])
