@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 import multiprocessing
+import os
 import threading
 import time
 from collections.abc import Iterator
@@ -35,6 +36,7 @@ VALUES, VALUE_BYTES = 150, 1_000_000
 SLOW_BYTES_PER_S = 400_000
 READ_EVERY_S = 0.1
 PROBE_EVERY_S = 0.02
+SETTLE_S = 1  # for the member to commit the values to its database
 GRACE_S = 10  # how long the probe waits for outstanding responses after its last request
 MAX_RSS_GB = 10  # upstream can need more than 150 MB for each reader
 
@@ -216,6 +218,8 @@ def measure(member: Member, count: int, bytes_per_s: int, seconds: float) -> lis
     with Connection(member.endpoint) as writer:
         for number in range(VALUES):
             writer.write([put(b"%s%03d" % (PREFIX, number), b"v" * VALUE_BYTES)])
+        os.sync()  # so that the probe does not wait for the disk to write these values
+        time.sleep(SETTLE_S)
         with (
             closing(Probe(member.endpoint)) as probe,
             reader_process(member.client_port, count, bytes_per_s) as readers,

@@ -42,6 +42,7 @@ class World:
         self.loop = FakeLoop()
         self.got: list[bytes] = []
         self.half_closed = False
+        self.ends = 0
         router = Router()
         router.stream("/etcdserverpb.Watch/Watch", "bidi_stream", self._watch)
         router.unary("/etcdserverpb.KV/Txn", lambda call, message: self.got.append(message))
@@ -55,6 +56,10 @@ class World:
         def half_close() -> None:
             self.half_closed = True
 
+        def end() -> None:
+            self.ends += 1
+
+        call.on_end = end
         call.on_message = take
         call.on_half_close = half_close
 
@@ -121,3 +126,29 @@ def test_a_long_transaction_is_made_into_a_message_in_steps(monkeypatch: pytest.
     for _ in range(levels):
         read = read.success[0].request_txn
     assert [op.request_put.value for op in read.success] == [b"b"] * 2000
+
+
+def test_unfinished_requests_of_streams_are_charged_refused_and_freed() -> None:
+    world = World()
+    budget = world.gateway.stats.requests
+    budget.limit = 6_000_000
+    replies = [Reply(), Reply()]
+    for reply in replies:
+        request = Request(b"/v3/watch")
+        world.gateway.handle(request, reply, [])
+        request.on_body(b'{"create_request":{"key":"' + b"A" * 4_000_000)
+        world.longest()
+    assert replies[0].said == []
+    assert b'memory budget \\"requests\\"' in replies[1].said[-1]
+    assert 4_000_000 < budget.used < 4_100_000
+    replies[0].on_end()
+    assert budget.used == 0
+
+
+def test_a_service_is_told_when_a_request_that_is_too_large_ends_its_stream() -> None:
+    world = World()
+    request = Request(b"/v3/watch")
+    world.gateway.handle(request, Reply(), [])
+    request.on_body(b'{}{"create_request":{"key":"' + b"A" * 4_000_000 + b'"}}')
+    world.longest()
+    assert world.ends == 1

@@ -156,3 +156,25 @@ def test_an_invalid_frame_closes_the_connection():
         socket.sock.sendall(b"\x81\x02{}")  # a client must mask its frames
         frame = socket.recv_frame()
         assert (frame.opcode, frame.data[:2]) == (websocket.ABNF.OPCODE_CLOSE, (1002).to_bytes(2, "big"))
+
+
+def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
+    """A slow client's ping would otherwise reset the connection before it has read the response."""
+    with running("ours") as member, connect(member, "/v3/kv/range") as socket:
+        assert "header" in ask(socket, key=b64("k"))
+        assert socket.recv_frame().opcode == websocket.ABNF.OPCODE_CLOSE
+        socket.ping("late")
+        socket.sock.settimeout(0.5)
+        with pytest.raises(TimeoutError):
+            socket.sock.recv(1)
+        socket.sock.settimeout(30)
+        socket.send_close()
+        assert socket.sock.recv(1) == b""
+
+
+@pytest.mark.parametrize("path", ["/v3/watch", "/v3/kv/range"])
+def test_a_member_that_stops_says_that_it_is_going_away(path):
+    with running("ours") as member, connect(member, path) as socket:
+        member.process.terminate()
+        frame = socket.recv_frame()
+        assert (frame.opcode, frame.data) == (websocket.ABNF.OPCODE_CLOSE, (1001).to_bytes(2, "big"))

@@ -385,7 +385,7 @@ class GatewayCall(ServerCall):
             if self._shared.handler_failed is not None:
                 self._shared.handler_failed(self.path, error)
             error = RpcError(errors.INTERNAL, "internal error")
-        self.fail(error)
+        self.abort(error)
 
 
 class _Writing(Job):

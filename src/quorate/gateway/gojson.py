@@ -64,6 +64,12 @@ class Decoder:
     def end(self) -> None:
         self._ended = True
 
+    def close(self) -> None:
+        """Drop the data. An unfinished value refers back to the decoder, which would wait for the garbage collector."""
+        self._reading = None
+        self._data = bytearray()
+        self._taken = 0
+
     def waiting_bytes(self) -> int:
         """Return the size of the data that no value was made of yet."""
         return len(self._data) - self._taken

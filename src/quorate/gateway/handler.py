@@ -23,7 +23,7 @@ from quorate.gateway.paths import clean, path_of, redirect
 from quorate.gateway.routes import ROUTES, Route
 from quorate.ports import Loop
 from quorate.sched.budget import Budgets
-from quorate.sched.limits import STEP_NS
+from quorate.sched.limits import RESERVE_BYTES, STEP_NS
 from quorate.sched.scheduler import DONE, MORE, Job
 from quorate.wire import grpc
 from quorate.wire.rpc import Router
@@ -61,6 +61,7 @@ class Gateway:
         self.scheduler = loop.scheduler
         self._max_message_bytes = max_message_bytes
         self.body_bytes = max_message_bytes * BODY_FACTOR
+        self.reserve_bytes = max_message_bytes + RESERVE_BYTES  # a call may hold this much of an exhausted budget
 
     def is_mine(self, request: HttpRequest) -> bool:
         """Tell whether the path, once it is cleaned, is the gateway's."""
@@ -84,7 +85,7 @@ class Gateway:
         if streamed:
             from quorate.gateway.websocket import accept  # wsproto is loaded when it is first needed
 
-            tunnel = accept(request, reply)
+            tunnel = accept(request, reply, self._loop)
             if tunnel is None:
                 return
             request, reply = tunnel.request, tunnel
@@ -154,6 +155,7 @@ class _Reading(Job):
         request.body = b""
         self._whole = not streamed  # nothing more will come
         self._decoder = Decoder()
+        self._charged = 0  # to the budget for requests
         self._begun = False
         self._work = self._read()
         self._waits = False  # for its turn
@@ -178,9 +180,16 @@ class _Reading(Job):
         self._request.on_body = None
         self._request.on_body_end = None
         self._rest = bytearray()
-        self._decoder = Decoder()
+        self._decoder.close()
+        self._charge()
         self._work = iter(())
         self._pause(False)
+
+    def _charge(self) -> None:
+        """Charge the budget for what has been received and is not a message yet."""
+        held = len(self._rest) + self._decoder.waiting_bytes()
+        self._gateway.stats.requests.used += held - self._charged
+        self._charged = held
 
     def _pause(self, paused: bool) -> None:
         if self._paused != paused:
@@ -218,7 +227,7 @@ class _Reading(Job):
             except RpcError as error:
                 if self._route.reads_stream:
                     self._begin()
-                call.fail(error)
+                call.abort(error)
                 break
             if not self._route.reads_stream:
                 self._begin_with(message or b"")
@@ -245,7 +254,10 @@ class _Reading(Job):
 
     def _feed(self) -> int:
         """Give the decoder the next piece of what has come; return DONE when that is all. Raises RpcError."""
-        decoder = self._decoder
+        decoder, budget = self._decoder, self._gateway.stats.requests
+        self._charge()
+        if budget.exhausted() and self._charged > self._gateway.reserve_bytes:
+            raise budget.reject()
         if self._rest:
             decoder.feed(self._rest[:PIECE_BYTES])
             del self._rest[:PIECE_BYTES]

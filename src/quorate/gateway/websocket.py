@@ -15,14 +15,15 @@ from wsproto.frame_protocol import CloseReason, Opcode
 from wsproto.utilities import generate_accept_token
 
 from quorate.gateway.head import tokens_of
-from quorate.sched.limits import BACKLOG_BYTES
+from quorate.ports import Loop, Timer
+from quorate.sched.limits import BACKLOG_BYTES, WEBSOCKET_CLOSE_NS
 from quorate.wire.pieces import Piece
 from quorate.wire.web import STATUS_TEXTS, Field, HttpReply, HttpRequest
 
 _VERSION: Final = b"13"
 
 
-def accept(request: HttpRequest, reply: HttpReply) -> Tunnel | None:
+def accept(request: HttpRequest, reply: HttpReply, loop: Loop) -> Tunnel | None:
     """Complete the handshake and return the tunnel, or refuse the request and return None."""
     key = request.header(b"sec-websocket-key")
     if request.method != b"GET" or not key or _VERSION not in tokens_of(request, b"sec-websocket-version"):
@@ -34,7 +35,7 @@ def accept(request: HttpRequest, reply: HttpReply) -> Tunnel | None:
     if (request.header(b"sec-websocket-protocol") or b"").startswith(b"Bearer"):
         headers.append((b"Sec-WebSocket-Protocol", b"Bearer"))
     reply.upgrade(headers)
-    return Tunnel(request, reply)
+    return Tunnel(request, reply, loop)
 
 
 def _authorization(request: HttpRequest) -> bytes | None:
@@ -65,8 +66,10 @@ class _TunneledRequest(HttpRequest):
 class Tunnel(HttpReply):
     """An open WebSocket, as the reply to its `request`."""
 
-    def __init__(self, request: HttpRequest, reply: HttpReply) -> None:
+    def __init__(self, request: HttpRequest, reply: HttpReply, loop: Loop) -> None:
         super().__init__()
+        self._loop = loop
+        self._timer: Timer | None = None  # while the client's close frame is awaited
         self.request = _TunneledRequest(request)
         self._outer_request = request
         self._outer = reply
@@ -74,7 +77,8 @@ class Tunnel(HttpReply):
         self._within = False  # a message is begun and not finished
         self._ping: Ping | None = None  # the last one, if it came while the client was not reading
         request.on_body = self._receive
-        reply.on_end = self._lost
+        reply.on_end = self._disconnect
+        reply.on_shutdown = self._shut_down
         reply.on_drain = self._drained
 
     # From the client
@@ -82,7 +86,7 @@ class Tunnel(HttpReply):
     def _receive(self, data: bytes) -> None:
         self._frames.receive_data(data)
         for event in self._frames.events():
-            if self.ended:
+            if self._outer.ended:
                 return
             if isinstance(event, TextMessage | BytesMessage):
                 body = event.data.encode() if isinstance(event.data, str) else bytes(event.data)
@@ -93,31 +97,34 @@ class Tunnel(HttpReply):
                 if self._outer.queued_bytes() < BACKLOG_BYTES:
                     self._pong()
             elif isinstance(event, CloseConnection):  # wsproto reports a protocol error like this, too
-                self._outer.write(self._frames.send(event.response()))
-                self._outer.end()
-                self._lost()
+                self._disconnect(event.code)
 
     def _pong(self) -> None:
         ping, self._ping = self._ping, None
-        if ping is not None:
+        if ping is not None and not self.ended:
             self._outer.write(self._frames.send(ping.response()))
 
     def _drained(self) -> None:
         if self.on_drain is not None:
             self.on_drain()
-        if not self.ended:
-            self._pong()
+        self._pong()
+        if self.ended and self._timer is None and not self._outer.ended:
+            self._timer = self._loop.later(WEBSOCKET_CLOSE_NS, self._disconnect)
 
-    def _lost(self) -> None:
+    def _shut_down(self) -> None:
+        self._disconnect(CloseReason.GOING_AWAY)
+
+    def _disconnect(self, code: int = CloseReason.NORMAL_CLOSURE) -> None:
+        """Close the connection, and end the call if it is still running."""
         on_end = self.on_end
-        self._over()
+        self._close(code)
+        self._outer.end()
+        self._outer_request.on_body = None
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         if on_end is not None:
             on_end()
-
-    def _over(self) -> None:
-        self.ended = True
-        self._outer_request.on_body = None
-        self.clear()
 
     # To the client
 
@@ -157,10 +164,11 @@ class Tunnel(HttpReply):
         self._close(CloseReason.INTERNAL_ERROR)
 
     def _close(self, code: int) -> None:
+        """Send the close frame. The socket stays open for the reply: a ping to a closed one would reset it early."""
         if not self.ended:
-            self._over()
+            self.ended = True
+            self.clear()
             self._outer.write(self._frames.send(CloseConnection(code)))
-            self._outer.end()
 
     def queued_bytes(self) -> int:
         return self._outer.queued_bytes()

@@ -32,6 +32,7 @@ TOKEN_WAITS_BYTES: Final = 64 * MIB  # calls whose auth token this member has no
 MIN_TOTAL_BYTES: Final = 128 * MIB  # below this the smallest budget would not hold one request
 
 # What a client gets regardless of the budgets, so that other clients cannot stop its ordinary requests.
+RESERVE_BYTES: Final = MIB  # of unread responses, and of requests in addition to one message
 SHORT_RESPONSE_BYTES: Final = 256 * KIB
 SHORT_KEY_BYTES: Final = KIB
 
@@ -39,6 +40,7 @@ SHORT_KEY_BYTES: Final = KIB
 REQUEST_OVERHEAD_BYTES: Final = 512 * KIB  # a gRPC message may exceed --max-request-bytes by this, as in etcd
 BACKLOG_BYTES: Final = MIB  # unsent bytes at which a producer pauses: enough to keep a fast link busy
 CONTROL_BACKLOG_BYTES: Final = 4 * MIB  # unread replies to a stream's own requests, at which its requests wait
+WEBSOCKET_CLOSE_NS: Final = 60 * SECOND  # for the reply to a close frame, which follows what the kernel has buffered
 KEEPALIVES_MAX: Final = 1 << 16  # queued renewals of one stream: more than a client has leases
 KEPT_RANGE_BYTES: Final = 32 * MIB  # of a long range are buffered; the rest is measured, then read again
 QUEUED_CALL_BYTES: Final = 256  # charged for each queued request, however short
@@ -89,7 +91,7 @@ class Limits:
         self.max_control_bytes = 256 * KIB  # unread replies to control frames
         self.max_queued_bytes = UNSENT_BYTES // 8  # one connection's share of the budget for unsent responses
         self.free_streams = 2  # this many backlogged streams never delay the other streams of their kind
-        self.reserve_bytes = MIB  # what a connection may hold of an exhausted budget
+        self.reserve_bytes = RESERVE_BYTES
         # A connection that holds more of an exhausted budget is closed unless it reads this much in this time.
         self.stall_bytes = 64 * KIB
         self.stall_ns = 10 * SECOND

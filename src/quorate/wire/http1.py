@@ -150,6 +150,8 @@ class Http1Connection(Http1Output):
         self.draining = True
         if self._state in (IDLE, HEADER):
             self.shut("")
+        elif self._reply is not None and self._reply.on_shutdown is not None:
+            self._reply.on_shutdown()
 
     # In
 

@@ -108,6 +108,9 @@ class HttpReply:
         Called every second until the reply begins.
         """
 
+        self.on_shutdown: Callable[[], None] | None = None
+        """The member is stopping. Called only after `upgrade`, because such a connection has no natural end."""
+
         self.on_drain: Callable[[], None] | None = None
         """The bytes waiting for the client fell to zero after `queued_bytes` had been above zero."""
 
@@ -115,6 +118,7 @@ class HttpReply:
         """Let go of the handler."""
         self.on_end = None
         self.on_half_close = None
+        self.on_shutdown = None
         self.on_drain = None
 
     def respond(self, status: int, headers: list[Field], body: bytes) -> None:
