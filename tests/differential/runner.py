@@ -377,13 +377,14 @@ class Runner:
             self.differ(ends[0], ends[1])
 
     def fragments(self, values: int, prev: bool) -> None:
-        """Let one watcher catch up with more than fits a message, in fragments, and compare those as they came."""
-        start = self.state.revision + 1
+        """Let a watcher catch up with a revision that exceeds a message, and compare the fragments as they came."""
         for number in range(values):
-            self.call(KV + "Put", pb.PutRequest(key=b"big", value=b"%d" % number * 700_000))
-        request = pb.WatchRequest(
-            create_request=pb.WatchCreateRequest(key=b"big", start_revision=start, fragment=True, prev_kv=prev)
+            self.call(KV + "Put", pb.PutRequest(key=b"big%d" % number, value=b"%d" % number * 700_000))
+        self.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"big0", range_end=b"big:"))
+        create = pb.WatchCreateRequest(
+            key=b"big0", range_end=b"big:", start_revision=self.state.revision, fragment=True, prev_kv=prev
         )
+        request = pb.WatchRequest(create_request=create)
         self.trace.append(("Watch", request))
         shapes = []
         for side in (self.real, self.ours):
@@ -396,7 +397,6 @@ class Runner:
         if shapes[0] != shapes[1]:
             self.differ(shapes[0], shapes[1])
         # Give the space back.
-        self.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"big"))
         self.call(KV + "Put", pb.PutRequest(key=b"start", value=b"1"))
         self.call(KV + "Compact", pb.CompactionRequest(revision=self.state.revision, physical=True))
 

@@ -145,9 +145,20 @@ def test_start_up_loads_nothing_heavy(twins: Twins) -> None:
     assert "quorate.cli.etcdctl.kv" in loaded
     assert not loaded & {"asyncio", "uvloop", "ssl", "grpc", "grpclib", "dns", "cryptography", "subprocess", "email"}
     rooms = {name.split(".")[1] for name in loaded if name.startswith("quorate.")}
-    assert rooms <= {"cli", "client", "errors", "gotext", "hints", "proto", "protowire", "units", "version", "wire"}, (
-        rooms
-    )
+    assert "quorate.sched.scheduler" not in loaded
+    assert rooms <= {
+        "cli",
+        "client",
+        "errors",
+        "gotext",
+        "hints",
+        "proto",
+        "protowire",
+        "sched",
+        "units",
+        "version",
+        "wire",
+    }, rooms
 
 
 @today_only("3.5.1 has no such command")

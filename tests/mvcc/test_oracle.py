@@ -149,7 +149,7 @@ def hash_of(member: Member, rev: int) -> int:
 def compare_watch(etcd: Etcd, member: Member) -> None:
     """Replay the whole history through a watch with previous values on both sides."""
     sink = Sink()
-    WatchStream(member.hub, sink).watch(b"a", b"c", 1, 0, [], True)
+    WatchStream(member.hub, sink, "client").watch(b"a", b"c", 1, 0, [], True)
     member.loop.run()
     ours = [event for call in sink.calls for event in call[2]]
     requests: queue.Queue[Any] = queue.Queue()
