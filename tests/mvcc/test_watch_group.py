@@ -9,7 +9,6 @@ import pytest
 
 from quorate.mvcc.watch.group import PREFIX_MAX, WatcherGroup, prefix_end
 from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, Watcher
-from tests.mvcc.fakes import Sink
 from tests.mvcc.model import in_range
 
 MANY = 3000
@@ -35,7 +34,7 @@ class Counted(bytes):
 
 
 def watcher(serial: int, key: bytes, end: bytes) -> Watcher:
-    return Watcher(serial, Sink(), 0, key, end, 0, [], serial % 2 == 0)
+    return Watcher(serial, 1, 0, key, end, 0, [], serial % 2 == 0)
 
 
 def some_key(chance: random.Random) -> bytes:

@@ -334,7 +334,11 @@ def test_a_write_is_done_although_its_response_takes_too_much_memory() -> None:
 def test_no_more_is_applied_than_the_databases_disk_can_take(part: int) -> None:
     node = Node(config=ServerConfig(write_part_keys=part)).start()
     node.loop.work_ns = 200 * MS
-    node.loop.sync = lambda job, done: node.loop.later(MS, lambda: done(job(), None))  # the WAL is on a fast disk
+
+    def sync(job, done):
+        node.loop.later(MS, lambda: done(job(), None))
+
+    node.loop.sync = sync  # the WAL is on a fast disk
     backend, answers, most = node.server.backend, [Answer() for _ in range(100)], 0
     for number, answer in enumerate(answers):
         puts = [PutRequest(key=b"%d/%d" % (number, place), value=bytes(1 << 19)) for place in range(2)]
