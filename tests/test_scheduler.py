@@ -59,6 +59,17 @@ def test_a_client_with_many_jobs_gets_no_more_time_than_one_with_one():
     assert len(set(steps)) == limits.ACTIVE_JOBS + 1
 
 
+@pytest.mark.parametrize(("others_ms", "jobs_ms"), [(0, 2), (5, 5), (50, 8)])
+def test_jobs_keep_pace_with_other_work(others_ms, jobs_ms):
+    loop, steps = FakeLoop(), []
+    loop.scheduler.add(Endless("c", loop, steps))
+    loop.turn()
+    steps.clear()
+    loop.now_ns += others_ms * MS
+    loop.turn()
+    assert len(steps) == jobs_ms
+
+
 def test_a_blocked_job_is_retried_and_does_not_stop_the_other_jobs_of_its_client():
     loop, steps = FakeLoop(), []
     blocked, running = Endless("c", loop, steps, BLOCKED), Endless("c", loop, steps)

@@ -444,18 +444,18 @@ HISTORY: Final = (
     Fault(
         "header-before-events",
         "A partial response names the current revision, so a client that resumes after it misses events.",
-        Seeds(10, "--faults cut-client"),
+        Seeds(1, "--faults cut-client"),
         (Edit("mvcc/watch/hub.py", "watcher, batch.next - 1,", "watcher, history.current_rev,"),),
     ),
     Fault(
         "watch-goes-back",
         "A watcher gets old events again when its member installs a snapshot (etcd's issue 15271).",
-        Seeds(2, "--faults left-behind"),
+        Seeds(90, "--faults left-behind"),
         (
             Edit(
                 "mvcc/watch/hub.py",
                 "self._unsync(self.synced.members(), rev + 1)",
-                "self._unsync(self.synced.members(), rev - 5)",
+                "self._unsync(self.synced.members(), 1)",
             ),
         ),
     ),

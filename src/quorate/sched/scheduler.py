@@ -75,6 +75,7 @@ class Scheduler:
         self._spent_ns = 0  # of this iteration,
         self._consensus_ns = 0  # and the part of it that consensus took
         self._worked_ns = 0  # when jobs last ran
+        self._backlogged = False  # jobs have been ready to run since then
         self._consensus: deque[Callable[[], None]] = deque()
         self._background: deque[Callable[[], None]] = deque()
         self._clients: deque[str] = deque()  # those with runnable jobs, in turn
@@ -143,8 +144,9 @@ class Scheduler:
             self._run_clients()
             if self._background:
                 self._background.popleft()()
-            self._worked_ns = self._clock()
+            self._worked_ns, self._backlogged = self._clock(), bool(self._clients)
         elif not self._consensus:
+            self._backlogged = False
             self._later(limits.STEP_NS, self._run)
             return
         self._armed = False
@@ -153,7 +155,9 @@ class Scheduler:
 
     def _run_clients(self) -> None:
         now_ns, untimed = self._clock(), 0
-        end_ns = self.slice_end(CLIENT, limits.JOB_SLICE_NS)
+        # Jobs get as much time as other work has just had, or watchers could never catch up with sustained writes.
+        others_ns = min(now_ns - self._worked_ns, limits.CONSENSUS_SLICE_NS) if self._backlogged else 0
+        end_ns = self.slice_end(CLIENT, max(limits.JOB_SLICE_NS, others_ns))
         while self._clients and now_ns < end_ns and untimed < limits.UNTIMED_STEPS:
             self._step(self._clients.popleft())
             before_ns, now_ns = now_ns, self._clock()

@@ -35,6 +35,7 @@ class WebStream(Stream):
         if self._limit == DEFAULT_LIMIT:
             self._limit = self.conn.limits.max_body_bytes
         if self._limit == STREAMED:
+            self.bidi = 1
             self._handle()
         if ended and not self.done:
             self.recv_open = False

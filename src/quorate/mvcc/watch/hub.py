@@ -67,6 +67,18 @@ class WatchError(Exception):
         self.text = text
 
 
+class _Response:
+    """Events of one revision, encoded once for all the watchers that get them."""
+
+    def __init__(self, events: list[bytes], part_bytes: int) -> None:
+        parts = Parts(part_bytes, Allocation(0))
+        for event in events:
+            parts.add(event)
+        self.events = events
+        self.parts = parts.join()
+        self.cost = _WATCHER_COST + len(events) + parts.size // _BYTES_PER_COST
+
+
 class WatchHub:
     """All watchers of a member. `part_bytes` is the size of a fragment. `Store` attaches itself before any watch."""
 
@@ -144,30 +156,24 @@ class WatchHub:
             return
         notified, self._notified = self._notified, []
         rev, began_ns = self.history.current_rev, self.history.loop.monotonic_ns()
-        recent: list[tuple[list[bytes], Parts]] = []  # most watchers get the same events, with or without `prev_kv`
+        stream = self.streams[notified[0].stream]
+        # Most watchers get the same events, with or without `prev_kv`, so the last two responses are kept.
+        last = other = _Response(notified[0].pending, self._part_bytes)
         cost = 0
         for watcher in notified:
             if watcher.state != SYNCED:
                 continue  # its sink has closed the stream
-            stream, events = self.streams[watcher.stream], watcher.pending
+            if watcher.stream != stream.serial:
+                stream = self.streams[watcher.stream]
             if cost >= self.step_cost or not stream.sink.ready():
                 self._unsync([watcher], rev)
                 continue
-            watcher.pending = []
-            parts = self._parts(events, recent)
-            cost += _WATCHER_COST + len(events) + parts.size // _BYTES_PER_COST
-            self.send(stream, watcher, rev, parts.join(), len(events))
+            events, watcher.pending = watcher.pending, []
+            if events != last.events:
+                last, other = other if events == other.events else _Response(events, self._part_bytes), last
+            cost += last.cost
+            self.send(stream, watcher, rev, last.parts, len(events))
         self.measure(began_ns)
-
-    def _parts(self, events: list[bytes], recent: list[tuple[list[bytes], Parts]]) -> Parts:
-        for known, parts in recent:
-            if known == events:
-                return parts
-        parts = Parts(self._part_bytes, Allocation(0))
-        for event in events:
-            parts.add(event)
-        recent[:] = [(events, parts), *recent[:1]]
-        return parts
 
     def restored(self, rev: int) -> None:
         """Let all watchers catch up from a store that has replaced the one whose current revision was `rev`."""
@@ -212,8 +218,8 @@ class WatchStream(Job):
         self._next_id = 0
         self._scheduled = False
         self._closed = False
-        self._serial = hub.serial = hub.serial + 1
-        hub.streams[self._serial] = self
+        self.serial = hub.serial = hub.serial + 1
+        hub.streams[self.serial] = self
 
     def watch(
         self, key: bytes, end: bytes, start_rev: int, watch_id: int, filters: Sequence[int], prev_kv: bool
@@ -234,7 +240,7 @@ class WatchStream(Job):
             raise WatchError(DUPLICATE_ID)
         hub = self._hub
         hub.serial += 1
-        watcher = Watcher(hub.serial, self._serial, watch_id, key, end, start_rev, filters, prev_kv)
+        watcher = Watcher(hub.serial, self.serial, watch_id, key, end, start_rev, filters, prev_kv)
         self.watchers[watch_id] = watcher
         watcher.min_rev = start_rev or hub.history.current_rev + 1
         if watcher.min_rev < hub.history.compact_rev:
@@ -324,7 +330,7 @@ class WatchStream(Job):
             self._end(self.watchers.popitem()[1])
         if self.watchers:
             return MORE
-        self._hub.streams.pop(self._serial, None)
+        self._hub.streams.pop(self.serial, None)
         return DONE
 
     def _catch_up(self) -> int:

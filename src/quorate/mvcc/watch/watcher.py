@@ -81,7 +81,7 @@ def encode_event(key: bytes, record: bytes | None, main: int, prev: bytes | None
 
 
 class Parts:
-    """Joins events into parts below `part_bytes`, where etcd cuts fragments. A larger event is a part by itself."""
+    """Joins events into parts below `part_bytes`, where etcd cuts fragments. A larger event gets its own part."""
 
     def __init__(self, part_bytes: int, allocation: Allocation) -> None:
         self.size = 0
