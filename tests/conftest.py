@@ -24,6 +24,9 @@ LONG = {
 
 pytest_plugins = ["quorate.testing.fixtures"]
 
+# No test uses grpcio in a forked child, and its fork handler can abort a child that is started with `preexec_fn`.
+os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts what is to run in the background so, and every command that a test interrupts would inherit it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
