@@ -61,7 +61,7 @@ def test_watch_takes_several_requests_from_one_body(side: Side) -> None:
         + of(createRequest={"key": b64("c"), "filters": ["NOPUT", 1], "start_revision": "1000"})
     )
     with stream(side, body) as talk:
-        lines = sorted(talk.line() for _ in range(4))  # the order of these is not fixed in real etcd
+        lines = sorted(talk.line() for _ in range(5))  # all responses: upstream etcd sends them in any order
     expect(side, "requests in one body", {"lines": lines})
 
 
