@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
+from importlib import import_module
 from typing import Final
 
 from quorate.api.callstats import CallStats
@@ -217,3 +218,10 @@ class Member:
 
         left = self.server is not None and self.server.left
         self.listeners.drain_clients(_LAST_WORDS_NS if left else config.request_timeout_ns, after_clients)
+
+
+def __getattr__(name: str) -> object:
+    """Keep the released name `MemberThread` importable. It is loaded on demand, because its module imports this one."""
+    if name == "MemberThread":
+        return import_module("quorate.runtime.embedded").MemberThread
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
