@@ -10,7 +10,6 @@ Source: etcd's client/pkg/srv/srv.go, Go's net package (LookupSRV, ResolveTCPAdd
 
 from __future__ import annotations
 
-import ipaddress
 import os
 import socket
 from collections.abc import Sequence
@@ -18,10 +17,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
+from quorate.addresses import Address, parse_address
+
 if TYPE_CHECKING:
     from dns.resolver import Answer, Resolver
 
 NAMESERVER_VARIABLE: Final = "QUORATE_NAMESERVER"
+HOSTS_FILE: Final = "/etc/hosts"
 ANSWER_S: Final = 5.0
 LOOKUP_S: Final = 10.0
 MEMBERS: Final = "etcd-server"
@@ -85,10 +87,8 @@ class Names:
 
     def address(self, host: str) -> str:
         """Return an address of a host, IPv4 where it has one. Raises LookupFailedError."""
-        try:
-            return str(ipaddress.ip_address(host))
-        except ValueError:
-            pass
+        if (literal := parse_address(host)) is not None:
+            return str(literal)
         if self.nameserver and host.rstrip(".") != "localhost":
             try:
                 return str(self._query(host, "A")[0])
@@ -105,6 +105,16 @@ class Names:
         """Return "address:port" for "host:port". Raises LookupFailedError."""
         host, _, port = host_port.rpartition(":")
         return join_host_port(self.address(host.strip("[]")), port)
+
+    def reverse(self, address: str) -> list[str]:
+        """Return every name of an IP address: those in the hosts file, else its PTR records.
+
+        Raises LookupFailedError.
+        """
+        ip = parse_address(address)
+        if ip is None:
+            raise LookupFailedError(f"lookup {address}: unrecognized address")
+        return _names_in_hosts_file(ip) or [str(each) for each in self._query(f"{ip.reverse_pointer}.", "PTR")]
 
     def _query(self, name: str, kind: str) -> Answer:
         import dns.exception
@@ -138,6 +148,15 @@ class Names:
         resolver.timeout = ANSWER_S
         resolver.lifetime = LOOKUP_S
         return resolver, f" on {join_host_port(str(resolver.nameservers[0]), resolver.port)}"
+
+
+def _names_in_hosts_file(address: Address) -> list[str]:
+    try:
+        with open(HOSTS_FILE, errors="replace") as file:
+            lines = [line.partition("#")[0].split() for line in file]
+    except OSError:
+        return []
+    return [name for words in lines if words and parse_address(words[0]) == address for name in words[1:]]
 
 
 def initial_members(

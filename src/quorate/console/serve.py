@@ -13,6 +13,7 @@ from typing import Any
 
 import uvicorn
 
+from quorate.addresses import bind_tcp
 from quorate.console.app import make_app
 from quorate.console.security import Sessions, Strangers
 from quorate.insight.access import Access
@@ -24,8 +25,8 @@ STRANGERS_MAX, BACKLOG = 200, 100  # connections, which fit into the 1024 descri
 class Listener(socket.socket):
     """Ends the oldest connections of strangers where there are too many, so that nobody locks others out."""
 
-    def __init__(self, family: int, kind: int) -> None:
-        super().__init__(family, kind)
+    def __init__(self, bound: socket.socket) -> None:
+        super().__init__(fileno=bound.detach())
         self.strangers: Strangers = {}
 
     def accept(self) -> tuple[socket.socket, Any]:
@@ -73,11 +74,9 @@ class Site:
 def listen(host: str, port: int) -> Listener:
     """Return a listening socket; port 0 takes any that is free. Raises OSError."""
     found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    family, kind, _, _, address = found[0]
-    listener = Listener(family, kind)
+    family, _, _, _, address = found[0]
+    listener = Listener(bind_tcp(family, address))
     try:
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.bind(address)
         listener.listen()
     except OSError:
         listener.close()

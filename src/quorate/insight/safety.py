@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Callable, Iterable
 from datetime import timedelta
 from urllib.parse import urlsplit
 
+from quorate.addresses import parse_address
 from quorate.insight.cluster import ClusterState, MemberState
 from quorate.insight.finding import ERROR, WARNING, Found
 from quorate.insight.scrape import Validity
@@ -78,10 +78,8 @@ def _in_reach(url: str) -> bool:
     parts = urlsplit(url)
     if parts.scheme not in ("http", "https") or parts.hostname in (None, "localhost"):
         return False
-    try:
-        return not ipaddress.ip_address(parts.hostname or "").is_loopback
-    except ValueError:
-        return True
+    address = parse_address(parts.hostname or "")
+    return address is None or not address.is_loopback
 
 
 def _open_urls(

@@ -3,6 +3,8 @@
 The event loop's own look-ups share a few threads. A name server that is silent about one member's name would hold all
 of them, and no other member could be reached by its name. So each name has a thread of its own, one at a time, which
 all who ask for the name share.
+
+`leads_to` checks a peer's address against the names in its certificate.
 """
 
 from __future__ import annotations
@@ -11,10 +13,15 @@ import asyncio
 import socket
 import threading
 from ipaddress import ip_address
+from typing import Final
 
-from quorate.names import lookup_failed
+from quorate.addresses import parse_address
+from quorate.names import LookupFailedError, Names, lookup_failed
+from quorate.runtime.tls.identity import name_matches_reverse
 
 Outcome = list[str] | Exception
+_HOST_NOT_FOUND: Final = 1  # values of h_errno
+_TRY_AGAIN: Final = 2
 
 
 class Lookups:
@@ -60,3 +67,40 @@ class Lookups:
 
     def _answer(self, host: str, outcome: Outcome) -> None:
         self._asked.pop(host).set_result(outcome)
+
+
+async def leads_to(aio: asyncio.AbstractEventLoop, host: str, names: list[str]) -> tuple[bool, str]:
+    """Tell whether an address belongs to one of these names, by its PTR records or by the names' own addresses.
+
+    Also returns the error of the last lookup that failed. Source: etcd's isHostInDNS.
+    """
+    problem = ""
+    resolver = Names()
+    more_records = True
+    try:
+        name, aliases, _ = await aio.run_in_executor(None, socket.gethostbyaddr, host)
+        if name_matches_reverse(names, [name, *aliases]):
+            return True, ""
+    except OSError as error:
+        problem = f"lookup {host}: {error.strerror or error}"
+        more_records = bool(resolver.nameserver) or error.errno not in (_HOST_NOT_FOUND, _TRY_AGAIN)
+    address = parse_address(host)
+    if address is None:
+        return False, problem
+    for name in names:
+        if name.startswith("*."):
+            continue
+        try:
+            found = await aio.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+        except (OSError, UnicodeError) as error:
+            problem = f"lookup {name}: {getattr(error, 'strerror', None) or error}"
+            continue
+        if any(parse_address(str(each[4][0])) == address for each in found):
+            return True, ""
+    if more_records:  # the C library returns only the first of several PTR records
+        try:
+            if name_matches_reverse(names, await aio.run_in_executor(None, resolver.reverse, host)):
+                return True, ""
+        except LookupFailedError as error:
+            problem = problem or str(error)
+    return False, problem

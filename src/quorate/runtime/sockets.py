@@ -11,6 +11,7 @@ import os
 import socket
 from typing import Any, Final
 
+from quorate.addresses import bind_tcp, unmapped
 from quorate.errors import reason_of
 from quorate.names import join_host_port
 from quorate.urls import Url
@@ -46,13 +47,9 @@ def listen(url: Url, reuse_port: bool = False) -> socket.socket:
 
 def listen_at(family: int, address: tuple[Any, ...], reuse_port: bool = False) -> socket.socket:
     """Return a TCP socket that listens at an address that was looked up. Raises OSError."""
-    sock = socket.socket(family, socket.SOCK_STREAM)
+    sock = bind_tcp(family, address, reuse_port)
     try:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         notice_vanishing(sock)  # accepted sockets inherit it
-        if reuse_port:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        sock.bind(address)
         sock.listen(BACKLOG)
     except OSError:
         sock.close()
@@ -64,8 +61,10 @@ def listen_at(family: int, address: tuple[Any, ...], reuse_port: bool = False) -
 def notice_vanishing(sock: socket.socket) -> None:
     """Have the kernel end a connection whose other machine is gone without a word."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_S)
+    idle = getattr(socket, "TCP_KEEPIDLE", None) or getattr(socket, "TCP_KEEPALIVE", None)  # the second is macOS's
+    for option in (idle, getattr(socket, "TCP_KEEPINTVL", None)):
+        if option is not None:
+            sock.setsockopt(socket.IPPROTO_TCP, option, KEEPALIVE_S)
 
 
 def _listen_unix(path: str) -> socket.socket:
@@ -89,4 +88,9 @@ def address_of(sock: socket.socket) -> str:
 
 def address_text(name: object) -> str:
     """Return what the system calls an end of a connection as text; empty for a socket of the machine without a path."""
-    return join_host_port(str(name[0]), name[1]) if isinstance(name, tuple) else str(name or "")
+    return join_host_port(host_text(name), name[1]) if isinstance(name, tuple) else str(name or "")
+
+
+def host_text(name: object) -> str:
+    """Return `address_text` without the port. An IPv4 client of a dual-stack listener gets its IPv4 address."""
+    return unmapped(str(name[0])) if isinstance(name, tuple) else str(name or "")

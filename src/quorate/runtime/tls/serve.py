@@ -9,7 +9,6 @@ Source: etcd's client/pkg/transport/listener_tls.go and server/embed/config_logg
 from __future__ import annotations
 
 import asyncio
-import socket
 import ssl
 from collections import deque
 from collections.abc import Callable
@@ -17,12 +16,13 @@ from typing import Final
 
 from quorate import tls_words
 from quorate.ports import Log
+from quorate.runtime.lookups import leads_to
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.sockets import address_text
+from quorate.runtime.sockets import address_text, host_text
 from quorate.runtime.tls.contexts import ServerContext
 from quorate.runtime.tls.files import TlsError
 from quorate.runtime.tls.hello import KEPT_BYTES, asked_name
-from quorate.runtime.tls.identity import Identity, identify, name_matches_reverse, serial_hex
+from quorate.runtime.tls.identity import Identity, identify, serial_hex
 from quorate.runtime.tls.pipe import TlsPipe
 from quorate.sched.limits import CLIENT_SLICE_NS
 from quorate.sched.scheduler import CLIENT
@@ -162,7 +162,7 @@ class ServerPipe(TlsPipe):
         super().connection_made(transport)
         name = transport.get_extra_info("peername")
         self.remote = address_text(name) or "@"
-        self.remote_host = str(name[0]) if isinstance(name, tuple) else self.remote
+        self.remote_host = host_text(name) or "@"
         self._local = address_text(transport.get_extra_info("sockname")) or "@"
         self.gate.waiting[self] = None
 
@@ -222,28 +222,3 @@ class ServerPipe(TlsPipe):
         if problem.startswith("read: "):
             problem = f"read tcp {self._local}->{self.remote}: {problem if 'timeout' not in problem else problem[6:]}"
         self.gate.rejected(self, problem)
-
-
-async def leads_to(aio: asyncio.AbstractEventLoop, host: str, names: list[str]) -> tuple[bool, str]:
-    """Tell whether an address belongs to one of these names, by its PTR records or by the names' own addresses.
-
-    Returns the last look-up's problem too, in Go's words as far as we have them.
-    """
-    problem = ""
-    try:
-        name, aliases, _ = await aio.run_in_executor(None, socket.gethostbyaddr, host)
-        if name_matches_reverse(names, [name, *aliases]):
-            return True, ""
-    except OSError as error:
-        problem = f"lookup {host}: {error.strerror or error}"
-    for name in names:
-        if name.startswith("*."):
-            continue
-        try:
-            found = await aio.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-        except (OSError, UnicodeError) as error:
-            problem = f"lookup {name}: {getattr(error, 'strerror', None) or error}"
-            continue
-        if any(str(each[4][0]) == host for each in found):
-            return True, ""
-    return False, problem
