@@ -165,6 +165,10 @@ def _plain(host: str) -> str | bytes:
 
 def _connected(target: Target, timeout_s: float) -> _socket.socket:
     """Return a socket that leads to the first address of the target that can be reached."""
+    if (proxy := target.proxy()) is not None:
+        tunnel = proxy.connect((target.host, target.dialled_port()), timeout_s)
+        tunnel.setsockopt(_socket.IPPROTO_TCP, _socket.TCP_NODELAY, 1)
+        return tunnel
     addresses: list[tuple[int, str | tuple[object, ...]]] = [(_socket.AF_UNIX, target.path)]
     if not target.path:
         found = _socket.getaddrinfo(_plain(target.host), target.dialled_port(), type=_socket.SOCK_STREAM)

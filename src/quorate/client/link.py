@@ -134,7 +134,7 @@ async def connect(target: Target, tls: TlsOptions | None, limits: Limits) -> Lin
     So a TLS server that refuses our certificate behind the handshake, or a proxy without a server, is a failed attempt
     and not a call whose outcome is unknown.
     """
-    if target.path:
+    if target.path or target.proxy() is not None:  # a proxy resolves the name itself
         return await _connect_to(target, tls, limits, "")
     addresses = await _addresses(target)
     link, failures = await race([partial(_connect_to, target, tls, limits, address) for address in addresses])
@@ -169,6 +169,9 @@ async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, ad
         name = options.server_name or target.host or "localhost"
     if target.path:
         await loop.create_unix_connection(lambda: link, target.path, ssl=context, server_hostname=name)
+    elif (proxy := target.proxy()) is not None:
+        tunnel = await proxy.connect_async((target.host, target.dialled_port()))
+        await loop.create_connection(lambda: link, sock=tunnel, ssl=context, server_hostname=name)
     else:
         await loop.create_connection(lambda: link, address, target.dialled_port(), ssl=context, server_hostname=name)
     try:

@@ -1,6 +1,6 @@
 """Where a client connects to: endpoints as operators write them, and TLS.
 
-    host:port    http://host:port    https://host:port    unix://path    unixs://path
+    host:port    http://host:port    https://host:port    unix://path    unixs://path    :port (this machine)
 
 Schemeless endpoints and unix sockets use TLS when there is a TLS configuration; `http` never does, `https` always. As
 in etcd's client, the first endpoint decides for all whether TLS is used. Source: etcd's
@@ -9,10 +9,14 @@ client/v3/internal/endpoint.
 
 from __future__ import annotations
 
+import os
+
 from quorate.hints import TYPE_CHECKING, Callable, Sequence, TypeVar
 
 if TYPE_CHECKING:
     import ssl
+
+    from quorate.http_proxy import Proxy
 
 Loaded = TypeVar("Loaded")
 
@@ -76,6 +80,22 @@ class Target:
         self.port = port
         self.path = path
         self.tls = tls
+        self.first: Target | None = None  # the first endpoint of the list that this one belongs to
+
+    def proxy(self) -> Proxy | None:
+        """Return the proxy that HTTPS_PROXY and NO_PROXY select; None for a direct connection.
+
+        As in etcd's client, no endpoint uses the proxy if the first one is exempt.
+        """
+        if self.path or self.host in ("127.0.0.1", "localhost"):
+            return None
+        if not (os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy")):
+            return None
+        from quorate.http_proxy import grpc_proxy_for
+
+        if self.first is not None and not self.first.path and self.first.proxy() is None:
+            return None
+        return grpc_proxy_for(self.host, self.port)
 
     def dialled_port(self) -> int:
         """Return the port to connect to. Raises OSError for a number that is too large; members may advertise one."""
@@ -117,7 +137,7 @@ def parse_target(endpoint: str, with_tls: bool) -> Target:
     if not port.isdigit():
         raise ValueError(f"address {address}: invalid port")
     # SRV records end their names with a dot, which neither /etc/hosts nor certificates know.
-    return Target(endpoint, host.strip("[]").removesuffix("."), int(port), "", tls)
+    return Target(endpoint, host.strip("[]").removesuffix(".") or "127.0.0.1", int(port), "", tls)
 
 
 def uses_tls(first: str, configured: bool) -> bool:
@@ -133,4 +153,6 @@ def parse_targets(endpoints: Sequence[str], configured: bool) -> list[Target]:
     targets = [parse_target(each, tls) for each in endpoints]
     for target in targets:
         target.tls = tls
+    for target in targets[1:]:
+        target.first = targets[0]
     return targets

@@ -130,6 +130,9 @@ async def _connect(
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     if target.path:
         return await asyncio.open_unix_connection(target.path, ssl=context, server_hostname=name)
+    if (proxy := target.proxy()) is not None:  # the same route as gRPC, so that both work or fail together
+        tunnel = await proxy.connect_async((target.host, target.dialled_port()))
+        return await asyncio.open_connection(sock=tunnel, ssl=context, server_hostname=name)
     try:
         return await asyncio.open_connection(target.host, target.dialled_port(), ssl=context, server_hostname=name)
     except UnicodeError:

@@ -84,6 +84,10 @@ def header_of(headers: list[Field], name: bytes) -> bytes | None:
 class Dialled(Endpoint):
     """What a dialer carries bytes for."""
 
+    def use_proxy(self, origin: bytes, authorization: bytes) -> None:
+        """The connection leads to an HTTP proxy, so requests need an absolute URL that begins with `origin`."""
+        raise NotImplementedError
+
     def refused(self, reason: str) -> None:
         """There was no connection."""
         raise NotImplementedError
@@ -112,6 +116,12 @@ class Exchange(Dialled):
         self._state = _HEAD
         self._left = 0
         self._buffer = b""
+
+    def use_proxy(self, origin: bytes, authorization: bytes) -> None:
+        if self._out:
+            line, _, rest = self._out[0].partition(b"\r\n")
+            credentials = b"Proxy-Authorization: " + authorization + b"\r\n" if authorization else b""
+            self._out = [line.replace(b" ", b" " + origin, 1), b"\r\n", credentials, rest]
 
     def take_output(self) -> bytes:
         """Return what is to be sent now; the rest of a source follows when the socket takes more."""

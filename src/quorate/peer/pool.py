@@ -160,12 +160,18 @@ class _Connection(Dialled):
         self._exchange: Exchange | None = None
         self._request: _Request | None = None
         self._free_ns = 0  # since when there is no request
+        self._proxy: tuple[bytes, bytes] | None = None
+
+    def use_proxy(self, origin: bytes, authorization: bytes) -> None:
+        self._proxy = (origin, authorization)
 
     def carry(self, request: _Request) -> None:
         clock = self._pool.loop.monotonic_ns
         reply = WholeReply(MAX_REPLY_BYTES, self._answered)
         self._request = request
         self._exchange = Exchange(clock, request.data, reply, request.deadline_ns - clock())
+        if self._proxy is not None:
+            self._exchange.use_proxy(self._proxy[0], self._proxy[1])
         self.signal()
 
     def _answered(self, status: int, body: bytes, error: str) -> None:

@@ -79,7 +79,9 @@ class ProxyWeb:
 
 def _fetch(endpoint: str, tls: ssl.SSLContext | None) -> bytes:
     url = endpoint if endpoint.startswith("http") else f"{'https' if tls is not None else 'http'}://{endpoint}"
-    with urllib.request.urlopen(f"{url}/metrics", timeout=SCRAPE_S, context=tls) as answer:
+    direct = urllib.request.ProxyHandler({})  # etcd ignores HTTP_PROXY and HTTPS_PROXY for this request
+    opener = urllib.request.build_opener(direct, urllib.request.HTTPSHandler(context=tls))
+    with opener.open(f"{url}/metrics", timeout=SCRAPE_S) as answer:
         return bytes(answer.read())
 
 

@@ -6,9 +6,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 from quorate.errors import reason_of
+from quorate.http_proxy import Proxy, proxy_for
 from quorate.names import LookupFailedError, dial_error, join_host_port
 from quorate.peer.exchange import Dialer, Dialled
 from quorate.ports import Log
@@ -72,8 +75,14 @@ class PeerDialer(Dialer):
         protocol = link if pipe is None else pipe
         if url.is_unix:
             await self._loop.aio.create_unix_connection(lambda: protocol, url.host)
+        elif (proxy := proxy_for(url.scheme, host, int(port))) is not None:
+            forwards = proxy.forwards(url.scheme)
+            if forwards:
+                dialled.use_proxy(url.text.encode(), proxy.authorization.encode())
+            target = None if forwards else (host, int(port))
+            await self._open(proxy.host, partial(self._open_proxied, protocol, proxy, target))
         else:
-            await self._open(protocol, await self._lookups.addresses(host), int(port))
+            await self._open(host, partial(self._open_one, protocol, int(port)))
         if pipe is not None:
             try:
                 await pipe.opened
@@ -82,18 +91,25 @@ class PeerDialer(Dialer):
                 raise
         return link
 
-    async def _open(self, protocol: asyncio.Protocol, addresses: list[str], port: int) -> None:
+    async def _open(self, host: str, attempt: Callable[[str], Awaitable[None]]) -> None:
         """Connect to the first address that answers. One that is silent has its share of the time, as in Go."""
+        addresses = await self._lookups.addresses(host)
         share_s = self._limit_s / len(addresses)
         for address in addresses[:-1]:
             try:
-                await asyncio.wait_for(self._open_one(protocol, address, port), share_s)
+                await asyncio.wait_for(attempt(address), share_s)
             except OSError:  # a TimeoutError is one
                 continue
             return
-        await self._open_one(protocol, addresses[-1], port)
+        await attempt(addresses[-1])
 
-    async def _open_one(self, protocol: asyncio.Protocol, address: str, port: int) -> None:
+    async def _open_proxied(
+        self, protocol: asyncio.Protocol, proxy: Proxy, target: tuple[str, int] | None, address: str
+    ) -> None:
+        sock = await proxy.connect_async(target, self._from, address)
+        await self._loop.aio.create_connection(lambda: protocol, sock=sock)
+
+    async def _open_one(self, protocol: asyncio.Protocol, port: int, address: str) -> None:
         try:
             await self._loop.aio.create_connection(lambda: protocol, address, port, local_addr=self._from)
         except OSError as error:

@@ -9,6 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
+from quorate.http_proxy import proxy_for
 from quorate.names import LookupFailedError, Names, dial_error, lookup_failed
 from quorate.ports import Log
 from quorate.runtime.tls.contexts import ClientContext
@@ -70,10 +71,18 @@ class RemotePeers(PeerProbe):
             url = parse_url(f"{text.partition('://')[0]}://{base}")
             host, port = url.host_port()
             connection = http.client.HTTPConnection(host, int(port), limit_s, self._from)
+            target = "/" + path
             try:
+                if not url.is_unix and (proxy := proxy_for(url.scheme, host, int(port))) is not None:
+                    forwards = proxy.forwards(url.scheme)
+                    connection.sock = proxy.connect(None if forwards else (host, int(port)), limit_s, self._from)
+                    if forwards:
+                        target = url.text + target
+                    if forwards and proxy.authorization:
+                        sent = {**sent, "Proxy-Authorization": proxy.authorization}
                 if url.is_secure:
                     self._secure(connection)
-                connection.request("GET", "/" + path, asked or None, sent)
+                connection.request("GET", target, asked or None, sent)
                 response = connection.getresponse()
                 body = response.read(MAX_ANSWER_BYTES)
                 headers = {name.lower(): value for name, value in response.getheaders()}
@@ -91,7 +100,8 @@ class RemotePeers(PeerProbe):
     def _secure(self, connection: http.client.HTTPConnection) -> None:
         """Connect, and shake hands. Raises OSError, TlsError when the other side is none of ours."""
         context = self._tls.context()
-        connection.connect()
+        if connection.sock is None:
+            connection.connect()
         secured = context.wrap_socket(connection.sock, server_hostname=self._tls.server_name(connection.host))
         connection.sock = secured
         problem = self._tls.refusal(secured.getpeercert(True))

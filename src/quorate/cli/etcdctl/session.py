@@ -176,6 +176,8 @@ class Session:
     def _connect(self, endpoint: str, until_s: float | None, attempt: int) -> DirectConnection:
         target = parse_target(endpoint, self._with_tls)
         target.tls = self._with_tls
+        if endpoint != self.endpoints[0]:
+            target.first = parse_target(self.endpoints[0], self._with_tls)
         limit_s = self._dial_timeout_s
         if len(self.endpoints) > 1:  # a member that hangs must not cost the time that the next one would need
             limit_s = min(limit_s, FIRST_DIAL_S * 4 ** (attempt // len(self.endpoints)))

@@ -22,6 +22,7 @@ from quorate.client import methods
 from quorate.client.method import Message, Method
 from quorate.client.policy import client_limits
 from quorate.client.target import TlsOptions
+from quorate.http_proxy import grpc_proxy_for
 from quorate.names import join_host_port
 from quorate.proto import rpc_pb2 as pb
 
@@ -104,7 +105,7 @@ class Cluster:
 
     def _ask(self, endpoint: str, method: Method[Answer], request: Message) -> Answer:
         host, port = host_port(endpoint)
-        socket.create_connection((host, port), self.call_s).close()
+        open_socket((host, port), self.call_s).close()
         scheme = "https" if endpoint.startswith("https://") else "http"
         limit_s = self.call_s or self.total_s
         dial_s = limit_s or 30.0
@@ -119,6 +120,12 @@ class Cluster:
             raise error from None
         finally:
             session.close()
+
+
+def open_socket(address: tuple[str, int], timeout_s: float | None, _source: object = None) -> socket.socket:
+    """Connect by the same route as gRPC: directly, or through HTTPS_PROXY. Raises OSError."""
+    proxy = grpc_proxy_for(*address)
+    return socket.create_connection(address, timeout_s) if proxy is None else proxy.connect(address, timeout_s)
 
 
 def host_port(endpoint: str) -> tuple[str, int]:

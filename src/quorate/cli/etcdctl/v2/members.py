@@ -11,7 +11,7 @@ from functools import partial
 
 from quorate import errors
 from quorate.cli.etcdctl.member import check_urls, initial_cluster
-from quorate.cli.etcdctl.v2.cluster import Cluster, FailedError, UnavailableError, dial_text, host_port
+from quorate.cli.etcdctl.v2.cluster import Cluster, FailedError, UnavailableError, dial_text, host_port, open_socket
 from quorate.cli.framework.flags import GoFlagSet
 from quorate.cli.framework.program import BAD_CONNECTION, ERROR, ExitError
 from quorate.client import methods
@@ -84,6 +84,7 @@ def _get_health(cluster: Cluster, url: str) -> bool:
         connection = http.client.HTTPSConnection(host, port, timeout=cluster.total_s, context=context)
     else:
         connection = http.client.HTTPConnection(host, port, timeout=cluster.total_s)
+    connection._create_connection = open_socket  # type: ignore[attr-defined]
     try:
         connection.request("GET", "/health")
         found = json.loads(connection.getresponse().read())
