@@ -74,6 +74,23 @@ class CorruptError(Exception):
         self.text = text
 
 
+_STORAGE_MARK: Final = "from_storage"
+
+
+def storage_error(error: OSError) -> OSError:
+    """Mark an error as one of the member's own disk, and return it.
+
+    It is a mark and not a class, so that the error stays a FileNotFoundError, a PermissionError and so on.
+    """
+    setattr(error, _STORAGE_MARK, True)
+    return error
+
+
+def is_fatal(error: BaseException) -> bool:
+    """Tell whether an error means that the member's disk or state cannot be trusted, so that the member must stop."""
+    return isinstance(error, CorruptError) or hasattr(error, _STORAGE_MARK)
+
+
 def _etcd(code: int, text: str) -> RpcError:
     return RpcError(code, "etcdserver: " + text)
 

@@ -11,7 +11,7 @@ from typing import ParamSpec
 
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import CorruptError, RpcError
+from quorate.errors import RpcError, is_fatal
 from quorate.sched.scheduler import Scheduler
 
 P = ParamSpec("P")
@@ -47,9 +47,9 @@ class Completion:
                 self.complete(answer)
             elif isinstance(answer, RpcError):
                 self.fail(answer)
-        except (CorruptError, OSError):
-            raise
         except Exception as error:
+            if is_fatal(error):
+                raise
             self.broke(error)
 
     def told(self, callback: Callable[P, None]) -> Callable[P, None]:
@@ -58,9 +58,9 @@ class Completion:
         def tell(*args: P.args, **kwargs: P.kwargs) -> None:
             try:
                 callback(*args, **kwargs)
-            except (CorruptError, OSError):
-                raise
             except Exception as error:
+                if is_fatal(error):
+                    raise
                 self.broke(error)
 
         return tell
@@ -138,7 +138,7 @@ class Loop:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class File:
-    """An open file. Every failure is an OSError. Writes are complete or raise."""
+    """An open file. Every failure is an OSError marked by `errors.storage_error`. Writes are complete or raise."""
 
     path: str
 
@@ -202,7 +202,7 @@ LOCK_FLOCK_SHARED = 3
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Disk:
-    """A file system. Paths are '/'-joined strings. Every failure is an OSError."""
+    """A file system. Paths are '/'-joined strings. Every failure is an OSError marked by `errors.storage_error`."""
 
     def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
         """Open a file for reading and writing; with `create`, make it if it is absent."""

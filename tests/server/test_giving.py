@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from quorate import errors
-from quorate.errors import CorruptError, RpcError
+from quorate.errors import CorruptError, RpcError, storage_error
 from quorate.proto.rpc_pb2 import CompactionRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest
 from quorate.server.entry import COMPACTION, PUT
 from tests.server.world import Answer, Node
@@ -87,10 +87,21 @@ def test_a_callback_breaks_its_own_call_alone() -> None:
     assert [str(error) for error in clumsy.broken] == ["once"]
 
 
-@pytest.mark.parametrize("trouble", [CorruptError("db", 4096, "bad page"), OSError("no space")])
+@pytest.mark.parametrize("trouble", [CorruptError("db", 4096, "bad page"), storage_error(OSError("no space"))])
 def test_errors_of_disk_and_state_end_the_member(trouble: Exception) -> None:
     node = Node().start()
     put(node, Clumsy(trouble))
     while node.loop.step():
         pass
     assert node.loop.dead is trouble
+
+
+@pytest.mark.parametrize("ask", [put, physical, refused, read, read_txn], ids=lambda ask: ask.__name__)
+def test_an_os_error_that_is_not_from_storage_ends_only_the_call(ask: Callable[[Node, Answer], None]) -> None:
+    node = Node().start()
+    node.put(b"k", b"v")
+    clumsy = Clumsy(BrokenPipeError())
+    ask(node, clumsy)
+    node.loop.run_until(lambda: bool(clumsy.broken))
+    assert clumsy.broken == [clumsy.trouble]
+    assert node.get(b"k") == b"v"

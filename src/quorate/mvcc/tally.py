@@ -20,7 +20,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import CorruptError
+from quorate.errors import is_fatal
 from quorate.mvcc.pins import Pin
 from quorate.mvcc.record import key_and_value_length
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
@@ -256,9 +256,9 @@ class Tally:
         """Make a step that nobody has asked for; return whether there are more."""
         try:
             return self._advance(STEP)
-        except (CorruptError, OSError):
-            raise
-        except Exception:
+        except Exception as error:
+            if is_fatal(error):
+                raise
             self._failed = True  # a member does not stop for want of a figure; the next question says what is wrong
             return False
 

@@ -20,18 +20,38 @@ import shutil
 import struct
 import sys
 import time
-from typing import Final
+from collections.abc import Callable
+from functools import wraps
+from typing import Final, ParamSpec, TypeVar
 
+from quorate.errors import storage_error
 from quorate.ports import LOCK_FLOCK, LOCK_FLOCK_SHARED, LOCK_OFD, Disk, File
 
 INHERIT_S: Final = 10.0
 _RETRY_S: Final = 0.01
 _WOULD_BLOCK: Final = (errno.EAGAIN, errno.EACCES, errno.EWOULDBLOCK)
-_NO_FALLOCATE: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS)
+_UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
 # struct flock of 64-bit Linux: l_type, l_whence, l_start, l_len, l_pid; length 0 is the whole file.
 _FLOCK: Final = struct.Struct("hhqqi4x")
-_HAS_OFD: Final = sys.platform == "linux" and struct.calcsize("P") == 8
+_HAS_OFD: Final = sys.platform == "linux" and hasattr(fcntl, "F_OFD_SETLK") and struct.calcsize("P") == 8
 _MAX_IO: Final = 0x7FFFF000  # what one read or write of Linux moves at most
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+def _storage(method: Callable[P, R]) -> Callable[P, R]:
+    """Mark every OSError of a method as a storage error: only those stop a member when nobody handles them."""
+
+    @wraps(method)
+    def marking(*args: P.args, **kwargs: P.kwargs) -> R:
+        try:
+            return method(*args, **kwargs)
+        except OSError as error:
+            storage_error(error)
+            raise
+
+    return marking
 
 
 class OsFile(File):
@@ -43,6 +63,7 @@ class OsFile(File):
         self._patience_s = patience_s
         self._locked = 0
 
+    @_storage
     def named(self) -> bool:
         try:
             there = os.stat(self.path)
@@ -50,6 +71,7 @@ class OsFile(File):
             return False
         return os.path.samestat(there, os.fstat(self._fd))
 
+    @_storage
     def unshared(self) -> bool:
         """Tell whether the file has no name left and is open only here, which the kernel says by granting a lease."""
         if os.fstat(self._fd).st_nlink or not hasattr(fcntl, "F_SETLEASE"):
@@ -61,9 +83,11 @@ class OsFile(File):
             return False
         return True
 
+    @_storage
     def size(self) -> int:
         return os.fstat(self._fd).st_size
 
+    @_storage
     def read_at(self, length: int, offset: int) -> bytes:
         data = self._read(length, offset)
         if len(data) == length or not data:
@@ -85,6 +109,7 @@ class OsFile(File):
             error.filename = self.path
             raise
 
+    @_storage
     def write_at(self, data: bytes, offset: int) -> None:
         try:
             done = os.pwrite(self._fd, data, offset)
@@ -100,6 +125,7 @@ class OsFile(File):
             error.filename = self.path
             raise
 
+    @_storage
     def sync(self) -> None:
         try:
             _data_sync(self._fd)
@@ -107,13 +133,14 @@ class OsFile(File):
             error.filename = self.path
             raise
 
+    @_storage
     def allocate(self, length: int) -> None:
         """Reserve space up to `length`; where the file system cannot, only extend the file."""
         if hasattr(os, "posix_fallocate"):
             try:
                 os.posix_fallocate(self._fd, 0, length)
             except OSError as error:
-                if error.errno not in _NO_FALLOCATE:
+                if error.errno not in _UNSUPPORTED:
                     error.filename = self.path
                     raise
             else:
@@ -121,6 +148,7 @@ class OsFile(File):
         if self.size() < length:
             self.truncate(length)
 
+    @_storage
     def truncate(self, length: int) -> None:
         try:
             os.ftruncate(self._fd, length)
@@ -128,6 +156,7 @@ class OsFile(File):
             error.filename = self.path
             raise
 
+    @_storage
     def lock(self, kind: int, wait: bool) -> bool:
         """Take the lock; False when another holds it (with `wait`: still, when the disk's patience is over)."""
         if wait and self._patience_s > 0:
@@ -140,6 +169,7 @@ class OsFile(File):
             raise
         return True
 
+    @_storage
     def inherit(self, kind: int) -> bool:
         """Take the lock; False when another still holds it after INHERIT_S."""
         return self._lock_within(kind, INHERIT_S)
@@ -167,6 +197,7 @@ class OsFile(File):
         fcntl.flock(self._fd, flag if wait else flag | fcntl.LOCK_NB)
         self._locked = LOCK_FLOCK
 
+    @_storage
     def map(self) -> memoryview:
         """Return a shared read-only mapping of the whole file."""
         size = self.size()
@@ -174,6 +205,7 @@ class OsFile(File):
             return memoryview(b"")
         return memoryview(mmap.mmap(self._fd, size, flags=mmap.MAP_SHARED, prot=mmap.PROT_READ))
 
+    @_storage
     def close(self) -> None:
         """Close and unlock. A second call does nothing."""
         fd, self._fd = self._fd, -1
@@ -195,12 +227,14 @@ class OsDisk(Disk):
     def __init__(self, patience_s: float = 0.0) -> None:
         self._patience_s = patience_s
 
+    @_storage
     def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
         flags = os.O_RDONLY if read_only else os.O_RDWR
         if create:
             flags |= os.O_CREAT
         return OsFile(path, os.open(path, flags | getattr(os, "O_CLOEXEC", 0), mode), self._patience_s)
 
+    @_storage
     def make_dirs(self, path: str, mode: int = 0o700) -> None:
         if os.path.isdir(path):
             return
@@ -213,36 +247,44 @@ class OsDisk(Disk):
             if not os.path.isdir(path):
                 raise
 
+    @_storage
     def list_dir(self, path: str) -> list[str]:
         return sorted(os.listdir(path))
 
+    @_storage
     def exists(self, path: str) -> bool:
         return os.path.lexists(path)
 
+    @_storage
     def mode(self, path: str) -> int:
         return os.stat(path).st_mode & 0o7777
 
+    @_storage
     def room(self, path: str) -> int:
         """Return how much space is left; a file system that does not tell its size has no limit."""
         found = os.statvfs(path)
         return found.f_bavail * found.f_frsize if found.f_blocks else sys.maxsize
 
+    @_storage
     def rename(self, old: str, new: str) -> None:
         os.replace(old, new)
 
+    @_storage
     def remove(self, path: str) -> None:
         os.unlink(path)
 
+    @_storage
     def remove_tree(self, path: str) -> None:
         try:
             shutil.rmtree(path)
         except FileNotFoundError:
             return
 
+    @_storage
     def sync_dir(self, path: str) -> None:
         fd = os.open(path, os.O_RDONLY | getattr(os, "O_DIRECTORY", 0) | getattr(os, "O_CLOEXEC", 0))
         try:
-            os.fsync(fd)
+            _full_sync(fd)
         except OSError as error:
             error.filename = path
             raise
@@ -251,8 +293,20 @@ class OsDisk(Disk):
 
 
 def _data_sync(fd: int) -> None:
-    # macOS has no fdatasync, and its fsync leaves the data in the drive's cache; F_FULLFSYNC does not.
-    if sys.platform == "darwin":
-        fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
-    else:
+    if hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
         os.fdatasync(fd)
+    else:
+        _full_sync(fd)
+
+
+def _full_sync(fd: int) -> None:
+    """Call fsync, or F_FULLFSYNC on macOS, whose fsync leaves the data in the drive's cache."""
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:  # SMB mounts, for example, have only fsync
+                raise
+        else:
+            return
+    os.fsync(fd)

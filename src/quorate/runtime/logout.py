@@ -170,7 +170,7 @@ class JournalOutput(Output):
     def __init__(self, path: str = JOURNAL_SOCKET) -> None:
         """Connect; OSError when there is no journal."""
         super().__init__(2)
-        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         try:
             self._socket.connect(path)
         except OSError:

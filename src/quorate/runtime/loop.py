@@ -5,7 +5,8 @@ given to `at_turn_end` (the listeners' writes), so that whatever a turn produced
 is asked for during `_turn` belongs to the next one.
 
 An exception that escapes a `soon` call, a timer or a completion is a bug in code that owns the member's state; the
-member stops (`fatal`) rather than go on with half a change. Listeners guard their own calls.
+member stops (`fatal`) rather than go on with half a change. Listeners guard their own calls. An OSError that is not
+from storage is only logged: the system has refused something to a side job. Raft and apply call `fatal` themselves.
 """
 
 from __future__ import annotations
@@ -20,7 +21,9 @@ from collections.abc import Callable
 
 import uvloop
 
+from quorate.errors import is_fatal
 from quorate.ports import Log, Loop, NullLog, Timer
+from quorate.runtime.log import stack_of
 from quorate.runtime.steps import NOTABLE_NS, Steps
 from quorate.sched.scheduler import CLIENT
 
@@ -89,18 +92,19 @@ class UvLoop(Loop):
         self._soon = []
         steps = self.steps
         began_ns = time.monotonic_ns()
-        try:
-            for call in calls:
+        for call in calls:
+            try:
                 call()
-                now_ns = time.monotonic_ns()
-                if now_ns - began_ns > NOTABLE_NS:
-                    steps.took(call, now_ns - began_ns)
-                    self.scheduler.charge(CLIENT, now_ns - began_ns)
-                else:
-                    steps.quick += 1
-                began_ns = now_ns
-        except Exception as error:
-            self.fatal(error)
+            except Exception as error:
+                if not self._survives(error):
+                    break
+            now_ns = time.monotonic_ns()
+            if now_ns - began_ns > NOTABLE_NS:
+                steps.took(call, now_ns - began_ns)
+                self.scheduler.charge(CLIENT, now_ns - began_ns)
+            else:
+                steps.quick += 1
+            began_ns = now_ns
         ends = self._ends
         self._ends = []
         for call in ends:
@@ -121,7 +125,7 @@ class UvLoop(Loop):
         try:
             call()
         except Exception as error:
-            self.fatal(error)
+            self._survives(error)
         took_ns = time.monotonic_ns() - began_ns
         if took_ns > NOTABLE_NS:
             self.steps.took(call, took_ns)
@@ -175,16 +179,26 @@ class UvLoop(Loop):
             outcomes = self._outcomes
             self._outcomes = []
         began_ns = time.monotonic_ns()
-        try:
-            for done, result, error in outcomes:
-                done(result, error)
-        except Exception as error:
-            self.fatal(error)
+        for done, result, failure in outcomes:
+            try:
+                done(result, failure)
+            except Exception as error:
+                if not self._survives(error):
+                    break
         took_ns = time.monotonic_ns() - began_ns
         if took_ns > NOTABLE_NS:
             self.steps.took(outcomes[0][0], took_ns)
 
     # Life and death
+
+    def _survives(self, error: Exception) -> bool:
+        """Handle an exception that escaped a callback; return False if it was fatal."""
+        if is_fatal(error) or not isinstance(error, OSError):
+            self.fatal(error)
+            return False
+        text = "a background task failed; the member continues"
+        self.log.error("runtime/loop.go", text, error=str(error), stacktrace=stack_of(error))
+        return True
 
     def fatal(self, error: BaseException) -> None:
         """Say why and end the process; it ends even when that cannot be said.

@@ -13,6 +13,7 @@ import os
 import resource
 import signal
 import socket
+from contextlib import suppress
 from typing import Final
 
 from quorate.errors import CorruptError, path_error
@@ -32,6 +33,9 @@ _SIGNAL_NAMES: Final = {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"
 # After the load nothing that lives long is made of containers that could form cycles, so the collector has little to
 # find; what requests leave behind is freed by its reference count.
 _GC_THRESHOLDS: Final = (50_000, 20, 100)
+
+# macOS reports no hard limit, but refuses a soft limit above kern.maxfilesperproc. Its default soft limit is 256.
+_MACOS_DESCRIPTOR_LIMITS: Final = (245_760, 61_440, 24_576, 10_240)
 
 
 class Process:
@@ -159,7 +163,7 @@ def notify_ready(path: str) -> None:
     """Send systemd's message; an empty path means that nobody waits. Raises OSError."""
     if not path:
         return
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sock:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         sock.connect("\0" + path[1:] if path[0] == "@" else path)
         sock.send(b"READY=1")
 
@@ -167,10 +171,11 @@ def notify_ready(path: str) -> None:
 def raise_descriptor_limit() -> None:
     """Have as many descriptors as the machine permits, as Go's runtime does: each client is one."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        except (OSError, ValueError):
+    if soft == hard:
+        return
+    for limit in (hard, *(each for each in _MACOS_DESCRIPTOR_LIMITS if each > soft)):
+        with suppress(OSError, ValueError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
             return
 
 

@@ -148,7 +148,11 @@ def _thread_times() -> dict[str, float]:
     names = {thread.native_id: thread.name for thread in threading.enumerate()}
     found = {}
     folder = "/proc/self/task"
-    for entry in os.listdir(folder) if os.path.isdir(folder) else []:
+    try:
+        entries = os.listdir(folder)
+    except OSError:
+        return {}  # no /proc here
+    for entry in entries:
         try:
             with open(f"{folder}/{entry}/stat", "rb") as file:
                 fields = file.read().rpartition(b")")[2].split()

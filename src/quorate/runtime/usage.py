@@ -23,7 +23,10 @@ import resource
 import sys
 import time
 from collections import deque
+from contextlib import suppress
 from typing import Final
+
+PROC: Final = "/proc"
 
 _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
@@ -81,32 +84,50 @@ def _limit(which: int) -> float:
     return _UNLIMITED if soft in (resource.RLIM_INFINITY, -1) else float(soft)
 
 
-def _boot_time() -> float:
-    with open("/proc/stat", "rb") as file:
-        for line in file:
-            if line.startswith(b"btime "):
-                return float(line.split()[1])
-    return 0.0
+def _proc(name: str) -> str:
+    """Return the text of a file in /proc; empty if it is absent or hidden (macOS, ProcSubset=pid, gVisor)."""
+    try:
+        with open(f"{PROC}/{name}", encoding="latin-1") as file:
+            return file.read()
+    except OSError:
+        return ""
+
+
+def _rows(name: str, label: str) -> list[list[str]]:
+    """Return the words after the label, for each line of a file in /proc that starts with it."""
+    return [words[1:] for words in map(str.split, _proc(name).splitlines()) if words[:1] == [label]]
 
 
 def _status() -> dict[str, float]:
     """Return the numbers of /proc/self/status, in bytes where the kernel gives kB."""
     found: dict[str, float] = {}
-    with open("/proc/self/status", "rb") as file:
-        for line in file:
-            name, _, value = line.decode().partition(":")
-            words = value.split()
-            if words and words[0].isdigit():
-                found[name] = float(words[0]) * (1024 if words[-1] == "kB" else 1)
+    for line in _proc("self/status").splitlines():
+        name, _, value = line.partition(":")
+        words = value.split()
+        if words and words[0].isdecimal():
+            found[name] = float(words[0]) * (1024 if words[-1] == "kB" else 1)
     return found
 
 
-def _network() -> tuple[float, float]:
-    """Return the bytes that the process's network has received and sent, those of others in it included."""
-    with open("/proc/self/net/netstat") as file:
-        names, numbers = [line.split() for line in file if line.startswith("IpExt:")]
-    found = dict(zip(names, numbers, strict=True))
-    return float(found["InOctets"]), float(found["OutOctets"])
+def _proc_usage() -> dict[str, float]:
+    """Return the families that come from /proc. As in Go's collector, what cannot be read is left out."""
+    usage: dict[str, float] = {}
+    # The second field is the command in parentheses, and may hold anything.
+    fields = _proc("self/stat").rpartition(")")[2].split()
+    with suppress(IndexError, ValueError):
+        usage["go_threads"] = float(fields[17])
+        usage["process_virtual_memory_bytes"] = float(fields[20])
+        usage["process_resident_memory_bytes"] = float(fields[21]) * _PAGE
+        usage["process_start_time_seconds"] = float(_rows("stat", "btime")[0][0]) + float(fields[19]) / _TICKS
+    with suppress(KeyError, ValueError):
+        # These count the whole network namespace.
+        names, numbers = _rows("self/net/netstat", "IpExt:")
+        octets = dict(zip(names, numbers, strict=True))
+        usage["process_network_receive_bytes_total"] = float(octets["InOctets"])
+        usage["process_network_transmit_bytes_total"] = float(octets["OutOctets"])
+    with suppress(OSError):
+        usage["process_open_fds"] = usage["os_fd_used"] = float(len(os.listdir(f"{PROC}/self/fd")))
+    return usage
 
 
 def running_tasks() -> set[asyncio.Task[object]]:
@@ -120,7 +141,7 @@ def running_tasks() -> set[asyncio.Task[object]]:
 def memory_usage() -> dict[str, float]:
     """Return what go_memstats_* report, by their names without that prefix; see above for what they mean here."""
     usage = dict.fromkeys(_NOT_IN_PYTHON, 0.0)
-    status = _status() if sys.platform.startswith("linux") else {}
+    status = _status()
     in_use, data, stack = status.get("RssAnon", 0.0), status.get("VmData", 0.0), status.get("VmStk", 0.0)
     usage["alloc_bytes"] = usage["heap_alloc_bytes"] = usage["heap_inuse_bytes"] = in_use
     usage["heap_sys_bytes"] = data
@@ -146,18 +167,8 @@ def process_usage() -> dict[str, float]:
     usage["go_sched_gomaxprocs_threads"] = 1
     usage["go_gc_gogc_percent"] = 100
     usage["go_gc_gomemlimit_bytes"] = float((1 << 63) - 1)
-    if not sys.platform.startswith("linux"):
-        return usage
-    with open("/proc/self/stat", "rb") as file:
-        # The second field is the command in parentheses, and may hold anything.
-        fields = file.read().rpartition(b")")[2].split()
-    usage["go_threads"] = float(fields[17])
-    usage["go_goroutines"] += usage["go_threads"]
-    usage["process_virtual_memory_bytes"] = float(fields[20])
-    usage["process_resident_memory_bytes"] = float(fields[21]) * _PAGE
-    usage["process_start_time_seconds"] = _boot_time() + float(fields[19]) / _TICKS
-    usage["process_network_receive_bytes_total"], usage["process_network_transmit_bytes_total"] = _network()
-    usage["process_open_fds"] = usage["os_fd_used"] = float(len(os.listdir("/proc/self/fd")))
+    usage.update(_proc_usage())
+    usage["go_goroutines"] += usage.get("go_threads", 0.0)
     return usage
 
 

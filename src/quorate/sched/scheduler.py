@@ -17,7 +17,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import CorruptError
+from quorate.errors import is_fatal
 from quorate.sched import limits
 
 CONSENSUS: Final = 0
@@ -138,6 +138,14 @@ class Scheduler:
             self._soon(self._run)
 
     def _run(self) -> None:
+        try:
+            self._run_steps()
+        except OSError:
+            # The loop survives an OSError that is not from storage, so the other jobs must go on.
+            self._soon(self._run)
+            raise
+
+    def _run_steps(self) -> None:
         if self._consensus:
             self._consensus.popleft()()
         if not self.syncing() or self._clock() - self._worked_ns >= limits.FSYNC_YIELD_NS:
@@ -166,13 +174,18 @@ class Scheduler:
     def _step(self, client: str) -> None:
         queue = self._jobs[client]
         job = queue.popleft()
-        state = DONE
         try:
             state = job.step()
-        except (CorruptError, OSError) as trouble:
-            self._fatal(trouble)
         except Exception as error:
-            job.broke(error)
+            self._requeue(client, queue, job, DONE)
+            if is_fatal(error):
+                self._fatal(error)
+            else:
+                job.broke(error)
+            return
+        self._requeue(client, queue, job, state)
+
+    def _requeue(self, client: str, queue: deque[Job], job: Job, state: int) -> None:
         if state == MORE:
             queue.insert(limits.ACTIVE_JOBS - 1, job)
         elif state == BLOCKED:

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, cast
 
-from quorate.errors import STOPPED, CorruptError, RpcError
+from quorate.errors import STOPPED, RpcError, is_fatal
 from quorate.ports import Completion, Then
 from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
 from quorate.protowire import varint
@@ -126,9 +126,9 @@ class Reads:
                         self._range(read.request, done, read.begun_ns)
                     else:
                         self._txn(cast(TxnRequest, read.request), done, read.begun_ns)
-                except (CorruptError, OSError):
-                    raise
                 except Exception as error:
+                    if is_fatal(error):
+                        raise
                     done.broke(error)
 
     def _range(self, request: RangeRequest, done: Completion, begun_ns: int) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Collection
 from io import BytesIO
 from typing import Final
 
-from quorate.errors import RESOURCE_EXHAUSTED, CorruptError, RpcError
+from quorate.errors import RESOURCE_EXHAUSTED, RpcError, is_fatal
 from quorate.ports import Completion
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.sched.limits import RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
@@ -117,9 +117,9 @@ class Response(Job):
                     return
                 if state == BLOCKED or self.shared.loop.monotonic_ns() >= end_ns:
                     break
-        except (CorruptError, OSError):
-            raise
         except Exception as error:
+            if is_fatal(error):
+                raise
             self.broke(error)
             return
         self.pause()

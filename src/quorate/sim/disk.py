@@ -26,6 +26,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from quorate.errors import storage_error
 from quorate.ports import LOCK_FLOCK_SHARED, Disk, File
 from quorate.sim.platter import SECTOR, FileImage
 
@@ -101,7 +102,7 @@ class OpenFile(File):
 
     def _check(self, write: bool = False) -> None:
         if not self.alive() or (write and self._read_only):
-            raise OSError(errno.EBADF, os.strerror(errno.EBADF), self.path)
+            raise _error(errno.EBADF, self.path)
 
     def named(self) -> bool:
         """Tell whether the path leads to this file."""
@@ -281,7 +282,7 @@ class SimDisk(Disk):
             fault.times -= 1
             if fault.times == 0:
                 self._faults.remove(fault)
-            raise OSError(fault.error, os.strerror(fault.error), path)
+            raise _error(fault.error, path)
         if kind == "read":
             return 1.0
         self.operations += 1
@@ -310,7 +311,7 @@ class SimDisk(Disk):
     def need(self, more: int, path: str) -> None:
         """Raise ENOSPC when the files would outgrow the capacity."""
         if self.capacity is not None and more > 0 and self.used() + more > self.capacity:
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), path)
+            raise _error(errno.ENOSPC, path)
 
     def used(self) -> int:
         return sum(file.size for file in _files(self._root))
@@ -322,11 +323,11 @@ class SimDisk(Disk):
         node = folder.names.get(name)
         if node is None:
             if not create:
-                raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+                raise _error(errno.ENOENT, path)
             node = _Inode(mode)
             self._change("open", path, folder, (name, node))
         if isinstance(node, _Dir):
-            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), path)
+            raise _error(errno.EISDIR, path)
         return OpenFile(self, path, node, read_only)
 
     def make_dirs(self, path: str, mode: int = 0o700) -> None:  # noqa: ARG002
@@ -337,7 +338,7 @@ class SimDisk(Disk):
                 node = _Dir()
                 self._change("make_dir", path, folder, (name, node))
             if not isinstance(node, _Dir):
-                raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), path)
+                raise _error(errno.ENOTDIR, path)
             folder = node
 
     def list_dir(self, path: str) -> list[str]:
@@ -359,10 +360,10 @@ class SimDisk(Disk):
         target, new_name = self._folder(new)
         node = source.names.get(old_name)
         if node is None:
-            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), old)
+            raise _error(errno.ENOENT, old)
         there = target.names.get(new_name)
         if isinstance(there, _Dir) and there.names:
-            raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY), new)
+            raise _error(errno.ENOTEMPTY, new)
         with self.changes("rename", new) as happens:
             if happens and source is target:
                 source.change((old_name, None), (new_name, node))
@@ -373,7 +374,7 @@ class SimDisk(Disk):
     def remove(self, path: str) -> None:
         folder, name = self._folder(path)
         if not isinstance(folder.names.get(name), _Inode):
-            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+            raise _error(errno.ENOENT, path)
         self._change("remove", path, folder, (name, None))
 
     def remove_tree(self, path: str) -> None:
@@ -421,7 +422,7 @@ class SimDisk(Disk):
     def _file(self, path: str) -> _Inode:
         node = self.node(path)
         if not isinstance(node, _Inode):
-            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+            raise _error(errno.ENOENT, path)
         return node
 
     def _dir(self, path: str, durable: bool = False) -> _Dir:
@@ -429,7 +430,7 @@ class SimDisk(Disk):
         for name in _split(path):
             node = (folder.durable if durable else folder.names).get(name)
             if not isinstance(node, _Dir):
-                raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+                raise _error(errno.ENOENT, path)
             folder = node
         return folder
 
@@ -438,6 +439,10 @@ class SimDisk(Disk):
         if not names:
             return self._root, ""
         return self._dir("/".join(names[:-1])), names[-1]
+
+
+def _error(number: int, path: str) -> OSError:
+    return storage_error(OSError(number, os.strerror(number), path))
 
 
 def _split(path: str) -> list[str]:

@@ -23,7 +23,7 @@ import errno
 from collections.abc import Callable
 from typing import Final
 
-from quorate.errors import CorruptError
+from quorate.errors import CorruptError, storage_error
 from quorate.measure import DISK_SECONDS, Histogram
 from quorate.ports import LOCK_OFD, Disk, File, Log
 from quorate.raft.types import Entry, HardState
@@ -275,7 +275,7 @@ class Wal:
 
     def _check(self) -> None:
         if self._failed or self._closed:
-            raise OSError(errno.EIO, "wal: closed, or an earlier write or sync has failed", self.path)
+            raise storage_error(OSError(errno.EIO, "wal: closed, or an earlier write or sync has failed", self.path))
 
     def _flush(self) -> None:
         size = self._framer.size
@@ -387,8 +387,8 @@ class Wal:
             segment.close()
 
 
-def _locked(segment: File) -> BlockingIOError:
-    return BlockingIOError(errno.EAGAIN, "fileutil: file already locked", segment.path)
+def _locked(segment: File) -> OSError:
+    return storage_error(BlockingIOError(errno.EAGAIN, "fileutil: file already locked", segment.path))
 
 
 def _copy(source: File, target: File, start: int, end: int) -> None:

@@ -52,8 +52,9 @@ def prepare() -> None:
     sys.stdout = _stream(1, sys.stdout, "strict")
     sys.stderr = _stream(2, sys.stderr, "backslashreplace")
     for name in IGNORED:
-        # Not SIG_IGN, which commands that we start would inherit.
-        signal.signal(getattr(signal, f"SIG{name}"), lambda *_: None)
+        if hasattr(signal, f"SIG{name}"):  # macOS has no SIGPWR
+            # Not SIG_IGN, which commands that we start would inherit.
+            signal.signal(getattr(signal, f"SIG{name}"), lambda *_: None)
 
 
 def hold_signals(hold: bool) -> None:
