@@ -5,7 +5,11 @@
 Each word is a member: its name, and other names and addresses by which it is reached. Below `--dir` (pki) it gets a
 folder of its name, with its keys, its certificates, those of the authorities, and a client's pair for etcdctl. The
 authorities' keys stay in the folder `ca`. Those that are there sign again; everything else is made anew, so that the
-same command renews. Keys have mode 0600. Layouts:
+same command renews. A renewal keeps the member's names and addresses unless the word has `=`, and the client's common
+name unless `--client-cn` is given; whatever it drops is reported. Keys have mode 0600.
+
+Without a member word, the files of one member (`--name`, `--hosts`) and the authority's key go directly into `--dir`,
+which then defaults to the current directory, with the layout cfssl. Layouts:
 
     separate  ca.pem, server.pem server-key.pem, client.pem client-key.pem, peer-ca.pem, peer.pem peer-key.pem
     cfssl     the same with one authority for all, as etcd's notes make them with cfssl
@@ -26,7 +30,7 @@ import ipaddress
 import os
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -43,6 +47,8 @@ PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 _CURVES: Final[dict[str, type[ec.EllipticCurve]]] = {"256": ec.SECP256R1, "384": ec.SECP384R1, "521": ec.SECP521R1}
 _SKEW: Final = datetime.timedelta(minutes=5)  # for machines whose clocks are behind, as in cfssl
 _AUTHORITY_LIFE: Final = datetime.timedelta(days=3650)
+_LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
+_CLIENT_CN: Final = "client"
 
 
 @dataclass(frozen=True)
@@ -82,6 +88,21 @@ class Made:
     what: str
     path: Path
     cert: x509.Certificate
+    changes: Sequence[str] = ()
+    """What the earlier certificates had and the renewed ones lack."""
+
+
+@dataclass(frozen=True)
+class Request:
+    """What a member's certificates are to say."""
+
+    name: str
+    folder: Path
+    hosts: Mapping[str, Sequence[x509.GeneralName]]
+    """The subject alternative names of the certificates "server" and "peer"."""
+
+    client_cn: str
+    changes: Sequence[str] = ()
 
 
 def main() -> int:
@@ -101,16 +122,36 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
         epilog="example: quorate-certs etcd1=192.0.2.1 etcd2=192.0.2.2 etcd3=192.0.2.3",
     )
     parser.add_argument(
-        "members", nargs="+", metavar="NAME[=HOST,...]", help="a member, and its further names and addresses"
+        "members",
+        nargs="*",
+        metavar="NAME[=HOST,...]",
+        help="a member, and its further names and addresses; NAME alone keeps those of its earlier certificates",
     )
-    parser.add_argument("--dir", default="pki", help="where the folders go: ca, and one for each member (default: pki)")
-    parser.add_argument("--layout", choices=sorted(LAYOUTS), default="separate", help="names and authorities")
-    parser.add_argument("--client-cn", default="client", help="common name of the client's certificate: its user")
+    parser.add_argument("--dir", help="where the folders go: ca, and one for each member (default: pki)")
+    parser.add_argument("--layout", choices=sorted(LAYOUTS), help="file names and authorities (default: separate)")
+    parser.add_argument(
+        "--client-cn", help="common name (user) of the client's certificate (default: the earlier one, or client)"
+    )
+    parser.add_argument("--ca-cn", default="etcd", help="common name of a new authority (default: etcd)")
     parser.add_argument("--key-type", default="ecdsa:256", help="ecdsa:256, ecdsa:384, ecdsa:521, rsa:2048, rsa:4096")
     parser.add_argument(
         "--expiry", default="43800h", help="how long certificates are valid, in hours (default: 43800h)"
     )
-    return parser.parse_args(words)
+    single = parser.add_argument_group(
+        "one member, without NAME",
+        "All files, including the authority's key, go directly into --dir (default: .) with --layout (default: cfssl).",
+    )
+    single.add_argument("--name", help="common name of the server and peer certificates (default: etcd)")
+    single.add_argument("--hosts", help=f"names and addresses of the member (default: {','.join(_LOOPBACK)})")
+    wanted = parser.parse_args(words)
+    single_given = wanted.name is not None or wanted.hosts is not None
+    if wanted.members and single_given:
+        parser.error("--name and --hosts cannot be combined with NAME: write NAME=HOST,...")
+    if not wanted.members and not single_given and (Path(wanted.dir or "pki") / "ca").is_dir():
+        parser.error(f"name the members to add or renew in {wanted.dir or 'pki'}")
+    wanted.dir = wanted.dir or ("pki" if wanted.members else ".")
+    wanted.layout = wanted.layout or ("separate" if wanted.members else "cfssl")
+    return wanted
 
 
 def make(wanted: argparse.Namespace) -> list[Made]:
@@ -118,19 +159,31 @@ def make(wanted: argparse.Namespace) -> list[Made]:
     hours = re.fullmatch(r"([1-9][0-9]{0,6})h", wanted.expiry)
     if hours is None:
         raise CertsError(f"--expiry {wanted.expiry!r} is no number of hours, such as 43800h")
-    members = dict(_member(word) for word in wanted.members)
-    pki = Pki(Path(wanted.dir), LAYOUTS[wanted.layout], wanted.key_type)
-    made = [pki.authority(purpose) for purpose in dict.fromkeys(("ca", pki.layout.peer_authority))]
-    end = datetime.datetime.now(datetime.UTC) + datetime.timedelta(hours=int(hours[1]))
-    return made + [pki.member(name, hosts, wanted.client_cn, end) for name, hosts in members.items()]
+    life = datetime.timedelta(hours=int(hours[1]))
+    home, layout = Path(wanted.dir), LAYOUTS[wanted.layout]
+    if wanted.members:
+        requests = [_request(word, home, layout, wanted.client_cn) for word in wanted.members]
+        pki, authority_life = Pki(home / "ca", layout, wanted.key_type), _AUTHORITY_LIFE
+    else:
+        requests = [_single_request(wanted)]
+        pki, authority_life = Pki(home, layout, wanted.key_type), max(life, _AUTHORITY_LIFE)
+        home.mkdir(mode=0o755, parents=True, exist_ok=True)
+    purposes = dict.fromkeys(("ca", layout.peer_authority))
+    made = [pki.authority(purpose, wanted.ca_cn, authority_life) for purpose in purposes]
+    end = datetime.datetime.now(datetime.UTC) + life
+    return made + [pki.member(request, end) for request in {each.name: each for each in requests}.values()]
 
 
 def told(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
     """Return what the command says: what there is now, until when, and what to do with it."""
     rows = [(each.what, str(each.path), f"until {each.cert.not_valid_after_utc:%Y-%m-%d}") for each in made]
+    if not wanted.members:
+        return columns(rows, "<<<")
+    changes = "".join(f"Warning: {change}\n" for each in made for change in each.changes)
     place = "/etc/kubernetes/pki/etcd" if wanted.layout == "kubeadm" else "/etc/etcd/ssl"
     return (
         columns(rows, "<<<")
+        + (changes and f"\n{changes}")
         + f"""
 Copy each member's folder to its machine, as {place}, where only the user that etcd runs as may read the keys.
 Keep {Path(wanted.dir) / "ca"} to yourself: with its keys anybody can make certificates that all members trust.
@@ -139,28 +192,64 @@ To renew, run the same command and copy the folders again: running members take 
     )
 
 
-def _member(word: str) -> tuple[str, list[str]]:
-    """Return a member's name, and all names and addresses that its certificates are valid for."""
-    name, _, others = word.partition("=")
+def _request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Request:
+    """Read NAME[=HOST,...], and take what is not given from the member's earlier certificates."""
+    name, replace, others = word.partition("=")
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", name) or name == "ca":
         raise CertsError(f"{word!r} does not begin with a member's name, such as etcd1")
-    return name, list(dict.fromkeys([name, *filter(None, others.split(",")), "localhost", "127.0.0.1", "::1"]))
+    folder = home / name
+    given = [_host(each) for each in (name, *filter(None, others.split(",")), *_LOOPBACK)]
+    hosts: dict[str, list[x509.GeneralName]] = {}
+    dropped: list[str] = []
+    for purpose in ("server", "peer"):
+        _, earlier = _earlier_names(folder / layout.cert.format(purpose))
+        hosts[purpose] = list(dict.fromkeys(given if replace else [*earlier, *given]))
+        dropped += [str(each.value) for each in earlier if each not in hosts[purpose]]
+    changes = [f"{name} is no longer valid for {', '.join(dict.fromkeys(dropped))}"] if dropped else []
+    earlier_cn, _ = _earlier_names(folder / layout.cert.format(layout.client))
+    if client_cn is None:
+        client_cn = earlier_cn or _CLIENT_CN
+    if earlier_cn and earlier_cn != client_cn:
+        changes.append(f"the client certificate of {name} is now for user {client_cn!r}, not {earlier_cn!r}")
+    return Request(name, folder, hosts, client_cn, changes)
+
+
+def _single_request(wanted: argparse.Namespace) -> Request:
+    """Read --name and --hosts. Nothing is taken from earlier certificates, which may be another member's."""
+    hosts = [_host(each) for each in (_LOOPBACK if wanted.hosts is None else wanted.hosts.split(",")) if each]
+    if not hosts:
+        raise CertsError("--hosts is empty: clients could not verify the member")
+    names = {"server": hosts, "peer": hosts}
+    return Request(wanted.name or "etcd", Path(wanted.dir), names, wanted.client_cn or _CLIENT_CN)
+
+
+def _earlier_names(path: Path) -> tuple[str, list[x509.GeneralName]]:
+    """Return the common name and the subject alternative names of a certificate; both are empty if there is none."""
+    if not path.exists():
+        return "", []
+    try:
+        cert = x509.load_pem_x509_certificate(path.read_bytes())
+        names = [each.value for each in cert.extensions if isinstance(each.value, x509.SubjectAlternativeName)]
+    except ValueError:
+        raise CertsError(f"{path} is not a valid certificate: remove it, and give the member's names again") from None
+    common_names = cert.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    return str(common_names[-1].value) if common_names else "", list(names[0]) if names else []
 
 
 class Pki:
-    """The folders below `home`."""
+    """The authorities in a folder, and the certificates that they sign."""
 
-    def __init__(self, home: Path, layout: Layout, key_type: str) -> None:
-        self.home = home
+    def __init__(self, folder: Path, layout: Layout, key_type: str) -> None:
+        self.folder = folder
         self.layout = layout
         self.key_type = key_type
         self.authorities: dict[str, Authority] = {}
 
-    def authority(self, purpose: str) -> Made:
+    def authority(self, purpose: str, ca_cn: str, life: datetime.timedelta) -> Made:
         """Find an authority, or make it if it is absent."""
-        folder = self.home / "ca"
+        folder = self.folder
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        common_name, what = ("etcd", "authority") if purpose == "ca" else ("etcd peers", "authority for peers")
+        common_name, what = (ca_cn, "authority") if purpose == "ca" else (f"{ca_cn} peers", "authority for peers")
         path = folder / self.layout.cert.format(purpose)
         now = datetime.datetime.now(datetime.UTC)
         found = self._load(path, folder / self.layout.key.format(purpose))
@@ -169,7 +258,7 @@ class Pki:
         if found is None:
             key = new_key(self.key_type)
             name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
-            builder = _builder(name, name, key, now + _AUTHORITY_LIFE, is_authority=True)
+            builder = _builder(name, name, key, now + life, is_authority=True)
             self.authorities[purpose] = Authority(builder.sign(key, hashes.SHA256()), key)
             self._write(folder, purpose, self.authorities[purpose].cert, key)
         else:
@@ -187,18 +276,19 @@ class Pki:
             raise CertsError(f"{key_path}: only RSA and elliptic curve keys can sign here")
         return Authority(x509.load_pem_x509_certificate(cert_path.read_bytes()), key)
 
-    def member(self, name: str, hosts: Sequence[str], client_cn: str, end: datetime.datetime) -> Made:
+    def member(self, request: Request, end: datetime.datetime) -> Made:
         """Write a member's folder; what is returned has the certificate that ends first."""
-        folder, layout = self.home / name, self.layout
-        new = not folder.exists()
+        name, folder, layout = request.name, request.folder, self.layout
+        new = not (folder / layout.cert.format("server")).exists()
         folder.mkdir(mode=0o755, parents=True, exist_ok=True)
-        for purpose, authority in self.authorities.items():
-            self._write(folder, purpose, authority.cert, None)
+        if folder != self.folder:
+            for purpose, authority in self.authorities.items():
+                self._write(folder, purpose, authority.cert, None)
         certs = []
         for purpose, signer, common_name, names in (
-            ("server", "ca", name, hosts),
-            ("peer", layout.peer_authority, name, hosts),
-            (layout.client, "ca", client_cn, []),
+            ("server", "ca", name, request.hosts["server"]),
+            ("peer", layout.peer_authority, name, request.hosts["peer"]),
+            (layout.client, "ca", request.client_cn, []),
         ):
             key = new_key(self.key_type)
             subject = [x509.NameAttribute(NameOID.COMMON_NAME, common_name)]
@@ -207,7 +297,7 @@ class Pki:
             certs.append(_issue(self.authorities[signer], key, x509.Name(subject), names, end))
             self._write(folder, purpose, certs[-1], key)
         what = f"{name}, {'new' if new else 'renewed'}"
-        return Made(what, folder, min(certs, key=lambda cert: cert.not_valid_after_utc))
+        return Made(what, folder, min(certs, key=lambda cert: cert.not_valid_after_utc), request.changes)
 
     def _write(self, folder: Path, purpose: str, cert: x509.Certificate, key: PrivateKey | None) -> None:
         files = [(self.layout.cert.format(purpose), cert.public_bytes(serialization.Encoding.PEM), 0o644)]
@@ -235,7 +325,7 @@ def new_key(kind: str) -> PrivateKey:
 
 
 def _issue(
-    authority: Authority, key: PrivateKey, subject: x509.Name, hosts: Sequence[str], end: datetime.datetime
+    authority: Authority, key: PrivateKey, subject: x509.Name, hosts: Sequence[x509.GeneralName], end: datetime.datetime
 ) -> x509.Certificate:
     """Return a certificate for the names and addresses of a member, or for a client, which has none."""
     # What outlives its authority is worth nothing from then on.
@@ -245,7 +335,7 @@ def _issue(
     signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.key.public_key())
     builder = builder.add_extension(signer, critical=False)
     if hosts:
-        builder = builder.add_extension(x509.SubjectAlternativeName([_host(name) for name in hosts]), critical=False)
+        builder = builder.add_extension(x509.SubjectAlternativeName(hosts), critical=False)
     return builder.sign(authority.key, hashes.SHA256())
 
 
