@@ -353,6 +353,22 @@ def test_locks_exclude(member: Member) -> None:
     through_proxy(member, body, 10)
 
 
+def test_wait_leader_after_a_revision(client: BlockingClient) -> None:
+    election = client.election("after")
+    election.campaign("one")
+    revision = election.leader().mod_revision
+    assert election.wait_leader(after_revision=revision - 1).value == b"one"
+    with pytest.raises(TimeoutError):
+        election.wait_leader(after_revision=revision, timeout_s=0.1)
+    with pytest.raises(TimeoutError):
+        election.wait_leader(revision, timeout_s=0.1)
+    election.proclaim("two")
+    assert election.wait_leader(revision).value == b"two"
+    with pytest.raises(TypeError, match="unexpected keyword argument 'after'"):
+        election.wait_leader(after=revision)
+    election.resign()
+
+
 def test_election_and_barrier(member: Member) -> None:
     async def body(client: Client, _: Proxy) -> None:
         first, second = client.election("e"), client.election("e")

@@ -18,7 +18,7 @@ from tests.oracle import ROOT, free_port
 
 pytestmark = pytest.mark.process
 
-COMMANDS = {"etcd", "etcdctl", "etcdutl", "quorate-benchmark", "quorate-certs"}
+COMMANDS = {"benchmark", "etcd", "etcdctl", "etcdutl", "quorate-benchmark", "quorate-certs"}
 LIGHT = """
 import sys
 from quorate.client import BlockingClient
@@ -119,13 +119,15 @@ def test_what_the_wheel_puts_where(wheel: Path) -> None:
         names = archive.namelist()
         scripts = archive.read(f"quorate-{VERSION}.dist-info/entry_points.txt").decode()
     others = {name for name in names if not name.startswith(("quorate/", f"quorate-{VERSION}.dist-info/"))}
-    assert others == {f"quorate-{VERSION}.data/scripts/etcdctl"}
+    assert others == {f"quorate-{VERSION}.data/scripts/etcdctl", "quorate_pytest.py"}
     assert any(re.fullmatch(r"quorate/server/raft_loop\.[^/]*\.(so|pyd)", name) for name in names), "it is not compiled"
     assert "quorate/py.typed" in names
     assert "quorate/proto/rpc_pb2.pyi" in names
     assert {"quorate/console/static/index.html", "quorate/console/static/main.js"} <= set(names)
-    assert re.findall(r"^\[(.*)\]$", scripts, re.MULTILINE) == ["console_scripts"]
-    assert {*re.findall(r"^(\S+) =", scripts, re.MULTILINE), "etcdctl"} == COMMANDS
+    assert re.findall(r"^\[(.*)\]$", scripts, re.MULTILINE) == ["console_scripts", "pytest11"]
+    commands, _, plugins = scripts.partition("[pytest11]")
+    assert {*re.findall(r"^(\S+) =", commands, re.MULTILINE), "etcdctl"} == COMMANDS
+    assert plugins.strip() == "quorate_pytest = quorate_pytest"
 
 
 def test_the_sdist_without_a_compiler(sdist: Path, tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ import asyncio
 import threading
 from functools import partial
 from types import TracebackType
+from typing import TypedDict, Unpack
 
 from quorate import errors
 from quorate.client import methods, ops
@@ -246,6 +247,12 @@ class Lock(Mutex):
         return self
 
 
+class _AfterRevision(TypedDict, total=False):
+    """The second name of the first parameter of `Election.wait_leader`."""
+
+    after_revision: int
+
+
 class Election(Mutex):
     """A choice of one leader among all candidates of a name."""
 
@@ -288,15 +295,21 @@ class Election(Mutex):
             raise NoLeaderError
         return found.kvs[0]
 
-    async def wait_leader(self, known: KeyValue | None = None, *, timeout_s: float | None = None) -> KeyValue:
+    async def wait_leader(
+        self, known: KeyValue | int | None = None, *, timeout_s: float | None = None, **alias: Unpack[_AfterRevision]
+    ) -> KeyValue:
         """Return the leader once there is one: another one than `known`, or the same with something new to say.
 
-        Raises TimeoutError.
+        If `known` is a revision, which may also be passed as `after_revision`, wait for a leader whose key was written
+        after that revision. Raises TimeoutError.
         """
+        if unknown := alias.keys() - {"after_revision"}:
+            raise TypeError(f"wait_leader() got an unexpected keyword argument {min(unknown)!r}")
+        after_revision = alias.get("after_revision", known if isinstance(known, int) else 0)
         async with asyncio.timeout(timeout_s):
             while True:
                 found = await insist(lambda: self._oldest(None))
-                if found.kvs and found.kvs[0] != known:
+                if found.kvs and found.kvs[0] != known and found.kvs[0].mod_revision > after_revision:
                     return found.kvs[0]
                 watcher = self._client.watch(self._prefix, prefix=True, start_revision=found.header.revision + 1)
                 try:

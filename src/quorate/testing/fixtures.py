@@ -1,56 +1,5 @@
-"""Fixtures for pytest: an etcd member that is there when a test asks for it, and empty.
+"""The fixtures of `quorate_pytest`, for projects that list `quorate.testing.fixtures` in `pytest_plugins`."""
 
-    def test_something(etcd_client):            # a quorate.client.BlockingClient
-        etcd_client.put("k", "v")
+from quorate_pytest import etcd, etcd_client, etcd_cluster, etcd_cluster_session, etcd_session
 
-    def test_my_program(etcd):                  # a quorate.testing.EmbeddedMember
-        run_it("--etcd", etcd.endpoint)
-
-`etcd` and `etcd_client` share one member a session, cleared before each test; `etcd_cluster` is three members. Nothing
-is started before a test asks. A project gets them by `pytest_plugins = ["quorate.testing.fixtures"]` in its top
-conftest.py.
-"""
-
-from __future__ import annotations
-
-from collections.abc import Iterator
-
-import pytest
-
-from quorate.client import BlockingClient
-from quorate.testing import EmbeddedCluster, EmbeddedMember
-
-
-@pytest.fixture(scope="session")
-def etcd_session() -> Iterator[EmbeddedMember]:
-    """The member of the session, with whatever earlier tests left in it."""
-    with EmbeddedMember() as member:
-        yield member
-
-
-@pytest.fixture
-def etcd(etcd_session: EmbeddedMember) -> EmbeddedMember:
-    """A running member without keys, leases, users and alarms."""
-    etcd_session.clear()
-    return etcd_session
-
-
-@pytest.fixture
-def etcd_client(etcd: EmbeddedMember) -> Iterator[BlockingClient]:
-    """A blocking client of an empty member."""
-    with etcd.client() as client:
-        yield client
-
-
-@pytest.fixture(scope="session")
-def etcd_cluster_session() -> Iterator[EmbeddedCluster]:
-    """The three members of the session, with whatever earlier tests left in them."""
-    with EmbeddedCluster() as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def etcd_cluster(etcd_cluster_session: EmbeddedCluster) -> EmbeddedCluster:
-    """Three running members of one empty cluster."""
-    etcd_cluster_session.clear()
-    return etcd_cluster_session
+__all__ = ["etcd", "etcd_client", "etcd_cluster", "etcd_cluster_session", "etcd_session"]

@@ -187,6 +187,7 @@ class EmbeddedMember:
             settings.initial_cluster = ""  # the flag's default has the default ports
         for name, value in self._typed.items():
             setattr(settings if hasattr(settings, name) else settings.server, name, value)
+        settings.server.__post_init__()  # 0 stands for the default in some typed fields
         return settings
 
     def _values(self) -> Values:
