@@ -5,11 +5,15 @@
 
 The generated modules register in a descriptor pool of our own (quorate.proto.pool), so that a program may import
 another etcd client's generated code, which claims the same message names, beside ours.
+
+The generator's runtime version check is removed, because it demands a protobuf as new as the generator. The remaining
+code is what the generator of protobuf 5.29 writes; tests/packaging/test_oldest_protobuf.py runs it with that version.
 """
 
 from __future__ import annotations
 
 import argparse
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -23,6 +27,10 @@ PROTO = SRC / "quorate" / "proto"
 POOL_FROM = "_descriptor_pool.Default()"
 POOL_IMPORT = "from google.protobuf import descriptor_pool as _descriptor_pool\n"
 POOL_OURS = "from quorate.proto.pool import POOL as _POOL\n"
+VERSION_CHECK = re.compile(
+    r"^(# Protobuf Python Version: .*|from .* as _runtime_version|_runtime_version\.Validate\w+\([^)]*\))\n",
+    re.MULTILINE,
+)
 
 
 def generate(out: Path) -> dict[str, str]:
@@ -35,7 +43,8 @@ def generate(out: Path) -> dict[str, str]:
     for path in sorted((out / "quorate" / "proto").iterdir()):
         text = path.read_text()
         if path.suffix == ".py":
-            if POOL_FROM not in text or POOL_IMPORT not in text:
+            text, removed = VERSION_CHECK.subn("", text)
+            if POOL_FROM not in text or POOL_IMPORT not in text or removed != 3:
                 raise SystemExit(f"{path.name}: the generator's output has changed its shape")
             text = text.replace(POOL_IMPORT, POOL_OURS).replace(POOL_FROM, "_POOL")
         result[path.name] = text

@@ -23,6 +23,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from quorate.errors import INTERNAL, RpcError
+from quorate.proto.fields import is_repeated
 
 _EOF: Final = "unexpected EOF"
 _OVERFLOW: Final = "proto: integer overflow"
@@ -119,7 +120,7 @@ class _Walk:
 
     def _known(self, field: FieldDescriptor, wire: int, at: int, end: int, depth: int) -> int:
         """Check one known field's value."""
-        packed = field.is_repeated and field.type not in _BYTES_TYPES
+        packed = is_repeated(field) and field.type not in _BYTES_TYPES
         expected = 2 if field.type in _BYTES_TYPES else 0
         if wire != expected and not (packed and wire == 2):
             raise _Complaint(f"proto: wrong wireType = {wire} for field {_go_name(field.name)}")

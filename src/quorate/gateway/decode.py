@@ -19,6 +19,7 @@ from google.protobuf.message import Message
 from quorate.gateway import base64
 from quorate.gateway.gojson import NOTHING, JsonError, Value
 from quorate.gotext import quote
+from quorate.proto.fields import is_repeated
 
 MAX_DEPTH: Final = 100
 """How deep messages may nest; what parses them further in goes no deeper."""
@@ -63,7 +64,7 @@ class _Field:
     def __init__(self, field: FieldDescriptor) -> None:
         self.name: str = field.name
         self.json_name: str = field.json_name
-        self.repeated: bool = field.is_repeated
+        self.repeated: bool = is_repeated(field)
         self.kind, self.low, self.high = _KINDS[field.type]
         union = field.containing_oneof
         self.union: str = union.full_name if union is not None else ""

@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 
 from quorate.mvcc.record import key_value_fields
 from quorate.proto import rpc_pb2 as pb
+from quorate.proto.fields import is_repeated
 from quorate.protowire import FieldScanner
 
 PIECE_BYTES: Final = 8 << 10
@@ -178,7 +179,7 @@ LISTS: Final[dict[type[Message], tuple[int, Callable[[bytes], str]]]] = {
 
 def _value(field: FieldDescriptor, value: Any) -> str:
     return (
-        "[" + ",".join([_one(field, element) for element in value]) + "]" if field.is_repeated else _one(field, value)
+        "[" + ",".join([_one(field, element) for element in value]) + "]" if is_repeated(field) else _one(field, value)
     )
 
 

@@ -24,6 +24,7 @@ from google.protobuf.message import DecodeError, Message
 
 from quorate.errors import CorruptError
 from quorate.proto.etcdserver_pb2 import Request
+from quorate.proto.fields import is_repeated
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest
 from quorate.protowire import BYTES, CONTINUED, GROUP, FieldScanner, text_of, varint, varint_size
 
@@ -186,7 +187,7 @@ def _parse_deep(data: bytes) -> InternalRaftRequest:
                 continue
             if field.type == field.TYPE_STRING and fields.wire == BYTES:
                 text = text_of(data[fields.start : fields.end])
-                if field.is_repeated:
+                if is_repeated(field):
                     getattr(message, field.name).append(text)
                 else:
                     setattr(message, field.name, text)
@@ -195,7 +196,7 @@ def _parse_deep(data: bytes) -> InternalRaftRequest:
                 message.MergeFromString(data[fields.tag_at : fields.end])
                 continue
             inner = getattr(message, field.name)
-            if field.is_repeated:
+            if is_repeated(field):
                 inner = inner.add()
             else:
                 inner.SetInParent()

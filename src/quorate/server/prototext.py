@@ -18,6 +18,7 @@ from typing import Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
+from quorate.proto.fields import is_repeated
 from quorate.proto.rpc_pb2 import Compare, PutRequest, TxnRequest
 
 LONGEST: Final = 1024
@@ -103,7 +104,7 @@ def _fields(message: Message) -> str:
         if older and field.name == "value":
             parts.append(f"value_size:{len(value)}")
         elif field.name not in _SECRET:
-            parts += [_one(field, each, older) for each in (value if field.is_repeated else [value])]
+            parts += [_one(field, each, older) for each in (value if is_repeated(field) else [value])]
     return "".join([f"{part} " for part in parts]) if older else " ".join(parts)
 
 
