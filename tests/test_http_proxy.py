@@ -6,21 +6,35 @@ Endpoints have the host 0.0.0.0: it is this machine, but it is not a loopback ad
 from __future__ import annotations
 
 import asyncio
+import gzip
 import os
 import socket
 import subprocess
 import threading
+import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
-from quorate.client import Client
+from quorate.client import Client, TlsOptions
 from quorate.client.target import parse_target
 from quorate.http_proxy import ProxyError, grpc_proxy_for, proxy_for
 from quorate.insight.scrape import scrape
 from tests.fakes.http_proxy import ProxyServer, Seen, proxy_server
-from tests.oracle import OUR_ETCDCTL, PATIENCE, Member, environment, free_port, real_binary, running, today_only
+from tests.oracle import (
+    OUR_ETCDCTL,
+    PATIENCE,
+    Member,
+    environment,
+    free_port,
+    our_command,
+    our_path,
+    real_binary,
+    run,
+    running,
+    today_only,
+)
 
 
 @pytest.fixture(autouse=True)
@@ -183,3 +197,38 @@ def test_mixed_cluster_whose_peers_are_reachable_only_through_the_proxy(
             assert all(each.target.startswith("http://0.0.0.0:") for each in proxy.seen if each.method == "GET")
         if "GET" in methods:  # the request that a member makes before it starts
             assert any(each.target == f"{urls[0]}/members" for each in proxies[1].seen)
+
+
+def test_tls_runs_through_the_tunnel(monkeypatch: pytest.MonkeyPatch) -> None:
+    member, port = Member("ours"), free_port()
+    member.flags = ["--auto-tls", f"--listen-client-urls={member.url},https://127.0.0.1:{port}"]
+    endpoint, tls = f"https://member.test:{port}", TlsOptions(skip_verify=True)
+
+    async def use() -> None:
+        async with Client([endpoint], tls=tls) as client:
+            await client.put("k", "v")
+        assert (await scrape(parse_target(endpoint, True), tls)).chain
+
+    with closing(member), proxy_server({port: port}) as proxy:
+        member.start()
+        monkeypatch.setenv("HTTPS_PROXY", proxy.address)
+        asyncio.run(use())
+        done = run(*OUR_ETCDCTL, f"--endpoints={endpoint}", *PATIENCE, "--insecure-skip-tls-verify", "get", "k")
+        assert done.stdout == "k\nv\n", done.stderr
+        assert set(proxy.seen) == {Seen("CONNECT", f"member.test:{port}", "")}
+
+
+def test_grpc_proxy_uses_the_proxy_for_calls_but_not_for_metrics(server: Member, proxy: ProxyServer) -> None:
+    endpoint, port = f"0.0.0.0:{server.client_port}", free_port()
+    command = [*our_command(), "grpc-proxy", "start", f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}"]
+    env = environment({"PYTHONPATH": our_path(), "HTTP_PROXY": proxy.address, "HTTPS_PROXY": proxy.address})
+    with subprocess.Popen(command, env=env, stderr=subprocess.DEVNULL) as process:
+        try:
+            assert run(*OUR_ETCDCTL, f"--endpoints=:{port}", *PATIENCE, "put", "k", "v").stdout == "OK\n"
+            for path, metric in (("/metrics", b"etcd_server_has_leader"), ("/proxy/metrics", b"etcd_grpc_proxy_")):
+                request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers={"Accept-Encoding": "gzip"})
+                with urllib.request.urlopen(request, timeout=30) as response:
+                    assert metric in gzip.decompress(response.read())
+        finally:
+            process.kill()
+    assert set(proxy.seen) == {Seen("CONNECT", endpoint, "")}
