@@ -14,6 +14,7 @@ import pytest
 from quorate.proto import rpc_pb2 as pb
 from tests.oracle import Member, environment, old_real, our_command, real_binary, real_release, running, today_only
 from tests.rpc import Client
+from tests.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
@@ -70,6 +71,15 @@ def test_a_slow_request_is_said_without_its_values() -> None:
         assert {line["level"] for line in said} == {"warn"}
         assert said[0]["request content"] == 'key:"a" value_size:6 prev_kv:true '
         assert "secret" not in Path(member.log_path).read_text()
+
+
+def test_request_stats_have_the_size_of_a_response_that_is_sent_in_parts() -> None:
+    with running("ours", flags=["--warning-unary-request-duration=1ns"]) as member, Client(member.endpoint) as client:
+        for number in range(4):
+            client.call("KV/Put", pb.PutRequest(key=b"big/%d" % number, value=bytes(600_000)))
+        size = client.call("KV/Range", pb.RangeRequest(key=b"big/", range_end=b"big0")).ByteSize()
+        lines = until(lambda: [each for each in lines_of(member, "request stats") if "Range" in each["response type"]])
+        assert [line["response size"] for line in lines] == [size]
 
 
 @today_only(ANOTHER_FORM)

@@ -40,6 +40,7 @@ REQUESTS: dict[str, Callable[[int], Answer]] = {
     "truncated prefix": lambda port: request(port, b"\0\0\0"),
     "no message": lambda port: request(port, b""),
     "unknown flag in the prefix": lambda port: request(port, prefixed(GOOD[5:], flag=9)),
+    "expired timeout": lambda port: request(port, GOOD, headers=[("grpc-timeout", "0n")]),
     "bad timeout": lambda port: request(port, GOOD, headers=[("grpc-timeout", "soon")]),
     "bad base64 in binary metadata": lambda port: request(port, GOOD, headers=[("x-bin", "!!!")]),
 }
@@ -52,6 +53,7 @@ LIBRARY_TEXT = ("grpc: error unmarshalling request:", "grpc: failed to decompres
 NEWER = {
     "malformed path": Answer(http="200", status="12", message='malformed method name: "/nothing"'),
     "truncated prefix": Answer(http="200", status="2", message="EOF"),
+    "expired timeout": Answer(http="200", status="4"),
     "bad timeout": Answer(http="400", status="13"),
     "bad base64 in binary metadata": Answer(http="400", status="13"),
 }

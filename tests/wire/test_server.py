@@ -243,9 +243,9 @@ def test_gzip_requests_and_unknown_encodings():
     packed = gzip.compress(b"z" * 1000)
     peer.send_raw(stream, b"\1" + len(packed).to_bytes(4, "big") + packed, end=True)
     peer.turn()
-    assert peer.data[stream] == grpc_message(b"z" * 1000)
+    assert gzip.decompress(peer.data[stream][5:]) == b"z" * 1000
     stream = peer.call(b"plain", grpc_encoding="gzip")
-    assert peer.data[stream] == grpc_message(b"plain")
+    assert gzip.decompress(peer.data[stream][5:]) == b"plain"
     stream = peer.call(b"x", grpc_encoding="snappy")
     assert peer.status(stream) == (12, 'grpc: Decompressor is not installed for grpc-encoding "snappy"')
     assert peer.headers[stream][b"grpc-accept-encoding"] == b"identity,gzip"

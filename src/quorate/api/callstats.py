@@ -53,6 +53,8 @@ class CallStats(CallObserver):
             "response type": method.path.decode(),
             **count(method.path, request, response),
         }
+        if response is not None and call.streamed_bytes() and method.path in _MESSAGES:
+            fields["response size"] = call.streamed_bytes()
         if self._debug:
             self._log.debug(_CALLER, "request stats", **fields)
         else:

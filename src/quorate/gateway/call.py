@@ -135,6 +135,7 @@ class GatewayCall(ServerCall):
         self._list: ListWriter | None = None  # of a response that comes in parts
         self._lines: LineWriter | None = None  # of a stream
         self._then: Callable[[], None] | None = None  # ends the stream when its lines are written
+        self._streamed_bytes = 0
         self._start_ns = 0
         self._kept: list[Callable[[], None]] = []
         self._kept_bytes = 0
@@ -193,7 +194,11 @@ class GatewayCall(ServerCall):
     def send_part(self, fields: bytes) -> None:
         if not self.ended and self._list is not None:
             self._shared.stats.sent_bytes += len(fields)
+            self._streamed_bytes += len(fields)
             self._reply.write(self._list.take(fields).encode())
+
+    def streamed_bytes(self) -> int:
+        return self._streamed_bytes
 
     def end_response(self) -> None:
         if not self.ended:

@@ -7,6 +7,7 @@ Source: etcd's server/embed/serve.go (accessController) and client/pkg/cors.
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 from urllib.parse import parse_qsl, unquote
@@ -17,6 +18,8 @@ from quorate.ports import Log
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
 
 TEXT: Final = "text/plain; charset=utf-8"
+GZIP_PATHS: Final = ("/metrics", "/proxy/metrics")
+GZIP_LEVEL: Final = 3  # the last of zlib's fast levels, because this runs on the loop
 
 _REBINDING: Final = """
 etcd received your request, but the Host header was unrecognized.
@@ -85,6 +88,28 @@ def not_allowed(allowed: str = "GET") -> Response:
     return response
 
 
+def prefers_gzip(accept_encoding: str) -> bool:
+    """Tell whether an Accept-Encoding header ranks gzip above identity. As in promhttp, identity wins a tie."""
+    best = {"gzip": 0.0, "identity": 0.0}
+    for item in accept_encoding.split(","):
+        name, _, parameter = (each.strip() for each in item.partition(";"))
+        try:
+            quality = float(parameter.removeprefix("q=")) if parameter else 1.0
+        except ValueError:
+            break
+        for offer, so_far in best.items():
+            if name in (offer, "*"):
+                best[offer] = max(so_far, quality)
+    return best["gzip"] > best["identity"]
+
+
+def _gzipped(response: Response) -> Response:
+    if response.status != 200:
+        return response
+    body = zlib.compress(response.body, GZIP_LEVEL, 16 + zlib.MAX_WBITS)
+    return Response(200, body, [*response.headers, ("Content-Encoding", "gzip")])
+
+
 class Mux(HttpHandler):
     """Handlers by exact path."""
 
@@ -118,8 +143,9 @@ class Mux(HttpHandler):
         if method and method != request.method:
             reply(not_allowed(method))
             return
+        compress = request.path in GZIP_PATHS and prefers_gzip(request.headers.get("accept-encoding", ""))
         try:
-            handler(request, reply)
+            handler(request, (lambda response: reply(_gzipped(response))) if compress else reply)
         except Exception as error:
             self.failed(request, reply, error)
 

@@ -47,6 +47,9 @@ QUEUED_CALL_BYTES: Final = 256  # charged for each queued request, however short
 TOKEN_WAIT_CALL_BYTES: Final = 16 * KIB  # charged for each call that waits for its token: bounds their number
 COUNTED_REQUEST_BYTES: Final = 16 * KIB  # a request this long is charged until its call ends
 DECOMPRESSED_BYTES: Final = 256 * KIB  # per connection and iteration, because gzip can expand 1000:1
+COMPRESSED_BYTES: Final = 256 * KIB  # of responses per listener and iteration, and of one part; the rest is not
+COMPRESSED_PART_BYTES: Final = 64 * KIB  # of a long response are compressed in one step
+COMPRESSED_RESPONSE_BYTES: Final = 32 * MIB  # a longer response is not compressed, because it would have to be buffered
 
 # Writes.
 PROPOSALS_MAX: Final = 1 << 16  # pending proposals, however small

@@ -22,6 +22,7 @@ class TransportStats:
         self.unsent = budgets.unsent
         self.received_bytes = 0
         self.sent_bytes = 0
+        self.compressed_bytes = 0  # of responses, since output was last taken
         self.connections = 0
         self.goaways = 0  # connections closed for a violation
         self.handler_errors = 0

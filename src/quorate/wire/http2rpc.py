@@ -44,10 +44,14 @@ class RpcStream(GrpcStream):
                 return
         super().received(data, start, end, ended)
 
+    def new_call(self) -> Http2Call:
+        """Return the call that the service sees."""
+        return Http2Call(self)
+
     def open(self, serve: StreamHandler) -> None:
         """Call a streaming method, once the stream is among the connection's."""
         method = self.method
-        call = Http2Call(self)
+        call = self.new_call()
         self.call = call
         self.bidi = int(method.kind == "bidi_stream")
         method.started += 1
@@ -66,6 +70,9 @@ class RpcStream(GrpcStream):
         if method.unary is None:
             if call is None:
                 return
+            if self.deadline_ns and self.conn.clock() >= self.deadline_ns:
+                self.expired()
+                return
             if self.asked and method.kind == "server_stream":
                 self.broken(grpc.SECOND_MESSAGE)
                 return
@@ -80,14 +87,17 @@ class RpcStream(GrpcStream):
                 except Exception as error:
                     self.failed(error)
         elif call is None:
-            call = Http2Call(self)
+            call = self.new_call()
             call.request = message
             self.call = call
             method.started += 1
             method.received += 1
             if method.traced and method.observer is not None:
                 method.observer.began(call, method)
-            self.conn.when_free(self, message)
+            if 0 < self.deadline_ns <= call.start_ns:
+                self.expired()
+            else:
+                self.conn.when_free(self, message)
 
     def serve(self, message: bytes) -> None:
         """Call the unary method, or deliver more of what has gathered for a streaming one."""
@@ -261,6 +271,7 @@ class Http2Call(ServerCall):
         self.on_drain = None
         self._stream = stream
         self.missing = 0  # bytes of a message that leaves while it is made
+        self._streamed_bytes = 0
         self.request = b""  # of a unary call
         self.start_ns = stream.conn.clock()
 
@@ -318,11 +329,16 @@ class Http2Call(ServerCall):
         if self.ended:
             return
         self.missing = length
+        self._streamed_bytes = length
         stream = self._stream
         stream.method.sent += 1
         stream.conn.stats.sent_bytes += length
         stream.begin()
         stream.conn.send_data(stream, length.to_bytes(PREFIX_BYTES, "big"))
+
+    def streamed_bytes(self) -> int:
+        """Return the length of the message that was sent in parts."""
+        return self._streamed_bytes
 
     def send_part(self, fields: bytes) -> None:
         """Send more of it."""

@@ -66,6 +66,12 @@ class RequestHead:
             self.reply_block = grpc.response_block(content_type)
             self.reply_prefix = frames.frame_prefix(frames.HEADERS, frames.FLAG_END_HEADERS, len(self.reply_block))
 
+    def use_gzip(self) -> None:
+        """Accept compressed messages, and announce that the response has some too."""
+        self.gzip = True
+        self.reply_block += encode_fields([(b"grpc-encoding", b"gzip")])
+        self.reply_prefix = frames.frame_prefix(frames.HEADERS, frames.FLAG_END_HEADERS, len(self.reply_block))
+
     def with_timeout(self, fields: list[Field], timeout_ns: int) -> RequestHead:
         """Return the same RPC with another timeout."""
         head = RequestHead(fields)
@@ -116,9 +122,10 @@ class RequestReader:
         if base.kind != RPC:
             return read_request(fields, self._router)
         try:
-            return base.with_timeout(fields, grpc.parse_timeout(fields[at][1]))
+            timeout_ns = grpc.parse_timeout(fields[at][1])
         except ValueError:
             return read_request(fields, self._router)
+        return base.with_timeout(fields, timeout_ns) if timeout_ns else read_request(fields, self._router)
 
 
 def _timeout_at(fields: list[Field]) -> int:
@@ -227,6 +234,9 @@ def _read_rpc(head: RequestHead, content_type: bytes, router: Router) -> None:
                 text = f"malformed binary metadata {quote(value)} in header {quote(name)}: {error}"
                 head.refuse(400, reply_type, RpcError(errors.INTERNAL, text))
                 return
+    if head.timeout_ns == 0:
+        head.refuse(200, reply_type, grpc.DEADLINE)
+        return
     _find_method(head, reply_type, router)
 
 
@@ -240,7 +250,8 @@ def _find_method(head: RequestHead, reply_type: bytes, router: Router) -> None:
         head.refuse(200, reply_type, grpc.unknown_encoding(encoding))
         head.refusal += encode_fields([(b"grpc-accept-encoding", b"identity,gzip")])
         return
-    head.gzip = encoding == b"gzip"
+    if encoding == b"gzip":
+        head.use_gzip()
     head.method = method
     head.kind = RPC
 

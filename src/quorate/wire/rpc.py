@@ -114,6 +114,10 @@ class ServerCall(Completion):
         """Send more of it: any number of whole fields of the response message."""
         raise NotImplementedError
 
+    def streamed_bytes(self) -> int:
+        """Return the length of a response that was sent in parts; 0 for any other."""
+        return 0
+
     def end_response(self) -> None:
         """End it with status OK."""
         raise NotImplementedError

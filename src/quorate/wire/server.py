@@ -21,6 +21,7 @@ from quorate.wire.defence import PingPolicy
 from quorate.wire.endpoint import BUSY, IDLE, UNUSED, TransportStats
 from quorate.wire.flow import Stream
 from quorate.wire.frames import Http2Error
+from quorate.wire.gzip_call import GzipStream
 from quorate.wire.http2 import DRAIN_PING, Connection
 from quorate.wire.http2rpc import RpcStream
 from quorate.wire.http2web import WebStream
@@ -112,7 +113,7 @@ class ServerConnection(Connection):
             stream.received(b"", 0, 0, True)
 
     def _open_rpc(self, stream_id: int, head: RequestHead, method: Method, ended: bool) -> None:
-        stream = RpcStream(self, stream_id, head, method)
+        stream = GzipStream(self, stream_id, head, method) if head.gzip else RpcStream(self, stream_id, head, method)
         self.streams[stream_id] = stream
         self.opened += 1
         if head.timeout_ns >= 0:
@@ -186,6 +187,7 @@ class ServerConnection(Connection):
         output = super().take_output()
         self._served = 0
         self._unpacked = 0
+        self.stats.compressed_bytes = 0
         self._late = False
         if self.stats.late:
             if self._waiting or self._behind:
@@ -205,7 +207,10 @@ class ServerConnection(Connection):
                 continue  # gone, or waiting until the client reads
             stream, message = self._waiting.pop(stream_id)
             self.release(stream)
-            stream.serve(message)
+            if stream.deadline_ns and self.clock() >= stream.deadline_ns:
+                stream.expired()  # the client has stopped waiting, so the call must not take effect
+            else:
+                stream.serve(message)
             if self.clock() - self._served_ns > self.limits.slice_ns:
                 self._late = True
                 self.signal()
