@@ -212,9 +212,9 @@ DISK: Final = (
             Edit(
                 "server/bootstrap.py",
                 "        index = self._open_backend()\n        clean_up(self.disk, config.snap_dir, self.log)\n"
-                "        known = have_wal(self.disk, config.wal_dir)\n",
+                "        known = has_segments(self.disk, config.wal_dir)\n",
                 "        clean_up(self.disk, config.snap_dir, self.log)\n"
-                "        known = have_wal(self.disk, config.wal_dir)\n        index = self._open_backend()\n",
+                "        known = has_segments(self.disk, config.wal_dir)\n        index = self._open_backend()\n",
             ),
         ),
     ),

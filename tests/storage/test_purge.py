@@ -8,7 +8,7 @@ from tests.storage.loop import FakeLoop
 LOG = NullLog()
 
 
-def run(disk: SimDisk, keep: int, suffix: str = "wal") -> list[str]:
+def run(disk: SimDisk, keep: int, suffix: str = "snap") -> list[str]:
     loop, done = FakeLoop(), []
     job = Purge(loop, disk, "d", suffix, keep, LOG)
     job.start(lambda: done.append(1))
@@ -34,21 +34,21 @@ def test_it_keeps_the_newest_and_other_kinds() -> None:
 
 def test_a_locked_file_and_all_after_it_stay() -> None:
     disk = SimDisk()
-    make(disk, "1.wal", "2.wal", "3.wal", "4.wal", "0.tmp")
-    held = disk.open("d/2.wal")
+    make(disk, "1.snap", "2.snap", "3.snap", "4.snap", "0.tmp")
+    held = disk.open("d/2.snap")
     assert held.lock(LOCK_OFD, wait=False)
-    assert run(disk, 1) == ["d/1.wal"]
+    assert run(disk, 1) == ["d/1.snap"]
     held.close()
-    assert run(disk, 1) == ["d/2.wal", "d/3.wal"]
-    assert disk.list_dir("d") == ["0.tmp", "4.wal"]
+    assert run(disk, 1) == ["d/2.snap", "d/3.snap"]
+    assert disk.list_dir("d") == ["0.tmp", "4.snap"]
 
 
 def test_a_large_file_loses_its_name_and_then_its_space_in_steps() -> None:
     disk, loop = SimDisk(), FakeLoop()
-    make(disk, "1.wal", "2.wal", size=3 * STEP_BYTES + 5)
+    make(disk, "1.snap", "2.snap", size=3 * STEP_BYTES + 5)
     sizes = []
-    file = take_away(disk, "d/1.wal")
-    assert disk.list_dir("d") == ["2.wal"]
+    file = take_away(disk, "d/1.snap")
+    assert disk.list_dir("d") == ["2.snap"]
     done: list[int] = []
     Eraser(loop, file, lambda: done.append(1)).start()
     while not done:
@@ -60,18 +60,18 @@ def test_a_large_file_loses_its_name_and_then_its_space_in_steps() -> None:
 
 def test_what_somebody_links_or_reads_keeps_its_content() -> None:
     disk = SimDisk()
-    make(disk, "1.wal", "2.wal", "3.wal", size=3 * STEP_BYTES)
+    make(disk, "1.snap", "2.snap", "3.snap", size=3 * STEP_BYTES)
     disk.make_dirs("backup")
-    disk.link("d/1.wal", "backup/1.wal")
-    reader = disk.open("d/2.wal", read_only=True)
-    assert run(disk, 1) == ["d/1.wal", "d/2.wal"]
-    assert len(disk.content("backup/1.wal")) == reader.size() == 3 * STEP_BYTES
+    disk.link("d/1.snap", "backup/1.snap")
+    reader = disk.open("d/2.snap", read_only=True)
+    assert run(disk, 1) == ["d/1.snap", "d/2.snap"]
+    assert len(disk.content("backup/1.snap")) == reader.size() == 3 * STEP_BYTES
 
 
 def test_after_a_failed_removal_the_next_purge_goes_on() -> None:
     disk = SimDisk()
-    make(disk, "1.wal", "2.wal", "3.wal", "4.wal")
-    disk.fail("remove", path="2.wal")
-    assert run(disk, 1) == ["d/1.wal"]
-    assert run(disk, 1) == ["d/2.wal", "d/3.wal"]
-    assert disk.list_dir("d") == ["4.wal"]
+    make(disk, "1.snap", "2.snap", "3.snap", "4.snap")
+    disk.fail("remove", path="2.snap")
+    assert run(disk, 1) == ["d/1.snap"]
+    assert run(disk, 1) == ["d/2.snap", "d/3.snap"]
+    assert disk.list_dir("d") == ["4.snap"]

@@ -23,7 +23,7 @@ from quorate.server.received_snapshot import save_received
 from quorate.storage import wal_record
 from quorate.storage.purge import Purge
 from quorate.storage.snapfile import SaveTimes
-from quorate.storage.wal import Wal, WalOptions
+from quorate.storage.wal import Wal, WalOptions, has_segments
 from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import Framer, WalSnapshot, decode_wal_snapshot, encode_wal_snapshot
 from tests.fakes.disk import PowerCut, SimDisk
@@ -707,7 +707,7 @@ def run_until_power_cut(disk: SimDisk, rng: random.Random, model: list[Entry]) -
     acknowledged: list[Entry] = list(model)
     try:
         disk.make_dirs("d")
-        if not disk.exists("d/wal"):
+        if not has_segments(disk, "d/wal"):
             wal = Wal.create(disk, "d/wal", META, LOG, options())
         else:
             wal, contents = reopen(disk)
@@ -773,7 +773,7 @@ def test_acknowledged_entries_survive_power_cuts(seed: int) -> None:
         disk.stop_at(rng.randrange(1, 60))
         acknowledged = run_until_power_cut(disk, rng, model)
         disk.crash(rng)
-        if not disk.exists("d/wal"):
+        if not has_segments(disk, "d/wal"):
             assert not acknowledged
             model = []
             continue

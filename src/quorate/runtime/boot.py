@@ -19,10 +19,10 @@ from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
 from quorate.server.bootlog import StartError
 from quorate.server.bootstrap import Bootstrap, BootstrapOptions
-from quorate.server.bootwal import have_wal
 from quorate.server.config import COMPACTOR_REVISION
 from quorate.server.parts import ServerParts
 from quorate.storage.backend import BackendOptions
+from quorate.storage.wal import has_segments
 from quorate.units import HOUR
 from quorate.version import ETCD_VERSION, VERSION
 
@@ -37,7 +37,7 @@ def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security:
     if settings.compaction_retention != "0":
         config.auto_compaction_retention = _retention(config.auto_compaction_mode, settings.compaction_retention)
     config.client_cert_auth = settings.client_tls.client_cert_auth
-    initialized = have_wal(disk, config.wal_dir)
+    initialized = has_segments(disk, config.wal_dir)
     if settings.srv_domain:
         cluster = {} if initialized else members_of_domain(settings, log)
         security.peers_of_domain(settings.srv_domain, cluster)

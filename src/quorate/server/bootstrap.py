@@ -48,7 +48,8 @@ from quorate.server.bootdb import check_storage_version, configuration, stored_v
 from quorate.server.bootfiles import make_path_durable, refuse_half_restored, touch_directory
 from quorate.server.bootinitial import check_initial, has_duplicate
 from quorate.server.bootlog import StartError, filling_entries, first_entries, isolating_entries, named_members, removes
-from quorate.server.bootwal import check_commit, have_wal, newest_recorded, raise_commit, read_metadata
+from quorate.server.bootrestored import refuse_old_wal
+from quorate.server.bootwal import check_commit, newest_recorded, raise_commit, read_metadata
 from quorate.server.config import ServerConfig
 from quorate.server.join import (
     RESOLVE_LIMIT_NS,
@@ -67,7 +68,7 @@ from quorate.storage.bolt import Db
 from quorate.storage.purge import Purge
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, MEMBERS_REMOVED, META, TERM, decode_u64, member_key
 from quorate.storage.snapfile import clean_up, load_newest, release_snap_dbs, remove_beyond, snap_db_name, snap_name
-from quorate.storage.wal import Wal, WalOptions
+from quorate.storage.wal import Wal, WalOptions, has_segments
 from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
 
@@ -139,7 +140,7 @@ class Bootstrap:
         # files are not ours to remove, and whose list of them is not yet the last one.
         index = self._open_backend()
         clean_up(self.disk, config.snap_dir, self.log)
-        known = have_wal(self.disk, config.wal_dir)
+        known = has_segments(self.disk, config.wal_dir)
         if known:
             touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
         check_storage_version(self.backend, self.log)
@@ -160,9 +161,7 @@ class Bootstrap:
             # etcd would go on, and silently pass over as many new entries as the old file has seen.
             raise StartError(f"database file ({self.db_path}) has data, but there is no WAL in {config.wal_dir}")
         metadata = Metadata(NodeID=local_id, ClusterID=initial.cluster_id).SerializeToString(deterministic=True)
-        parent = config.wal_dir.rpartition("/")[0]
-        if parent:
-            self.disk.make_dirs(parent)
+        touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
         self.wal = Wal.create(self.disk, config.wal_dir, metadata, self.log, self._wal_options())
         self._opened.callback(self.wal.close)
         self._make_paths_durable()
@@ -255,6 +254,8 @@ class Bootstrap:
             complete = False  # etcd before 3.5 has written the record, without the configuration
         if not complete:
             snapshot = load_newest(self.disk, config.snap_dir, records, self.log)
+        if snapshot is None or not self.disk.exists(f"{config.snap_dir}/{snap_db_name(snapshot.index)}"):
+            refuse_old_wal(self.backend, index, records, config.wal_dir)
         membership = Membership({}, set(), None)
         if snapshot is None:
             self.log.info(_CALLER, "No snapshot found. Recovering WAL from scratch!")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from google.protobuf.message import DecodeError
 
 from quorate.errors import CorruptError
-from quorate.ports import Disk
 from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.types import HardState, Snapshot
 from quorate.storage.snapfile import snap_name
@@ -22,11 +21,6 @@ def newest_recorded(records: list[WalSnapshot], names: list[str], index: int) ->
     if not found and records and records[0].index > 0:
         found = [record for record in records if record.index <= index]
     return Snapshot(None, found[-1].index, found[-1].term, found[-1].conf_state) if found else None
-
-
-def have_wal(disk: Disk, path: str) -> bool:
-    """Tell whether a member has been here: whether there is any WAL segment."""
-    return disk.exists(path) and any(name.endswith(".wal") for name in disk.list_dir(path))
 
 
 def read_metadata(metadata: bytes, path: str) -> tuple[int, int]:

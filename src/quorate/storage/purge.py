@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.ports import LOCK_OFD, Disk, File, Log, Loop
+from quorate.storage.wal_record import parse_wal_name
 
 STEP_BYTES: Final = 4 << 20
 PAUSE_NS: Final = 10_000_000
@@ -96,6 +97,8 @@ class Purge:
     def _remove(self) -> None:
         # In the storage thread, or before anything runs; nobody else touches this object meanwhile.
         names = [name for name in self._disk.list_dir(self._directory) if name.endswith(self._suffix)]
+        if self._suffix == ".wal":  # --wal-dir may hold files of other programs
+            names = [name for name in names if parse_wal_name(name) is not None]
         for name in names[: max(0, len(names) - self._keep)] if self._keep > 0 else []:
             file = self._disk.open(f"{self._directory}/{name}")
             removed = False

@@ -47,6 +47,7 @@ _SLOW_SYNC_NS: Final = 1 * SECOND
 _CALLER: Final = "wal/wal.go"
 _PIPELINE: Final = "wal/file_pipeline.go"
 _REPAIR: Final = "wal/repair.go"
+_SPARE_NAMES: Final = ("0.tmp", "1.tmp")
 _NO_STATE: Final = HardState()
 
 
@@ -102,28 +103,34 @@ class Wal:
 
     @staticmethod
     def create(disk: Disk, path: str, metadata: bytes, log: Log, options: WalOptions | None = None) -> Wal:
-        """Make a new log in the directory `path`, which must hold none. Raises OSError."""
-        if disk.exists(path) and any(name.endswith(".wal") for name in disk.list_dir(path)):
+        """Make a new log in the directory `path`, which must hold none. Raises OSError.
+
+        The directory may exist, hold other files, and be a mount point or a symlink, so it is never replaced. The first
+        segment is written under a temporary name and renamed when it is durable: a crash leaves a whole log or none.
+        """
+        existed = disk.exists(path)
+        if has_segments(disk, path):
             raise FileExistsError(errno.EEXIST, "file exists", path)
+        disk.make_dirs(path, 0o700)
         wal = Wal(disk, path, metadata, log, WalOptions() if options is None else options)
-        building = path + ".tmp"
-        disk.remove_tree(building)
-        disk.make_dirs(building, 0o700)
-        name = wal_name(0, 0)
-        segment = disk.open(f"{building}/{name}", create=True, mode=0o600)
-        wal._lock(segment)
-        segment.allocate(wal._options.segment_bytes)
+        segment = wal._make_spare()
         wal._segments.append(segment)
-        wal._framer.add_crc()
-        wal._framer.add(METADATA, metadata)
-        wal._framer.add(SNAPSHOT, encode_wal_snapshot(WalSnapshot()))
-        wal._flush()
-        wal._sync_tail()
-        disk.sync_dir(building)
-        disk.remove_tree(path)
-        disk.rename(building, path)
-        disk.sync_dir(_parent(path))
-        segment.path = f"{path}/{name}"
+        try:
+            wal._framer.add_crc()
+            wal._framer.add(METADATA, metadata)
+            wal._framer.add(SNAPSHOT, encode_wal_snapshot(WalSnapshot()))
+            wal._flush()
+            wal._sync_tail()
+            first = f"{path}/{wal_name(0, 0)}"
+            disk.rename(segment.path, first)
+            segment.path = first
+            disk.sync_dir(path)
+            if not existed:
+                disk.sync_dir(_parent(path))
+        except BaseException:
+            wal._close_files()
+            raise
+        wal._spares = 0
         wal._prepare_spare()
         return wal
 
@@ -339,7 +346,7 @@ class Wal:
     def _remove_spares(self) -> None:
         """Give back the space of what an earlier run has prepared: there may be no more than that."""
         for name in self._disk.list_dir(self.path):
-            if name.endswith(".tmp"):
+            if name in _SPARE_NAMES:
                 self._disk.remove(f"{self.path}/{name}")
 
     def _prepare_spare(self) -> None:
@@ -351,7 +358,7 @@ class Wal:
 
     def _make_spare(self) -> File:
         # Two names take turns, so that the file being renamed and the next one never meet.
-        path = f"{self.path}/{self._spares % 2}.tmp"
+        path = f"{self.path}/{_SPARE_NAMES[self._spares % 2]}"
         self._spares += 1
         spare = self._disk.open(path, create=True, mode=0o600)
         locked = False
@@ -385,6 +392,11 @@ class Wal:
         del self._segments[:keep]
         for segment in released:
             segment.close()
+
+
+def has_segments(disk: Disk, path: str) -> bool:
+    """Tell whether a directory holds a WAL segment. Other files, even those that end in .wal, do not count."""
+    return disk.exists(path) and any(parse_wal_name(name) is not None for name in disk.list_dir(path))
 
 
 def _locked(segment: File) -> OSError:
