@@ -283,6 +283,9 @@ class Log:
         """Write a line at level error."""
         raise NotImplementedError
 
+    def flush(self) -> None:
+        """Write the lines that are still queued, because the process is about to exit."""
+
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class NullLog(Log):

@@ -234,8 +234,8 @@ STRANGERS: Final = (
         (
             Edit(
                 "ports.py",
-                "            except Exception as error:\n                self.broke(error)\n\n        return tell",
-                "            finally:\n                pass\n\n        return tell",
+                "                self.broke(error)\n\n        return tell",
+                "                raise\n\n        return tell",
             ),
         ),
     ),

@@ -207,7 +207,7 @@ def test_the_journal_gets_lines_by_its_own_protocol(tmp_path: Path) -> None:
 def test_a_reader_that_goes_away_stops_nothing() -> None:
     read_end, write_end = os.pipe()
     os.close(read_end)
-    Output(write_end).write(b"line\n")
+    assert not Output(write_end).write(b"line\n")
     os.close(write_end)
 
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 from quorate.cli.framework.flags import SHADOWED, GoFlagSet, HelpRequestedError, UsageError, take_environment
 from quorate.cli.framework.process import prepare
+from quorate.runtime.signals import exit_on_signals
 from quorate.version import ETCD_VERSION, VERSION
 
 if TYPE_CHECKING:
@@ -35,6 +36,7 @@ LOADED: Final = (
 
 def main() -> NoReturn:
     prepare()
+    exit_on_signals()
     status = run(sys.argv)
     for stream in (sys.stdout, sys.stderr):
         try:
@@ -102,6 +104,7 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
     from quorate.runtime.log import ZapLog, install
 
     early = ZapLog()
+    early.stop_blocking()
     install(early)
     log = early
     settings = None
@@ -115,6 +118,8 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
         gates = effective_gates(values)
         check_spellings(values)
         log = build_log(values)
+        early.flush()
+        log.stop_blocking()
         install(log)
         try:
             settings = resolve(values, gates, log)
@@ -123,6 +128,7 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
     except (SettingError, FlagValueError) as error:
         problem = str(error)
     except ExitError as stop:
+        log.flush()
         sys.stderr.write(f"{stop.text}\n" if stop.text else "")
         return stop.status
     log.info(_MAIN, "Running: ", args=list(argv))
@@ -130,10 +136,13 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
         log.warn(_MAIN, "failed to verify flags", error=problem)
         if problem == NO_ADVERTISED:
             log.warn(_MAIN, "advertise client URLs are not set", error=problem)
+        log.flush()
         return 1
     from quorate.runtime.process import serve
 
-    return serve(settings, log)
+    status = serve(settings, log)
+    log.flush()
+    return status
 
 
 def _values(flags: GoFlagSet, log: ZapLog) -> Values:

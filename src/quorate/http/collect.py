@@ -36,6 +36,10 @@ PROXY_FAMILIES = (
 
 FAMILIES = {
     **metrics.FAMILIES,
+    "quorate_log_dropped_lines_total": (
+        "counter",
+        "The total number of log lines dropped because a log output was blocked or failing.",
+    ),
     "quorate_loop_step_seconds": (
         "histogram",
         "How long single steps kept the event loop, and with it everybody, from everything else.",

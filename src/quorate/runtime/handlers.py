@@ -59,7 +59,7 @@ class Handlers:
             lambda: [self._gateway.stats, *listeners.client_stats()],
             self._health.stats,
             settings.features,
-            process_usage,
+            lambda: {**process_usage(), "quorate_log_dropped_lines_total": log.dropped()},
             PAUSES.summary,
             loop.steps.histogram,
         )

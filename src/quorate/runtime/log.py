@@ -4,10 +4,10 @@
 
 Key order: level, ts, [logger], caller, msg, the fields as given, [stacktrace]. Every line is one JSON object (or, with
 the console format, one line of tab-separated columns), so that whatever reads the log never meets anything else; what
-would otherwise print a traceback (`install`) becomes a line as well. Lines go out unbuffered with one write each.
+would otherwise print a traceback (`install`) becomes a line as well.
 
-Where they go is in `logout`. Sampling, as etcd has it: of equal messages in one second the first 100 pass and then
-every 100th.
+`logout` has the outputs; `logwriter` keeps an unread one from blocking the member. Sampling, as etcd has it: of equal
+messages in one second the first 100 pass and then every 100th.
 
 Source: etcd's client/pkg/logutil/zap.go and server/embed/config_logging.go.
 """
@@ -26,6 +26,7 @@ from typing import Final
 
 from quorate.ports import Log, Moment
 from quorate.runtime.logout import Output
+from quorate.runtime.logwriter import QueuedWriter, Writer
 from quorate.units import SECOND
 
 LEVELS: Final = {"debug": 0, "info": 1, "warn": 2, "error": 3, "dpanic": 4, "panic": 5, "fatal": 6}
@@ -42,7 +43,7 @@ class ZapLog(Log):
     """
 
     def __init__(self, outputs: Sequence[Output] = (), level: str = "info", console: bool = False) -> None:
-        self.outputs = list(outputs) or [Output(2)]
+        self._writers = [Writer(output, self._dropped_line) for output in outputs or [Output(2)]]
         self.threshold = LEVELS[level]
         self.console = console
         self._lock = threading.Lock()
@@ -66,8 +67,25 @@ class ZapLog(Log):
             self._line("error", caller, msg, fields)
 
     def fatal(self, caller: str, msg: str, **fields: object) -> None:
-        """Write a line at level fatal. The caller ends the process."""
+        """Write a line at level fatal, and flush. The caller ends the process."""
         self._line("fatal", caller, msg, fields)
+        self.flush()
+
+    def stop_blocking(self) -> None:
+        """From now on, queue and then drop the lines that a reader does not take. Call `flush` before exiting."""
+        with self._lock:
+            for place, writer in enumerate(self._writers):
+                if not isinstance(writer, QueuedWriter) and writer.output.may_block():
+                    self._writers[place] = QueuedWriter(writer.output, self._dropped_line)
+
+    def flush(self) -> None:
+        """Wait, for a few seconds at most, until queued lines are written. Takes no lock, for signal handlers."""
+        for writer in self._writers:
+            writer.flush()
+
+    def dropped(self) -> int:
+        """Return how many lines were lost, summed over the outputs."""
+        return sum(writer.dropped for writer in self._writers)
 
     def set_level(self, level: str) -> None:
         """Write lines of this level and above from now on."""
@@ -76,20 +94,27 @@ class ZapLog(Log):
     def write(self, line: bytes) -> None:
         """Send a finished line to every output."""
         with self._lock:
-            for output in self.outputs:
-                output.write(line)
+            for writer in self._writers:
+                writer.write(line)
 
     def close(self) -> None:
         with self._lock:
-            for output in self.outputs:
-                output.close()
-            self.outputs = []
+            for writer in self._writers:
+                writer.close()
+            self._writers = []
 
     def _line(self, level: str, caller: str, msg: str, fields: dict[str, object]) -> None:
         now_ns = time.time_ns()
         with self._lock:
             if level != "fatal" and not self._passes(level, msg, now_ns // SECOND):
                 return
+        self.write(self._format(level, caller, msg, fields, now_ns))
+
+    def _dropped_line(self, count: int) -> bytes:
+        text = "dropped log lines because the log output was blocked or failing"
+        return self._format("warn", "runtime/logwriter.go", text, {"dropped-lines": count}, time.time_ns())
+
+    def _format(self, level: str, caller: str, msg: str, fields: dict[str, object], now_ns: int) -> bytes:
         fields = {name.replace("_", "-"): value for name, value in fields.items()}
         logger = {"logger": fields.pop("logger")} if "logger" in fields else {}
         head = {"level": level, "ts": _time_text(now_ns), **logger, "caller": caller, "msg": msg}
@@ -97,7 +122,7 @@ class ZapLog(Log):
             text = self._console(head, fields)
         else:
             text = json.dumps(head | fields, ensure_ascii=False, separators=(",", ":"), default=self._plain)
-        self.write((text + "\n").encode("utf-8", "replace"))
+        return (text + "\n").encode("utf-8", "replace")
 
     def _console(self, head: dict[str, object], fields: dict[str, object]) -> str:
         stack = fields.pop("stacktrace", None)

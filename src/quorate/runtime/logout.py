@@ -10,16 +10,19 @@ Source: etcd's server/embed/config_logging.go, client/pkg/logutil/zap_journal.go
 from __future__ import annotations
 
 import calendar
+import errno
 import gzip
 import json
 import os
 import re
 import shutil
 import socket
+import stat
 import sys
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -29,35 +32,90 @@ JOURNAL_SOCKET: Final = "/run/systemd/journal/socket"
 _PRIORITIES: Final = {"debug": 7, "info": 6, "warn": 4, "error": 3, "dpanic": 2, "panic": 2, "fatal": 2}
 _STAMP: Final = "%Y-%m-%dT%H-%M-%S"
 _DAY_S: Final = 86400
+_FULL_PAUSE_S: Final = 0.01  # for an inherited descriptor that is non-blocking
 
 
 class Output:
     """Where lines go: a file descriptor that is not ours to close."""
 
+    takes_batches = True
+    """Whether `write` may be given several lines."""
+
     def __init__(self, descriptor: int) -> None:
         self.descriptor = descriptor
+        self._torn = False  # the last write ended within a line
 
-    def write(self, line: bytes) -> None:
-        """Write all of the line. A reader that has gone away must not stop the member: errors are dropped."""
+    def may_block(self) -> bool:
+        """Tell whether a write waits for a reader."""
         try:
-            while line:
-                line = line[os.write(self.descriptor, line) :]
+            mode = os.fstat(self.descriptor).st_mode
         except OSError:
-            return
+            return False
+        return stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode) or os.isatty(self.descriptor)
+
+    def write(self, line: bytes) -> bool:
+        """Write all of the line; return False if that fails. Never raises: the log must not stop the member."""
+        if self._torn:
+            line = b"\n" + line
+        while line:
+            try:
+                written = os.write(self.descriptor, line)
+            except BlockingIOError:
+                time.sleep(_FULL_PAUSE_S)
+            except OSError:
+                return False
+            else:
+                self._torn = not line.endswith(b"\n", 0, written) and written < len(line)
+                line = line[written:]
+        return True
 
     def close(self) -> None:
         """Release what the output holds."""
 
 
 class FileOutput(Output):
-    """Appends to a file of our own."""
+    """Appends to a file or FIFO, and opens the path again when it has been removed or replaced."""
 
     def __init__(self, path: str) -> None:
-        super().__init__(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644))
-        self.path = path
+        """Open the path. Raises OSError, but not for a FIFO whose reader has yet to start."""
+        super().__init__(-1)
+        self.path = os.path.abspath(path)
+        self._fifo = False
+        try:
+            self._open(path)
+        except OSError as error:
+            if error.errno != errno.ENXIO or not stat.S_ISFIFO(os.stat(path).st_mode):
+                raise
+            self._fifo = True
+
+    def may_block(self) -> bool:
+        return self._fifo or super().may_block()
+
+    def write(self, line: bytes) -> bool:
+        self._follow()
+        return super().write(line)
 
     def close(self) -> None:
-        os.close(self.descriptor)
+        descriptor, self.descriptor = self.descriptor, -1
+        if descriptor >= 0:
+            os.close(descriptor)
+
+    def _open(self, path: str) -> None:
+        # A regular file must not take the place of a FIFO that its reader is about to create again.
+        create = 0 if self._fifo else os.O_CREAT
+        fresh = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | create, 0o644)
+        os.set_blocking(fresh, True)
+        self.close()
+        self.descriptor = fresh
+        self._fifo = stat.S_ISFIFO(os.fstat(fresh).st_mode)
+
+    def _follow(self) -> None:
+        """Switch to the file that has the path now; if it cannot be opened, keep the old one."""
+        with suppress(OSError):
+            if os.path.samestat(os.stat(self.path), os.fstat(self.descriptor)):
+                return
+        with suppress(OSError):
+            self._open(self.path)
 
 
 @dataclass
@@ -81,20 +139,25 @@ class RotatingOutput(FileOutput):
     """
 
     def __init__(self, path: str, rotation: Rotation) -> None:
+        self.size = 0
         super().__init__(path)
         self.rotation = rotation
-        self.size = os.fstat(self.descriptor).st_size
         self._tidying = threading.Lock()
 
-    def write(self, line: bytes) -> None:
+    def _open(self, path: str) -> None:
+        super()._open(path)
+        self.size = os.fstat(self.descriptor).st_size
+
+    def write(self, line: bytes) -> bool:
         """Write the line, in a fresh file when it does not fit the present one."""
-        if self.size and self.size + len(line) > self.rotation.max_bytes:
+        self._follow()
+        if not self._fifo and self.size and self.size + len(line) > self.rotation.max_bytes:
             try:
                 self._rotate()
             except OSError:
                 self.size = 0  # tried again after as many bytes; the lines go on into the present file
         self.size += len(line)
-        super().write(line)
+        return Output.write(self, line)
 
     def _rotate(self) -> None:
         root, extension = os.path.splitext(self.path)
@@ -167,9 +230,12 @@ def _compress(path: str) -> None:
 class JournalOutput(Output):
     """The systemd journal, by its native protocol; a line that it does not take goes to stderr."""
 
+    takes_batches = False
+
     def __init__(self, path: str = JOURNAL_SOCKET) -> None:
         """Connect; OSError when there is no journal."""
         super().__init__(2)
+        self._path = path
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         try:
             self._socket.connect(path)
@@ -177,7 +243,10 @@ class JournalOutput(Output):
             self._socket.close()
             raise
 
-    def write(self, line: bytes) -> None:
+    def may_block(self) -> bool:
+        return True
+
+    def write(self, line: bytes) -> bool:
         """Send one line with its level as priority, the caller's package and our name."""
         try:
             record = json.loads(line)
@@ -192,9 +261,10 @@ class JournalOutput(Output):
         }
         data = b"".join([_journal_field(name, value) for name, value in fields.items()])
         try:
-            self._socket.send(data)
+            self._socket.sendto(data, self._path)  # by name, because a restarted journal has a new socket
         except OSError:
-            super().write(line)
+            return super().write(line)
+        return True
 
     def close(self) -> None:
         self._socket.close()

@@ -207,6 +207,7 @@ class UvLoop(Loop):
         """
         try:
             self.explain(error)
+            self.log.flush()
         finally:
             self.exit_hook(1 if isinstance(error, OSError) else 2)
 

@@ -23,6 +23,7 @@ from quorate.runtime.fatal import MemberLoop, log_fatal
 from quorate.runtime.log import ZapLog, stack_of
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
+from quorate.runtime.signals import exit_on_signals
 from quorate.runtime.sockets import ListenError
 from quorate.server.bootlog import StartError
 from quorate.server.join import DiscoveryFailedError
@@ -54,8 +55,7 @@ class Process:
 
     def run(self) -> int:
         """Run until a signal, or until the member leaves its cluster; return the exit status."""
-        # Before the member is ready a signal has its default action; Python's own handler would raise instead.
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        exit_on_signals(self.log.flush)
         raise_descriptor_limit()
         if not self._look_at_data_dir():
             return 1
@@ -74,7 +74,7 @@ class Process:
             log_fatal(self.log, error)
             return 1
         self.loop.run()
-        self.log.close()
+        self.log.flush()
         if self.signal is not None and os.getpid() != 1:
             signal.signal(self.signal, signal.SIG_DFL)
             os.kill(os.getpid(), self.signal)
@@ -143,7 +143,7 @@ class Process:
         self.log.info("osutil/interrupt_unix.go", "received signal; shutting down", signal=name)
         for each in _SIGNAL_NAMES:
             self.loop.aio.remove_signal_handler(each)
-            signal.signal(each, signal.SIG_DFL)
+        exit_on_signals(self.log.flush)
         self._console.leave()
         self.member.stop(self.loop.stop)
 

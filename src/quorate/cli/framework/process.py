@@ -33,6 +33,9 @@ def run_process(run: Callable[[Sequence[str]], int]) -> NoReturn:
     prepare()
     # As in etcd's own, an interrupt simply ends the command; those that must clean up say so.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
+    if os.getpid() == 1:  # in a container: the kernel delivers to PID 1 only the signals that have a handler
+        for number in STOP_SIGNALS:
+            signal.signal(number, lambda received, _: os._exit(128 + received))
     try:
         status = run(sys.argv[1:])
         sys.stdout.flush()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 import sys
 from urllib.parse import urlsplit
 
@@ -30,8 +29,7 @@ def start(flags: Context) -> None:
     except (OSError, LookupFailedError) as error:
         print(error, file=sys.stderr)
         raise ExitError(ERROR) from None
-    # A signal simply ends it, as it does etcd's.
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    log.stop_blocking()
     proxy = TcpProxy(remotes, flags.seconds("retry-delay"), log)
     asyncio.run(proxy.run(sock, lambda: announce(log)))
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 import sys
 from socket import socket
 from typing import Final
@@ -41,11 +40,11 @@ def start(flags: Context) -> None:
             settings.cluster_tls.context()
         proxy = GrpcProxy(settings, log, loop)
         sockets = proxy.bind()
-        for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, signal.SIG_DFL)  # a signal simply ends it, as it does etcd's
+        log.stop_blocking()
         asyncio.set_event_loop(loop.aio)
         loop.aio.run_until_complete(_serve(proxy, sockets, log))
     except (OSError, ValueError, LookupFailedError, StartError, TlsError) as error:
+        log.flush()
         print(error, file=sys.stderr)
     raise ExitError(ERROR)
 
