@@ -21,10 +21,45 @@ INTRO = """# Settings
 Every setting of etcd 3.5 to 3.7 is accepted, as a flag (`--name=value`, `-name value`), as an environment variable
 (`ETCD_NAME`), or in a YAML file (`--config-file`, or `ETCD_CONFIG_FILE`).
 
-- The file stands alone: flags and variables are ignored beside it.
-- Without a file, the same setting as a flag and as a variable is an error; there is no precedence.
-- An empty variable counts as absent. Unknown `ETCD_*` variables bring a warning.
-- Booleans take no separate word: `--pre-vote=false`. Durations look like `1h30m`; in the file they are nanoseconds.
+- If a file is given, flags and variables are ignored.
+- A flag and its variable may both be set if their values are equal. Different values are an error.
+- An empty variable counts as absent.
+- An unknown `ETCD_*` variable is logged as a warning. Its value is logged as `[redacted]` unless it is empty, `true` or
+  `false`. Passwords in known variables are redacted too.
+- Booleans take no separate word: `--pre-vote=false`.
+
+## Durations and sizes
+
+| Settings | Examples | A number without a unit means |
+|---|---|---|
+| Durations | `5s`, `1h30m` | nanoseconds (in the file only) |
+| `heartbeat-interval`, `election-timeout` | `100`, `100ms`, `1s` | milliseconds |
+| `auth-token-ttl` | `300`, `5m` | seconds |
+| `*-bytes` | `8GB`, `8G` (powers of 1000); `8GiB`, `8Gi`, `1.5Mi` (powers of 1024); `8e9` | bytes |
+| `bootstrap-defrag-threshold-megabytes` | `100`, `1Gi` | MiB |
+
+Upstream etcd accepts a unit only in the flags and variables of the first row. If you may roll back to upstream etcd,
+use plain numbers everywhere else.
+
+## The config file
+
+The file is YAML or JSON, and is read as etcd reads it.
+
+- Tabs are allowed between words, but not as YAML indentation.
+- `10:30` and `2025-03-01` are strings. `010` is octal. `yes`, `no`, `on`, `off`, `y` and `n` are booleans.
+- Where a string is expected, any scalar is taken as written: `name: 007` is `007`. Upstream etcd needs quotes there.
+- Keys are case-insensitive. A key without a value keeps its default.
+- An unknown key is ignored. A warning names it and suggests the nearest known key.
+
+## Removed settings
+
+The settings that etcd 3.7 has removed (`--experimental-*`, `--discovery`) still work, with a warning. A removed setting
+is ignored, also with a warning, in these cases:
+
+- Its successor is set too. For `--discovery`, that is any other way to bootstrap, such as `--initial-cluster`.
+- It comes from a variable or the file, and its value is invalid or would be refused. etcd 3.7 ignores it there too.
+
+## How to read the tables
 
 What the last column says: nothing where a setting has etcd's effect; **none** where it is accepted with a warning and
 changes nothing, which is safe; **refused** where the member does not start with it, because running without its effect

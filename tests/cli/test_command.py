@@ -111,13 +111,6 @@ def test_what_3_6_says_otherwise(tmp_path: Path) -> None:
         (["word"], '"word" is not a valid flag'),
         (["--discovery-fallback=proxy", "--discovery-srv=example.org"],
          'v2 proxy is deprecated, and --discovery-fallback can\'t be configured as "proxy"'),
-        (["--corrupt-check-time=1s", "--experimental-corrupt-check-time=1s"],
-         "cannot set --experimental-corrupt-check-time and --corrupt-check-time at the same time, "
-         "please use --corrupt-check-time only"),
-        (["--experimental-initial-corrupt-check=true", "--feature-gates=InitialCorruptCheck=false"],
-         "cannot specify both flags: --experimental-initial-corrupt-check=true and "
-         "--feature-gates=InitialCorruptCheck=false at the same time, please just use "
-         "--feature-gates=InitialCorruptCheck=false"),
         (["--feature-gates=LeaseCheckpointPersist=true"],
          "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint"),
         (["--discovery-token=x"], "both --discovery-token and --discovery-endpoints must be set"),
@@ -167,7 +160,7 @@ def test_what_changes_nothing_is_accepted_with_a_warning(tmp_path: Path) -> None
     assert "--proxy-failure-wait has no effect: the v2 proxy is not supported" in texts
     assert not [text for text in texts if str(text).startswith(("--proxy-read-timeout", "--proxy has"))]
     unknown = {line.get("environment-variable") for line in lines(done.stderr)}
-    assert {"ETCD_DEBUG=true", "ETCD_LOG_PACKAGE_LEVELS=etcdserver=WARNING"} <= unknown
+    assert {"ETCD_DEBUG=true", "ETCD_LOG_PACKAGE_LEVELS=[redacted]"} <= unknown
     assert failure(done)[1][0][2].startswith("--election-timeout[1ms] should be")  # type: ignore[index]
 
 

@@ -117,7 +117,7 @@ def test_what_is_no_mapping(tmp_path: Path) -> None:
     "text",
     [
         "log-outputs: stderr",
-        "grpc-keepalive-min-time: 5s",
+        "grpc-keepalive-min-time: true",
         "listen-client-urls: foo",
         "listen-peer-urls: http://127.0.0.1:1/x",
         "snapshot-count: x",

@@ -189,6 +189,7 @@ def test_debug_shows_what_flags_and_variables_came_to(twins: Twins) -> None:
         for tool, each in zip(twins.tools, found, strict=True)
     ]
     assert len(shown[0]) > 15
+    shown[0][shown[0].index("ETCDCTL_PASSWORD=p")] = "ETCDCTL_PASSWORD=[redacted]"
     for lines in shown[1:]:
         new = ("ETCDCTL_MAX_", "ETCDCTL_AUTH_JWT") if twins.old else ()
         assert [line for line in lines if not line.startswith(new)] == shown[0]

@@ -87,13 +87,14 @@ def test_environment(twins: Twins) -> None:
         assert json.loads(found.stdout)["count"] == 1
         if tool is not twins.real:  # to 3.7's etcdctl ETCDCTL_API is a variable like any other
             assert found.stderr == ""
-        clash = tool.run(("get", "k"), None, endpoints[id(tool)])
+        clash = tool.run(("get", "k"), None, {"ETCDCTL_ENDPOINTS": f"http://{tool.member.endpoint}"})
         assert clash.code == 1
         assert json.loads(clash.stderr)["environment-variable"] == "ETCDCTL_ENDPOINTS"
         stray = tool.run(("get", "k"), None, {"ETCDCTL_FOO": "x"})
         assert stray.code == 0
         line = json.loads(stray.stderr)
-        assert (line["msg"], line["environment-variable"]) == ("unrecognized environment variable", "ETCDCTL_FOO=x")
+        shown = "ETCDCTL_FOO=x" if tool is twins.real else "ETCDCTL_FOO=[redacted]"
+        assert (line["msg"], line["environment-variable"]) == ("unrecognized environment variable", shown)
         bad = tool.run(("get", "k"), None, {"ETCDCTL_COMMAND_TIMEOUT": "x"})
         assert bad.code == 0
         assert tool.run(("version",), None, endpoints[id(tool)]).stderr == ""

@@ -1,23 +1,26 @@
 """The YAML file of --config-file, which stands alone: flags and variables are ignored beside it.
 
-Keys are the flags' names with values as Go would decode them: URL lists are one comma-separated string, word lists are
-lists, durations are whole nanoseconds. Unknown keys are ignored, null keeps the default.
+Keys are the flags' names, in any case. URL lists are one comma-separated string, other lists are YAML lists, and null
+keeps the default. More is accepted than by etcd: durations and sizes with units, and any scalar where a string is
+expected. Unknown keys, and removed settings with unusable values, are ignored with a warning.
 
 Source: etcd's server/embed/config.go (configYAML) and sigs.k8s.io/yaml, which turns YAML into JSON first.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping
+from collections.abc import Iterator
+from contextlib import suppress
+from decimal import Decimal
 from typing import Final
 
-from quorate.cli.flags import FLAGS, OLD_NAMES, parser_of
+from quorate.cli.flags import FLAGS, OLD_NAMES, REMOVED, parser_of, stops_start, takes_units
 from quorate.cli.framework.program import ERROR, ExitError
-from quorate.cli.values import SettingError
+from quorate.cli.goyaml import Node, Scalar, YamlError, load
+from quorate.cli.values import Ignored, SettingError
 from quorate.errors import path_error
 from quorate.flag import Flag
-from quorate.gotext import FlagValueError
+from quorate.gotext import FlagValueError, quote
 
 GO_TYPES: Final = {
     **{kind: kind for kind in ("bool", "int", "int64", "uint", "uint32", "uint64")},
@@ -53,11 +56,14 @@ NESTED: Final = {
 }
 """The nested keys, by the way to them, and the flags that they stand for."""
 
-_LATER_SPELLINGS: Final = {"experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries"}
-
-
-_POWER: Final = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)[eE][-+]?[0-9]+")
-"""A number for go-yaml, a text for PyYAML."""
+_IN_SECTIONS: Final = {name for names in NESTED.values() for name in names.values()}
+_KEYS: Final = {
+    **{name: name for name, flag in FLAGS.items() if flag.yaml and name not in _IN_SECTIONS},
+    **{old: old for old in OLD_NAMES},
+    "experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries",
+    **{f"{path} {key}": name for path, names in NESTED.items() for key, name in names.items()},
+}
+"""Every key, preceded by its sections, and the setting that it stands for."""
 
 # Keys that etcd keeps in a struct of their own, which its complaints name.
 _IN_JSON: Final = (
@@ -68,106 +74,104 @@ _IN_JSON: Final = (
 
 
 def read_config_file(path: str) -> tuple[dict[str, object], set[str]]:
-    """Return the settings of a file by flag name, and the top-level keys that it has.
+    """Return the values of a file by flag name, and the names of the settings that it sets.
 
+    A key that is not used has an `Ignored` as its value.
     Raises SettingError; ExitError for a URL that does not parse, where etcd prints the text alone.
     """
-    import yaml
-
     try:
         with open(path, "rb") as file:
-            text = file.read()
+            document = load(file.read())
     except OSError as error:
         raise SettingError(path_error("open", path, error)) from None
-    try:
-        document = next(yaml.safe_load_all(text), None)  # go-yaml reads no further either
-    except yaml.YAMLError as error:
-        where = getattr(error, "problem_mark", None)
-        line = f"line {where.line + 1}: " if where is not None else ""
-        what = getattr(error, "problem", None) or "cannot be read"
-        raise SettingError(f"error converting YAML to JSON: yaml: {line}{what}") from None
-    if document is None:
-        document = {}
-    if not isinstance(document, dict):
-        raise _mismatch(document, "", "embed.configYAML")
-    keys = {str(key).lower(): value for key, value in document.items()}
-    return _settings(keys), set(keys)
-
-
-def _settings(keys: Mapping[str, object]) -> dict[str, object]:
+    except YamlError as error:
+        raise SettingError(f"error converting YAML to JSON: yaml: {error}") from None
     values: dict[str, object] = {}
-    nested = {name for names in NESTED.values() for name in names.values()}
-    for name, flag in FLAGS.items():
-        spellings = [name, flag.old] if flag.old else [name]
-        for spelling in spellings:
-            if flag.yaml and name not in nested and keys.get(spelling) is not None:
-                values[spelling] = _value(flag, spelling, keys[spelling])
-    for later, name in _LATER_SPELLINGS.items():
-        if keys.get(later) is not None:
-            values[name] = _value(FLAGS[OLD_NAMES[name]], later, keys[later])
-    for path, names in NESTED.items():
-        section = keys
-        for part in path.split():
-            section = _mapping(section, part)
-        for key, name in names.items():
-            if section.get(key) is not None:
-                values[name] = _value(FLAGS.get(name, FLAGS["peer-cert-allowed-cn"]), key, section[key])
-    return values
+    for key, node in _entries(document, ""):
+        name = _KEYS.get(key)
+        if name is None:
+            values[f"unknown key {key}"] = Ignored(_unknown(key))
+        elif node is not None:
+            values[name] = _setting(name, key.rpartition(" ")[2], node)
+    return values, {name for name, value in values.items() if not isinstance(value, Ignored)}
 
 
-def _mapping(keys: Mapping[str, object], name: str) -> Mapping[str, object]:
-    value = keys.get(name)
-    if value is None:
-        return {}
-    if not isinstance(value, dict):
-        raise _mismatch(value, name, "struct")
-    return {str(key).lower(): item for key, item in value.items()}
+def _entries(section: Node, path: str) -> Iterator[tuple[str, Node]]:
+    """Yield the keys of a section and of those inside it, in lower case and preceded by their sections."""
+    if section is None:
+        return
+    if not isinstance(section, dict):
+        hint = ' (expected lines of the form "key: value", with an ordinary space after the colon)'
+        raise _mismatch(section, path.rpartition(" ")[2], "struct" if path else "embed.configYAML", hint)
+    for written in sorted(section):  # the order in which etcd applies keys that differ only in case
+        key = written.casefold().replace(" ", "_")
+        key = f"{path} {key}" if path else key
+        if key in NESTED:
+            yield from _entries(section[written], key)
+        else:
+            yield key, section[written]
 
 
-def _mismatch(value: object, key: str, wanted: str) -> SettingError:
-    if isinstance(value, bool):
-        got = "bool"
-    elif isinstance(value, str):
-        got = "string"
-    elif isinstance(value, int):
-        got = f"number {value}" if wanted not in ("string", "bool", "[]string") else "number"
-    elif isinstance(value, float):
-        got = f"number {value}"
+def _unknown(key: str) -> str:
+    """Return the warning for an unknown key, with the nearest known key."""
+    from difflib import get_close_matches
+
+    key = key.partition(":")[0].partition("=")[0]  # {password:secret} is one key, and the secret must not be logged
+    warning = f"unknown key {quote(key.replace(' ', '.'))} in the config file is ignored"
+    last = key.rpartition(" ")[2].removeprefix("etcd_").replace("_", "-").lstrip("-")
+    if last in FLAGS and not FLAGS[last].yaml:
+        return f"{warning}; this setting exists only as a flag and as an environment variable"
+    # The key may be misspelled, be in the wrong section, or be the name of a flag whose key is in a section.
+    path = key.rpartition(" ")[0]
+    candidates = {name: each for each, name in _KEYS.items()} | {each: each for each in NESTED if " " not in each}
+    candidates |= {each.rpartition(" ")[2]: each for each in [*_KEYS, *NESTED] if each.rpartition(" ")[0] == path}
+    nearest = get_close_matches(last[:100], candidates, 1, 0.7)
+    return f"{warning}; did you mean {quote(candidates[nearest[0]].replace(' ', '.'))}?" if nearest else warning
+
+
+def _setting(name: str, key: str, node: Node) -> object:
+    flag = FLAGS["peer-cert-allowed-cn" if name == "client-cert-allowed-cn" else OLD_NAMES.get(name, name)]
+    if name not in REMOVED and name != "discovery-fallback":  # which etcd 3.7 has as a flag only
+        return _value(flag, key, node)
+    with suppress(SettingError):
+        value = _value(flag, key, node)
+        if not stops_start(flag, value):
+            return value
+    return Ignored(f"key {quote(key)} in the config file is ignored: it was removed, and its value is unusable")
+
+
+def _mismatch(node: Node, key: str, wanted: str, hint: str = "") -> SettingError:
+    if not isinstance(node, Scalar):
+        got = "array" if isinstance(node, list) else "object"
+    elif isinstance(node.value, bool | str):
+        got = "bool" if isinstance(node.value, bool) else "string"
     else:
-        got = "array" if isinstance(value, list) else "object"
+        got = f"number {node.value}" if "int" in wanted or wanted == "time.Duration" else "number"
     part = "configJSON" if key in _IN_JSON else "Config"
     into = f"Go struct field configYAML.{part}.{key}" if key else "Go value"
     return SettingError(
-        f"error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {got} into {into} of type {wanted}"
+        f"error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {got} into {into} of type {wanted}{hint}"
     )
 
 
-def _value(flag: Flag, key: str, value: object) -> object:
+def _value(flag: Flag, key: str, node: Node) -> object:
     wanted = "string" if flag.name in _TEXT_LISTS else GO_TYPES.get(flag.kind, "string")
-    if wanted == "bool":
-        if value in ("y", "Y", "n", "N"):  # which are booleans for go-yaml
-            return value in ("y", "Y")
-        if not isinstance(value, bool):
-            raise _mismatch(value, key, wanted)
-        return value
-    if wanted == "[]string":
-        if not isinstance(value, list):
-            raise _mismatch(value, key, wanted)
-        words = [_text(item, key) for item in value]
+    if wanted == "[]string" and isinstance(node, list):
+        words = [_text(item, key) for item in node]
         return sorted(set(words)) if flag.kind == "unique strings" else words
+    if wanted == "[]string" or not isinstance(node, Scalar):
+        raise _mismatch(node, key, wanted)
+    if wanted == "bool":
+        if not isinstance(node.value, bool):
+            raise _mismatch(node, key, wanted)
+        return node.value
     if wanted != "string":
-        if isinstance(value, str) and _POWER.fullmatch(value):
-            value = float(value)
-        if isinstance(value, float) and value.is_integer():
-            value = int(value)
-        low = 0 if wanted.startswith("uint") else -(1 << 63)
-        high = (1 << 32) - 1 if wanted == "uint32" else (1 << 64) - 1 if low == 0 else (1 << 63) - 1
-        if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
-            raise _mismatch(value, key, wanted)
-        return value
-    if flag.kind == "proxy mode" and isinstance(value, bool):
-        return "on" if value else "off"  # which YAML takes for booleans
-    text = _text(value, key)
+        return _number(flag, key, node, wanted)
+    text = node.text
+    if flag.name == "auto-compaction-retention" and type(node.value) is int:
+        text = str(node.value)  # 10_000
+    if flag.kind == "proxy mode" and isinstance(node.value, bool):
+        return "on" if node.value else "off"
     if flag.kind in ("cluster state", "v2 stages"):
         return text  # checked with everything else
     try:
@@ -179,12 +183,27 @@ def _value(flag: Flag, key: str, value: object) -> object:
         raise SettingError(str(problem)) from None
 
 
-def _text(value: object, key: str) -> str:
-    # Scalars become text where text is wanted, as in sigs.k8s.io/yaml.
-    if isinstance(value, str):
-        return value
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    if isinstance(value, (int, float)):
-        return str(value)
-    raise _mismatch(value, key, "string")
+def _number(flag: Flag, key: str, node: Scalar, wanted: str) -> object:
+    value = node.value
+    if isinstance(value, str) and takes_units(flag):
+        try:
+            return parser_of(flag)(value)
+        except FlagValueError as problem:
+            hint = f" ({quote(value)}: {problem}; durations look like 5s or 1h30m, sizes like 8GB or 8Gi)"
+            raise _mismatch(node, key, wanted, hint) from None
+    if isinstance(value, float) and value.is_integer():
+        value = int(Decimal(repr(value)))  # JSON has the shortest digits that identify the float
+    low = 0 if wanted.startswith("uint") else -(1 << 63)
+    high = (1 << 32) - 1 if wanted == "uint32" else (1 << 64) - 1 if low == 0 else (1 << 63) - 1
+    if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
+        raise _mismatch(node, key, wanted)
+    return value
+
+
+def _text(node: Node, key: str) -> str:
+    """Return an item of a list of strings."""
+    if node is None:
+        return ""
+    if not isinstance(node, Scalar):
+        raise _mismatch(node, key, "string")
+    return node.text

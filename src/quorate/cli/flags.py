@@ -12,19 +12,22 @@ gate in `gate`; both are flags of their own for the parser. 3.7 has neither any 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from quorate.cli.framework import flags as framework
-from quorate.cli.framework.flags import Kind, parse_bool, parse_int, parse_int64, parse_uint64
+from quorate.cli.framework.flags import Kind, parse_bool, parse_int, parse_int64, parse_size, parse_uint64, with_units
 from quorate.flag import NONE, REFUSED, Flag, flags_of
 from quorate.gotext import FlagValueError, parse_duration, quote
 from quorate.runtime.settings import MemberSettings
 from quorate.server.config import ServerConfig
-from quorate.units import SECOND
+from quorate.units import MILLISECOND, SECOND
 from quorate.urls import UrlError, parse_urls, unique_urls
 
 DEFAULT_NAME: Final = "default"
 DEFAULT_ROTATION: Final = '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
+
+MAX_SAMPLING_RATE: Final = 1_000_000
 
 CLUSTER_STATES: Final = ("new", "existing")
 FALLBACKS: Final = ("exit", "proxy")
@@ -127,6 +130,15 @@ PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "v2 stages": _stages,
     "gates": parse_gates,
 }
+
+_MILLISECONDS: Final = (parse_duration, MILLISECOND, "milliseconds")
+_UNITS: Final[dict[str, tuple[Callable[[str], int], int, str]]] = {
+    "heartbeat-interval": _MILLISECONDS,
+    "election-timeout": _MILLISECONDS,
+    "auth-token-ttl": (parse_duration, SECOND, "seconds"),
+    "bootstrap-defrag-threshold-megabytes": (parse_size, 1 << 20, "MiB"),
+}
+"""Integer settings that also accept a value with a unit, in addition to those named *-bytes."""
 
 NO_V2: Final = "the v2 API is not served"
 NO_V2_PROXY: Final = "the v2 proxy is not supported"
@@ -351,6 +363,11 @@ IGNORED: Final = (
     "test.coverprofile", "test.outputdir",
 )  # fmt: skip
 
+REMOVED: Final = frozenset(
+    [*OLD_NAMES, "discovery", "discovery-proxy", *[name for name, f in FLAGS.items() if f.gate or f.section == GONE]]
+)
+"""Settings that etcd 3.7 does not have. It ignores their variables and keys, so those must never stop a start."""
+
 DEPRECATED: Final = {
     "max-snapshots": "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
     "v2-deprecation": "--v2-deprecation is deprecated and scheduled for removal in v3.8. "
@@ -358,26 +375,51 @@ DEPRECATED: Final = {
 }
 
 
+def successor(name: str) -> str:
+    """Return the flags that replace a removed setting, or "" if there are none."""
+    if name in OLD_NAMES:
+        return f"--{OLD_NAMES[name]}"
+    if name in FLAGS and FLAGS[name].gate:
+        return f"--feature-gates={FLAGS[name].gate}=true"
+    return "--discovery-token and --discovery-endpoints" if name in ("discovery", "discovery-proxy") else ""
+
+
 def deprecation(name: str) -> str:
     """Return the warning for a flag that goes away, in etcd's words, or is gone in 3.7, in ours; empty for most."""
-    if name in DEPRECATED:
-        return DEPRECATED[name]
-    flag = FLAGS.get(name)
-    if name in OLD_NAMES:
-        successor = f"--{OLD_NAMES[name]}"
-    elif flag is not None and flag.gate:
-        successor = f"--feature-gates={flag.gate}=true"
-    elif name in ("discovery", "discovery-proxy"):
-        successor = "--discovery-token and --discovery-endpoints"
-    else:
-        return ""
-    return f"--{name} is gone in etcd 3.7. It works here; use {successor} instead."
+    if successor(name):
+        return f"--{name} is gone in etcd 3.7. It works here; use {successor(name)} instead."
+    return DEPRECATED.get(name, "")
+
+
+def stops_start(flag: Flag, value: object) -> bool:
+    """Tell whether a removed setting has a value that parses, but that the checks in quorate.cli.settings refuse."""
+    if flag.name == "compact-hash-check-time":
+        return isinstance(value, int) and value <= 0
+    if flag.name == "distributed-tracing-sampling-rate":
+        return isinstance(value, int) and not 0 <= value <= MAX_SAMPLING_RATE
+    return flag.state == REFUSED and value != flag.value
+
+
+def takes_units(flag: Flag) -> bool:
+    """Tell whether a numeric setting accepts a text such as 5s or 8Gi."""
+    return flag.kind == "duration" or flag.name in _UNITS or flag.name.endswith("-bytes")
 
 
 def parser_of(flag: Flag) -> Callable[[str], object]:
     """Return what reads a flag's text. One of URLs that is empty leaves the default in force."""
     parse = PARSERS[flag.kind]
+    if flag.name in _UNITS:
+        return with_units(parse, *_UNITS[flag.name])
+    if flag.name.endswith("-bytes"):
+        return with_units(parse, parse_size)
     return (lambda text: parse(text) if text else flag.value) if flag.kind in ("urls", "origins") else parse
+
+
+def _unusable(flag: Flag, text: str) -> bool:
+    try:
+        return stops_start(flag, parser_of(flag)(text))
+    except FlagValueError:
+        return True
 
 
 def definitions() -> list[framework.Flag]:
@@ -386,4 +428,8 @@ def definitions() -> list[framework.Flag]:
     kinds |= {old: kinds[name] for old, name in OLD_NAMES.items()}
     kinds |= dict.fromkeys(IGNORED, Kind("", str, boolean=True))
     kinds |= {"config-file": Kind("", str), "version": Kind("", PARSERS["bool"], boolean=True)}
-    return [framework.Flag(name, kind, FLAGS[name].value if name in FLAGS else None) for name, kind in kinds.items()]
+    flags = [framework.Flag(name, kind, FLAGS[name].value if name in FLAGS else None) for name, kind in kinds.items()]
+    for each in flags:
+        if each.name in REMOVED:
+            each.ignores_variable = partial(_unusable, FLAGS[OLD_NAMES.get(each.name, each.name)])
+    return flags

@@ -63,6 +63,7 @@ CAUTIOUS with unsafe flag! It may break the guarantees given by the consensus pr
 
 {OWN}:
 {shown[OWN]}Flags of etcd 3.5 and 3.6 that are not listed here work as well, with a warning that names their successors.
+Unlike etcd, Quorate accepts durations such as "10m" in the configuration file, and sizes such as "8GB" or "8Gi".
 """
 
 

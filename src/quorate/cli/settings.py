@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final, cast
 
-from quorate.cli.flags import CLUSTER_STATES, DEFAULT_NAME, FLAGS
+from quorate.cli.flags import CLUSTER_STATES, DEFAULT_NAME, FLAGS, MAX_SAMPLING_RATE
 from quorate.cli.values import SettingError, Values
 from quorate.flag import REFUSED, flags_of
 from quorate.gotext import format_duration, quote
@@ -99,7 +99,7 @@ def _discovers(values: Values) -> bool:
 def initial_cluster(values: Values) -> str:
     """Return the initial cluster as given, or its default: this member alone; empty when discovery is to find it."""
     given = values.text("initial-cluster")
-    if "initial-cluster" in values.changed and not (values.from_file and given == FLAGS["initial-cluster"].value):
+    if values.has_initial_cluster():
         return given
     if _discovers(values) or (not values.from_file and values.text("discovery-srv-name")):
         return ""
@@ -119,13 +119,6 @@ def _check_bootstrap(values: Values) -> None:
         raise SettingError(
             "multiple discovery or bootstrap flags are set. "
             'Choose one of "initial-cluster", "discovery", "discovery-endpoints" or "discovery-srv"'
-        )
-    v3 = ("token", "cert", "key", "cacert", "user", "password")
-    if values.text("discovery-proxy") and (endpoints or any(values.text(f"discovery-{name}") for name in v3)):
-        raise SettingError(
-            "both v2 discovery settings (discovery, discovery-proxy) and v3 discovery settings (discovery-token, "
-            "discovery-endpoints, discovery-cert, discovery-key, discovery-cacert, discovery-user, "
-            "discovery-password) are set"
         )
     if bool(token) != bool(endpoints):
         raise SettingError("both --discovery-token and --discovery-endpoints must be set")
@@ -162,7 +155,7 @@ def _check_features(values: Values, gates: dict[str, bool], log: Log) -> None:
         raise SettingError(f"unknown auto-compaction-mode {quote(mode)}")
     if values.on("enable-distributed-tracing"):
         rate = values.number("distributed-tracing-sampling-rate")
-        if not 0 <= rate <= 1_000_000:
+        if not 0 <= rate <= MAX_SAMPLING_RATE:
             raise SettingError(
                 "distributed tracing configurition is not valid: "
                 f"(tracing sampling rate must be between 0 and 1000000, got {rate})"

@@ -6,7 +6,7 @@ import os
 import sys
 
 from quorate.cli.etcdctl.session import SEND_BYTES, CallError, Session, client_log
-from quorate.cli.framework.flags import SHADOWED, FlagSet, half_pair, take_environment, variable_of
+from quorate.cli.framework.flags import SHADOWED, FlagSet, half_pair, redact, take_environment, variable_of
 from quorate.cli.framework.program import BAD_ARGS, BAD_CONNECTION, ERROR, Context, ExitError
 from quorate.client.policy import KEEPALIVE_NS, client_limits
 from quorate.client.target import TlsOptions
@@ -17,19 +17,21 @@ CONNECT_S = 20  # for one attempt, as in gRPC, when --dial-timeout sets no limit
 
 
 def apply_environment(context: Context) -> None:
-    """Set the inherited flags that were not given; a variable beside its flag is fatal, an unknown one a warning."""
+    """Set the inherited flags that were not given; a variable that contradicts its flag is fatal."""
     flags = {flag.name: flag for each in context.path[:-1] for flag in each.flags}
     known = ["API", "WATCH_KEY", "WATCH_RANGE_END"] if context.path[-1].name == "watch" else ["API"]
     for kind, name, text in take_environment(context, flags, PREFIX, [PREFIX + each for each in known]):
         if kind == "twice":
             client_log().fatal("flags/flag.go:86", SHADOWED, environment_variable=name)
             raise ExitError(ERROR)
+        if kind == "invalid" and name == f"{PREFIX}ENDPOINTS":
+            raise ExitError(ERROR, text)  # upstream falls back to the default, which may be another cluster
         if kind == "unknown":
             text = f"{name}={text}"
             client_log().warn("flags/flag.go:94", "unrecognized environment variable", environment_variable=text)
     if context.on("debug"):
         for name, flag in sorted(flags.items()):
-            sys.stderr.write(f"{variable_of(name, PREFIX)}={flag.show(context.value(name))}\n")
+            sys.stderr.write(f"{variable_of(name, PREFIX)}={redact(name, flag.show(context.value(name)))}\n")
 
 
 def discovered(domain: str, service_name: str, insecure: bool) -> list[str]:

@@ -54,7 +54,12 @@ class Context(BaseContext):
                 from quorate.cli.etcdctl.connect import discovered
 
                 self._endpoints = discovered(domain, self.text("discovery-srv-name"), self.on("insecure-discovery"))
-            self._endpoints = self._endpoints or [each.strip() for each in self.strings("endpoints")]
+            # An environment file may leave quotes around the whole list, which makes it one CSV field.
+            self._endpoints = self._endpoints or [
+                each.strip()
+                for field in self.strings("endpoints")
+                for each in ([field] if field.startswith(("unix:", "unixs:")) else field.split(","))
+            ]
         return self._endpoints
 
     @property

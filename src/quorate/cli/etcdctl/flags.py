@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cli.framework.flags import UINT, Flag, number, seconds, strings, switch, text
+from quorate.cli.framework.flags import UINT, UNSIGNED_SIZE, Flag, number, seconds, strings, switch, text
 
 GLOBAL_FLAGS = [
     text(
@@ -117,7 +117,7 @@ def restore_flags(target: str) -> list[Flag]:
             "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to "
             "0",
             10 << 30,
-            UINT,
+            UNSIGNED_SIZE,
         ),
         switch(
             "mark-compacted",

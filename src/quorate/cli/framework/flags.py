@@ -21,6 +21,8 @@ SHADOWED = (
 )
 """What etcd's programs say of a setting that is given twice."""
 
+REDACTED = "[redacted]"
+
 
 class UsageError(Exception):
     """Words that do not fit; the text is Go's."""
@@ -59,6 +61,54 @@ def parse_uint64(text: str, base: int = 0) -> int:
     return parse_int(text, base, 0, 2**64 - 1, "ParseUint")
 
 
+def parse_size(text: str) -> int:
+    """Return the bytes of a size: 8GB and 8G are powers of 1000, 8GiB and 8Gi of 1024. Raises FlagValueError."""
+    import re
+    from fractions import Fraction
+
+    # Helm and other templates write large numbers as 8.589934592e+09.
+    found = re.fullmatch(r"([0-9]{1,20}(?:\.[0-9]{1,20})?(?:e\+?[0-9]{1,2})?) ?(?:([kmgt])(i?))?b?", text.lower())
+    if found is None:
+        raise FlagValueError(f"invalid size {quote(text)}")
+    power = "kmgt".index(found[2]) + 1 if found[2] else 0
+    size: Fraction = Fraction(found[1]) * (1024 if found[3] else 1000) ** power
+    if 0 < size < 1:
+        raise FlagValueError(f"invalid size {quote(text)}")
+    return int(size)
+
+
+def with_units(
+    parse: Callable[[str], object], parse_quantity: Callable[[str], int], unit: int = 1, unit_name: str = ""
+) -> Callable[[str], object]:
+    """Extend an integer parser to sizes or durations, which are converted to multiples of `unit`."""
+
+    def parse_either(text: str) -> object:
+        try:
+            return parse(text)
+        except FlagValueError as error:
+            try:
+                count, rest = divmod(parse_quantity(text), unit)
+            except FlagValueError:
+                raise error from None
+        if rest:
+            raise FlagValueError(f"must be a whole number of {unit_name}, such as {count + 1}")
+        return parse(str(count))
+
+    return parse_either
+
+
+def parse_list(text: str) -> list[str]:
+    """Return the fields of the first CSV record, as pflag's StringSlice does. Raises FlagValueError."""
+    if not any(char in text for char in '"\r\n'):
+        return text.split(",") if text else []
+    import csv
+
+    try:
+        return next(filter(None, csv.reader(text.split("\n"), strict=True)), [])
+    except csv.Error as error:
+        raise FlagValueError(f"not a comma-separated list with balanced quotes: {error}") from None
+
+
 def parse_bool(text: str) -> bool:
     """Return a boolean in one of Go's twelve spellings. Raises FlagValueError."""
     if text in TRUE or text in FALSE:
@@ -86,7 +136,9 @@ INT = Kind(" int", parse_int64)
 UINT = Kind(" uint", parse_uint64)
 UINT32 = Kind(" uint32", lambda text: parse_int(text, 0, 0, (1 << 32) - 1, "ParseUint"))
 DURATION = Kind(" duration", parse_duration)
-LIST = Kind(" strings", lambda text: text.split(",") if text else [])
+LIST = Kind(" strings", parse_list)
+SIZE = Kind(" int", with_units(parse_int64, parse_size))
+UNSIGNED_SIZE = Kind(" uint", with_units(parse_uint64, parse_size))
 
 
 class Flag:
@@ -101,6 +153,8 @@ class Flag:
         self.usage = usage
         self.short = short
         self.hidden = hidden
+        self.ignores_variable: Callable[[str], bool] = lambda _: False
+        """Whether a variable with this text is treated as an unknown variable."""
 
     def show(self, value: object) -> str:
         """Return a value as Go prints it."""
@@ -122,8 +176,8 @@ def switch(name: str, usage: str, default: bool = False, short: str = "") -> Fla
 
 
 def number(name: str, usage: str, default: int = 0, kind: Kind = INT) -> Flag:
-    """Declare a flag for `context.number(name)`."""
-    return Flag(name, kind, default, usage)
+    """Declare a flag for `context.number(name)`. If the name ends with "-bytes", sizes such as 8Mi are accepted."""
+    return Flag(name, SIZE if kind is INT and name.endswith("-bytes") else kind, default, usage)
 
 
 def seconds(name: str, usage: str, default: int = 0) -> Flag:
@@ -254,29 +308,47 @@ class FlagSet:
         self.changed.add(flag.name)
 
 
+def redact(name: str, text: str) -> str:
+    """Return the value of a flag without the credentials in it, for logging."""
+    if text and name.endswith(("password", "jwt-token")):
+        return REDACTED
+    if ":" in text and name.endswith("user"):
+        return f"{text.partition(':')[0]}:{REDACTED}"
+    if "@" in text and name in ("discovery", "discovery-proxy"):
+        return f"{REDACTED}@{text.rpartition('@')[2]}"
+    return text
+
+
 def take_environment(
     flags: FlagSet, names: Iterable[str], prefix: str, known: Iterable[str] = ()
 ) -> Iterator[tuple[str, str, str]]:
     """Set flags that were not given from variables. Source: etcd's pkg/flags/flag.go.
 
-    Yields what there is to say of each variable that begins so: "used", "invalid", "twice" (its flag was given, too) or
-    "unknown", as an empty one is; its name; and its text, or what is wrong with that.
+    For each variable with the prefix, yields its status, its name, and a text that is safe to log: its value without
+    secrets, or the error. The status is "used", "invalid", "twice" (its flag was given with another value) or "unknown"
+    (also if it is empty).
     """
     variables = {variable_of(name, prefix): name for name in names}
     given, used = set(flags.values), set(known)
     for variable, name in variables.items():
-        text = os.environ.get(variable, "")
-        if text and name not in given:
-            used.add(variable)
-            try:
-                flags.set(name, text)
-            except ValueError as error:
+        text, flag = os.environ.get(variable), flags.flags[name]
+        if text is None or not (text or name in given) or (name not in given and flag.ignores_variable(text)):
+            continue
+        try:
+            value = flag.kind.parse(text)
+        except ValueError as error:
+            if name not in given:
+                used.add(variable)
                 yield "invalid", variable, f"invalid value {quote(text)} for {variable}: {error}"
-            else:
-                yield "used", variable, text
+            continue
+        if flags.values.setdefault(name, value) == value:
+            used.add(variable)
+            yield "used", variable, redact(name, text)
     for variable, text in os.environ.items():
         if variable.startswith(prefix) and variable not in used:
-            yield "twice" if variables.get(variable) in given else "unknown", variable, text
+            # The name does not tell whether the value is a secret: ETCD_ROOT_PW, or a misspelled ETCDCTL_USER.
+            shown = text if text in ("", "true", "false") else REDACTED
+            yield "twice" if variables.get(variable) in given else "unknown", variable, shown
 
 
 class GoFlagSet(FlagSet):
