@@ -15,6 +15,12 @@ from __future__ import annotations
 from quorate.hints import Final, Iterable
 from quorate.units import HOUR, MICROSECOND, MILLISECOND, MINUTE, SECOND
 
+SPACES: Final = (
+    "\t\n\v\f\r \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a"
+    "\u2028\u2029\u202f\u205f\u3000"
+)
+"""White space for Go's strings.TrimSpace and fmt.Sscanf. Python's also includes U+001C to U+001F."""
+
 _LETTERS: Final = {"a": 7, "b": 8, "f": 12, "n": 10, "r": 13, "t": 9, "v": 11, "\\": 92, '"': 34}
 _ESCAPES: Final = {code: "\\" + letter for letter, code in _LETTERS.items()}
 _JSON_ESCAPES: Final = {ord(char): f"\\u{ord(char):04x}" for char in "<>&\u2028\u2029"} | dict.fromkeys(
@@ -89,7 +95,7 @@ def scan_quoted(text: str) -> tuple[bytes, str] | None:
         digits = text[start : start + size]
         try:
             code = int(digits, base)
-            if len(digits) != size or "_" in digits:
+            if len(digits) != size or digits.strip("0123456789abcdefABCDEF") or digits[:2] in ("0x", "0X"):
                 return None
             out += bytes([code]) if kind == "x" or base == 8 else chr(code).encode()
         except (ValueError, OverflowError):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from itertools import takewhile
 
 from quorate import errors
 from quorate.cli.etcdctl.context import Context
@@ -11,7 +12,7 @@ from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import ask
 from quorate.client import methods
 from quorate.client.ranges import prefix_end
-from quorate.gotext import encode
+from quorate.gotext import SPACES, encode
 from quorate.proto import auth_pb2
 from quorate.proto import rpc_pb2 as pb
 
@@ -54,7 +55,7 @@ def status(context: Context) -> None:
 
 def _new_password(context: Context, name: str) -> str:
     if not context.on("interactive"):
-        return next(iter(sys.stdin.readline().split()), "")
+        return "".join(takewhile(lambda char: char not in SPACES, sys.stdin.readline().lstrip(SPACES)))
     first = ask(f"Password of {name}: ")
     if not first:
         raise bad_args("empty password")

@@ -16,10 +16,12 @@ from quorate.cli.framework.flags import FlagSet, UsageError, parse_int64
 from quorate.cli.framework.program import BAD_CONNECTION, INVALID_INPUT, ExitError
 from quorate.cli.framework.usage import usage
 from quorate.client import methods, ops
-from quorate.gotext import quote, scan_quoted
+from quorate.gotext import SPACES, quote, scan_quoted
 from quorate.proto import rpc_pb2 as pb
 
-_WORDS = re.compile(r'"(?:[^"\\]|\\.)*"|\'[^\']*\'|[^\'"\s]\S*[^\'"\s]?')
+# etcdctl's Argify. In Go's regular expressions, \s is only these five ASCII characters.
+_WORDS = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\t\n\f\r ][^\t\n\f\r ]*""")
+_OPERATOR = re.compile(rf"\)[{SPACES}]+([^{SPACES}]+)[{SPACES}]*(.*)", re.DOTALL)
 _COMPARISONS: dict[str, Callable[[bytes, Any, Any], pb.Compare]] = {
     "ver": ops.version,
     "version": ops.version,
@@ -80,14 +82,14 @@ def parse_compare(line: str) -> pb.Compare:
 
 def _scan(text: str) -> tuple[bytes, str, bytes, bool]:
     # Go's Sscanf("%q) %s %q"): what was read before the first thing that does not fit.
-    found = scan_quoted(text.lstrip(" "))
+    found = scan_quoted(text.lstrip(SPACES))
     if found is None:
         return b"", "", b"", False
     key, rest = found
-    match = re.match(r"\) +(\S+)(?: +(.*))?", rest, re.DOTALL)
+    match = _OPERATOR.match(rest)
     if match is None:
         return key, "", b"", False
-    last = scan_quoted(match.group(2) or "")
+    last = scan_quoted(match.group(2))
     if last is None:
         return key, match.group(1), b"", False
     return key, match.group(1), last[0], True
@@ -122,7 +124,7 @@ def _section() -> Iterator[str]:
         line = sys.stdin.buffer.readline()
         if not line.endswith(b"\n"):
             raise ExitError(INVALID_INPUT, "EOF")
-        text = line.decode("utf-8", "surrogateescape").strip()
+        text = line.decode("utf-8", "surrogateescape").removeprefix("\ufeff").strip(SPACES)
         if not text:
             return
         yield text
