@@ -30,6 +30,7 @@ from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.server.bootfiles import RESTORING
 from quorate.server.bootinitial import check_initial
 from quorate.server.bootlog import StartError, first_entries
+from quorate.server.sameurls import Resolve, no_address
 from quorate.storage import schema
 from quorate.storage.bolt.tx import ReadTx, WriteTx
 from quorate.storage.snapfile import save as save_snap
@@ -66,6 +67,9 @@ class RestoreOptions:
 
     memory_map_size: int = 0
     """Without effect: nothing is mapped beyond the file's size. It shows in the log, as in etcd."""
+
+    resolve: Resolve = no_address
+    """Looks up hosts if `peer_urls` and `initial_cluster` spell this member's URLs differently."""
 
 
 def restore(disk: Disk, options: RestoreOptions, log: Log) -> None:
@@ -109,15 +113,16 @@ def _cluster_of(options: RestoreOptions, log: Log) -> Cluster:
     try:
         advertised = parse_urls(options.peer_urls)
         urls = parse_initial_cluster(options.initial_cluster)
-        check_initial(options.name, urls, advertised)
+        check_initial(options.name, urls, advertised, options.resolve)
         return Cluster.from_initial(log, urls, options.initial_cluster_token)
     except (ValueError, StartError) as error:
         raise BackupError(str(error)) from None
 
 
 def _is_empty(disk: Disk, path: str) -> bool:
+    """Tell whether a directory is empty. The root of a new ext4 volume holds lost+found, and counts as empty."""
     try:
-        return not disk.list_dir(path)
+        return disk.list_dir(path) in ([], ["lost+found"])
     except OSError:
         return False
 

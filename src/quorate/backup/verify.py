@@ -37,7 +37,11 @@ _RETAKE: Final = "take another snapshot; --skip-hash-check restores this one wit
 def verify_file(disk: Disk, path: str) -> Report:
     """Check a snapshot file. Raises OSError."""
     report = Report(disk)
-    at, fits = check_digest(disk, path)
+    try:
+        at, fits = check_digest(disk, path)
+    except CorruptError as error:  # a compressed file that cannot be decompressed
+        report.damage(error, path, "copy the file again, or take another snapshot")
+        return report
     if at < 0:
         report.add(NOTE, path, -1, "no sha256 at the end", "a database copied from a directory has none")
     elif not fits:

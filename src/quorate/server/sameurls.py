@@ -34,16 +34,31 @@ def difference(first: Sequence[str], second: Sequence[str], resolve: Resolve) ->
     a, b = sorted(first), sorted(second)
     if len(a) != len(b):
         return f"len({quote_all(first)}) != len({quote_all(second)})"
-    if a == b:
+    if sorted(_normalized(url) for url in a) == sorted(_normalized(url) for url in b):
         return ""
     try:
-        a, b = (sorted(_resolved(url, resolve) for url in urls) for urls in (a, b))
+        a, b = (sorted(_normalized(_resolved(url, resolve)) for url in urls) for urls in (a, b))
     except ResolveError as error:
         return str(error)
     for one, other in zip(a, b, strict=True):
         if one != other:
             return f"resolved urls: {quote(one)} != {quote(other)}"
     return ""
+
+
+def _normalized(url: str) -> str:
+    """Return a URL with its IP address and port in canonical form. An IPv4-mapped address becomes IPv4."""
+    scheme, _, place = url.partition("://")
+    host, _, port = place.rpartition(":")
+    if scheme in ("unix", "unixs"):
+        return url
+    try:
+        address = ipaddress.ip_address(host.strip("[]"))
+    except ValueError:
+        return url
+    if isinstance(address, ipaddress.IPv6Address):
+        host = f"[{address}]" if address.ipv4_mapped is None else str(address.ipv4_mapped)
+    return f"{scheme}://{host}:{port.lstrip('0') or '0'}"
 
 
 def _resolved(url: str, resolve: Resolve) -> str:

@@ -43,4 +43,14 @@ class Context(BaseContext):
     @cached_property
     def disk(self) -> OsDisk:
         """Real files, with the patience of --timeout for locks."""
-        return OsDisk(self.seconds("timeout") if "timeout" in self.flags else float(LOCK_TIMEOUT_S))
+        return OsDisk(self._lock_timeout_s())
+
+    @cached_property
+    def snapshot_disk(self) -> OsDisk:
+        """Like `disk`, for commands whose argument is a snapshot file, which may be compressed."""
+        from quorate.cli.etcdutl.compressed import SnapshotDisk
+
+        return SnapshotDisk(self.args[0], self._lock_timeout_s())
+
+    def _lock_timeout_s(self) -> float:
+        return self.seconds("timeout") if "timeout" in self.flags else float(LOCK_TIMEOUT_S)

@@ -20,7 +20,7 @@ def status(context: Context) -> None:
     path, form = context.args[0], context.text("write-out")
     require_file(context.disk, path)
     check_format(form)
-    context.print(render(status_row(snapshot_status(context.disk, path, context.log)), form))
+    context.print(render(status_row(snapshot_status(context.snapshot_disk, path, context.log)), form))
 
 
 def restore(context: Context) -> None:
@@ -44,8 +44,19 @@ def restore(context: Context) -> None:
         mark_compacted=mark,
         progress=_progress(),
         memory_map_size=context.number("initial-memory-map-size"),
+        resolve=_resolve,
     )
-    run(context.disk, options, context.log)
+    run(context.snapshot_disk, options, context.log)
+
+
+def _resolve(host_port: str) -> str:
+    from quorate.names import LookupFailedError, Names
+    from quorate.server.sameurls import ResolveError
+
+    try:
+        return Names().tcp_address(host_port)
+    except LookupFailedError as error:
+        raise ResolveError(str(error)) from None
 
 
 def _progress() -> Callable[[int, int], None]:
@@ -73,5 +84,5 @@ def hashkv(context: Context) -> None:
 
     form = context.text("write-out")
     check_format(form)
-    found = hash_kv(context.disk, context.args[0], context.number("rev"), context.log)
+    found = hash_kv(context.snapshot_disk, context.args[0], context.number("rev"), context.log)
     context.print(render(hash_row(found), form))

@@ -34,7 +34,7 @@ def verify(context: Context) -> None:
         report = verify_directory(context.disk, Paths(data_dir, context.text("wal-dir")))
     else:
         require_file(context.disk, context.args[0])
-        report = verify_file(context.disk, context.args[0])
+        report = verify_file(context.snapshot_disk, context.args[0])
     if form == "json":
         findings = [asdict(each) for each in report.findings]
         told = {"damaged": report.damaged, "facts": dict(report.facts), "findings": findings}
