@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from quorate.runtime.tls import pipe, serve
+from quorate.runtime.tls import pipe
 from quorate.runtime.tls.info import TlsInfo
 from tests.tls.certs import Authority, Pair
 from tests.tls.world import client_context, embedded, https_get, lines_of, raw, served
@@ -272,7 +272,7 @@ def test_bytes_that_come_during_the_look_up_are_kept(
         time.sleep(0.3)
         return "found.example.org", [], [host]
 
-    monkeypatch.setattr(serve.socket, "gethostbyaddr", slow)
+    monkeypatch.setattr(socket, "gethostbyaddr", slow)
     server, client = authority.issue("server"), authority.issue("c", hosts=["*.example.org"])
     with embedded(tmp_path, None, info(server, authority)) as member:
         assert https_get(member.peer_port, "/version", client_context(authority, client))[0] == 200
