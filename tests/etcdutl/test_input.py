@@ -13,14 +13,17 @@ from pathlib import Path
 import pytest
 
 from quorate.backup.offline import BackupError
-from quorate.cli.etcdutl.compressed import SnapshotDisk, zstd
+from quorate.backup.restore import RestoreOptions, restore
+from quorate.cli.etcdutl.compressed import SnapshotDisk, zstd_module
+from quorate.ports import NullLog
+from quorate.runtime.disk import OsDisk
 from quorate.server.sameurls import difference, no_address
 from tests.etcdutl.side import Pair, ours
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 Compress = Callable[[bytes], bytes]
-FORMATS: dict[str, Compress] = {"gzip": gzip.compress, "zstd": zstd.compress}
+FORMATS: dict[str, Compress] = {"gzip": gzip.compress, "zstd": zstd_module().compress}
 
 
 @pytest.fixture
@@ -84,6 +87,25 @@ def test_restore_onto_a_new_volume(pair: Pair) -> None:
     assert ours(folder, "snapshot", "restore", "snap.db", "--data-dir=volume").code == 0
     assert sorted(each.name for each in (folder / "volume").iterdir()) == ["lost+found", "member"]
     assert "not empty" in ours(folder, "snapshot", "restore", "snap.db", "--data-dir=volume").errors
+
+
+def test_restore_with_the_wal_on_a_new_volume(pair: Pair) -> None:
+    class FailingDisk(OsDisk):
+        def rename(self, old: str, new: str) -> None:
+            if new.endswith("/member"):  # the last step, after the WAL was written
+                raise OSError("injected")
+            super().rename(old, new)
+
+    pair.snapshot()
+    folder = pair.folders["ours"]
+    (folder / "wal/lost+found").mkdir(parents=True)
+    options = RestoreOptions(str(folder / "snap.db"), data_dir=str(folder / "d"), wal_dir=str(folder / "wal"))
+    with pytest.raises(OSError, match="injected"):
+        restore(FailingDisk(), options, NullLog())
+    assert [each.name for each in (folder / "wal").iterdir()] == ["lost+found"]
+    restore(OsDisk(), options, NullLog())
+    assert ours(folder, "verify", "--data-dir=d", "--wal-dir=wal").code == 0
+    assert (folder / "wal/lost+found").is_dir()
 
 
 @pytest.mark.parametrize(

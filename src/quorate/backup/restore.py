@@ -80,7 +80,8 @@ def restore(disk: Disk, options: RestoreOptions, log: Log) -> None:
     paths = Paths(options.data_dir or f"{options.name}.etcd", options.wal_dir)
     if disk.exists(paths.data_dir) and not _is_empty(disk, paths.data_dir):
         raise BackupError(f'data-dir "{paths.data_dir}" not empty or could not be read')
-    if disk.exists(paths.wal):
+    wal_existed = disk.exists(paths.wal)
+    if wal_existed and not _is_empty(disk, paths.wal):
         raise BackupError(f'wal-dir "{paths.wal}" exists')
     shown: dict[str, object] = {
         "path": options.path,
@@ -102,7 +103,11 @@ def restore(disk: Disk, options: RestoreOptions, log: Log) -> None:
             disk.sync_dir(join(root, ".."))
     except BaseException:
         disk.remove_tree(root if made else building.member)
-        if options.wal_dir:
+        if wal_existed:
+            for name in disk.list_dir(paths.wal):
+                if name.endswith((".wal", ".tmp")):
+                    disk.remove(f"{paths.wal}/{name}")
+        elif options.wal_dir:
             disk.remove_tree(paths.wal)
         raise
     log.info(_CALLER, "restored snapshot", **shown)

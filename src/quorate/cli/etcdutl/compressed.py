@@ -7,22 +7,19 @@ the operating system removes it when the process exits, even after SIGKILL.
 from __future__ import annotations
 
 import gzip
+import io
 import os
 import shutil
 import sys
 import tempfile
 import zlib
+from types import ModuleType
 from typing import IO, Final
 
 from quorate.backup.offline import COPY_BYTES, BackupError
 from quorate.errors import CorruptError, reason_of
 from quorate.ports import File
 from quorate.runtime.disk import OsDisk, OsFile
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 _GZIP: Final = b"\x1f\x8b"
 _ZSTD: Final = (b"\x28\xb5\x2f\xfd", b"\x50\x2a\x4d\x18")  # pzstd begins with a skippable frame
@@ -49,16 +46,31 @@ class SnapshotDisk(OsDisk):
         return super().open(path, create, read_only, mode)
 
 
+def zstd_module() -> ModuleType:
+    """Import zstd late, because Python 3.14 can be built without it. Raises BackupError."""
+    try:
+        if sys.version_info >= (3, 14):
+            from compression import zstd
+        else:
+            from backports import zstd
+    except ImportError as error:
+        raise BackupError(f"this Python cannot read zstd ({error}); decompress the snapshot with `zstd -d`") from None
+    return zstd
+
+
 def _decompress(path: str) -> IO[bytes] | None:
     """Return a temporary file with the decompressed content, or None if the file is not compressed."""
     with open(path, "rb") as source:
         head = os.pread(source.fileno(), 4, 0)
-        reader: gzip.GzipFile | zstd.ZstdFile
+        reader: io.BufferedIOBase
+        corrupt: tuple[type[Exception], ...]
         if head.startswith(_GZIP):
-            kind, reader = "gzip", gzip.GzipFile(fileobj=source)
+            kind, reader, corrupt = "gzip", gzip.GzipFile(fileobj=source), (gzip.BadGzipFile, zlib.error)
         elif head.startswith(_ZSTD):
+            zstd = zstd_module()
             window = zstd.DecompressionParameter.window_log_max  # raised for `zstd --long`
-            kind, reader = "zstd", zstd.ZstdFile(source, options={window: window.bounds()[1]})
+            options = {window: window.bounds()[1]}
+            kind, reader, corrupt = "zstd", zstd.ZstdFile(source, options=options), (zstd.ZstdError,)
         else:
             _refuse_archive(path, source)
             return None
@@ -68,7 +80,7 @@ def _decompress(path: str) -> IO[bytes] | None:
             target.flush()
         except EOFError:
             raise CorruptError(path, source.tell(), f"the {kind}-compressed file is truncated") from None
-        except (gzip.BadGzipFile, zlib.error, zstd.ZstdError) as error:
+        except corrupt as error:
             raise CorruptError(path, source.tell(), f"the {kind}-compressed file is corrupt: {error}") from None
         except OSError as error:
             raise BackupError(
