@@ -86,6 +86,9 @@ def test_from_nothing_to_a_rolling_restart(machine: Machine, tmp_path: Path) -> 
     machine.run("podman load -q -i image; rm image", 300)
 
     assert machine.run("podman run --rm quorate id -u") == "10001\n"
+    for command in ("etcd --version", "etcdctl version", "etcdutl version"):
+        assert "3.7" in machine.run(f"podman run --rm quorate /usr/local/bin/{command}")
+    machine.run("podman run --rm quorate python -c 'import starlette, uvicorn, opentelemetry.sdk'")
     # The image of a control plane is another target of the same file.
     (_, image), *_ = commands("Static pods of a Kubernetes control plane")
     words = image.splitlines()[0].split()

@@ -8,6 +8,8 @@ import shutil
 import stat
 import subprocess
 import sys
+import tomllib
+import zipfile
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -38,8 +40,8 @@ def test_variables_are_known() -> None:
     assert {line.partition("=")[0] for line in commented.splitlines() if line.startswith("ETCD")} <= set(known)
 
 
-@pytest.mark.parametrize("command", [pod()["spec"]["containers"][0]["command"], image_command()], ids=["pod", "image"])
-def test_flags_are_known(command: list[str]) -> None:
+def test_flags_are_known() -> None:
+    command = pod()["spec"]["containers"][0]["command"]
     assert command[0] == "etcd"
     flags = FlagSet(definitions())
     flags.parse(command[1:])
@@ -62,7 +64,45 @@ def test_the_package_can_be_built_of_what_the_image_copies(tmp_path: Path) -> No
     env = {**os.environ, "PYTHONPATH": "tools", "QUORATE_PURE": "1"}
     done = subprocess.run(build, cwd=tmp_path / "source", env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-2000:]
-    assert list((tmp_path / "source" / "dist").glob("quorate-*.whl"))
+    (wheel,) = (tmp_path / "source" / "dist").glob("quorate-*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        assert any(name.endswith(".dist-info/licenses/LICENSE") for name in archive.namelist())
+    assert (tmp_path / "usr/share/doc/quorate/LICENSE").exists()
+    assert os.access(tmp_path / image_command()[0].lstrip("/"), os.X_OK)
+
+
+def test_the_image_has_all_extras_and_the_paths_of_the_official_image() -> None:
+    text = (DEPLOY / "container" / "Containerfile").read_text()
+    (extras,) = re.findall(r"pip install .*/source\[(.*)\]", text)
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert set(extras.split(",")) == set(project["optional-dependencies"])
+    (linked,) = re.findall(r"ln -s (.*) /usr/local/bin/", text)
+    assert linked.split() == [f"/opt/quorate/bin/{name}" for name in ("etcd", "etcdctl", "etcdutl")]
+    assert "\nWORKDIR /var/lib/etcd\n" in text
+
+
+@pytest.mark.parametrize(
+    ("existing", "variables", "data_dir"),
+    [
+        ([], {}, "VOLUME"),
+        (["member", "default.etcd"], {}, "VOLUME"),
+        ([], {"ETCD_DATA_DIR": "/etcd-data"}, "/etcd-data"),
+        (["default.etcd"], {}, ""),  # etcd's default is NAME.etcd in the working directory
+        (["m1.etcd"], {"ETCD_NAME": "m1"}, ""),
+    ],
+)
+def test_the_data_directory_of_the_image(
+    tmp_path: Path, existing: list[str], variables: dict[str, str], data_dir: str
+) -> None:
+    (tmp_path / "etcd").write_text('#!/bin/sh\nprintf %s "$ETCD_DATA_DIR"\n')
+    (tmp_path / "etcd").chmod(0o755)
+    volume = tmp_path.resolve() / "volume"
+    for name in ["", *existing]:
+        (volume / name).mkdir()
+    script = DEPLOY / "container" / Path(image_command()[0]).name
+    env = {"PATH": str(tmp_path), **variables}
+    done = subprocess.run([script], cwd=volume, env=env, capture_output=True, text=True, check=True)
+    assert done.stdout == data_dir.replace("VOLUME", str(volume))
 
 
 @pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
