@@ -44,13 +44,41 @@ check: build .venv/.dev .venv/real-3.4
 # Today's real etcd and the version before it, for the tests that compare with them: a few minutes of Go, once.
 RELEASES := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/quorate
 .PHONY: real
-real: $(RELEASES)/etcd-3.7.4 $(RELEASES)/etcd-3.6.17
+RAFT := $(RELEASES)/raft-of-etcd-3.7.4
+real: $(RELEASES)/etcd-3.7.4 $(RELEASES)/etcd-3.6.17 $(RAFT)
+
+# The data-driven scripts of the etcd-io/raft version that this etcd uses.
+$(RELEASES)/raft-of-etcd-%:
+	rm -rf $@.new
+	mkdir -p $@.new
+	go mod download -C tests/real/$* go.etcd.io/raft/v3
+	module=$$(go list -C tests/real/$* -m -f '{{.Dir}}' go.etcd.io/raft/v3) && \
+	for part in . quorum confchange; do mkdir -p $@.new/$$part && cp "$$module/$$part"/testdata/*.txt $@.new/$$part || exit 1; done
+	mv $@.new $@
 
 $(RELEASES)/etcd-%:
 	rm -rf $@.new
 	CGO_ENABLED=0 go build -C tests/real/$* -trimpath -o $@.new/ tool
 	mv $@.new/server $@.new/etcd
 	mv $@.new $@
+
+# Start, TLS, put and watch on the newest supported Python, in a new environment: interpreted, or compiled (minutes).
+# The interpreter is python3.14 from PATH; without one, micromamba installs it.
+NEWEST := 3.14
+NEWEST_PYTHON := $(RELEASES)/python-$(NEWEST)/bin/python$(NEWEST)
+.PHONY: smoke smoke-compiled
+smoke: export QUORATE_PURE = 1
+smoke-compiled: export QUORATE_PURE = 0
+smoke smoke-compiled:
+	rm -rf .venv/$@ build
+	if python$(NEWEST) -V 2>/dev/null; then python$(NEWEST) -m venv .venv/$@; else \
+	  $(MAKE) $(NEWEST_PYTHON) && $(NEWEST_PYTHON) -m venv .venv/$@; fi
+	.venv/$@/bin/python tools/install.py
+	rm -rf build
+	.venv/$@/bin/python tools/smoke.py $(if $(filter smoke,$@),interpreted,compiled)
+
+$(NEWEST_PYTHON):
+	micromamba create -q -y -p $(RELEASES)/python-$(NEWEST) -c conda-forge python=$(NEWEST)
 
 # What the JSON gateway of etcd 3.7.4 answers, for the tests of ours.
 .PHONY: gateway-answers
@@ -177,9 +205,9 @@ CASES ?= 5000
 corruption: build .venv/.dev
 	PYTHONPATH=src:. $(BIN)/python -m tests.corruption.cases --cases $(CASES) $(if $(SEED),--seed $(SEED))
 
-# etcd-io/raft's data-driven scripts: make raft-scripts DIR=folder
-raft-scripts: build
-	$(BIN)/python tools/raft_scripts.py $(DIR)
+# etcd-io/raft's data-driven scripts, from its Go module or from DIR=folder.
+raft-scripts: build $(if $(DIR),,$(RAFT))
+	$(BIN)/python tools/raft_scripts.py $(or $(DIR),$(RAFT))
 
 # Members in a virtual world, on all cores: make sim SEED=7, SEEDS=1..4000 or MINUTES=10. A failure prints its seed.
 sim: build

@@ -22,7 +22,7 @@ LONG = {
     "gateway", "interchange", "operators", "packaging", "parity", "planted", "proxy", "sim", "tls",
 }  # fmt: skip
 
-pytest_plugins = ["quorate.testing.fixtures"]
+pytest_plugins = ["quorate.testing.fixtures", "tests.skips"]
 
 # No test uses grpcio in a forked child, and its fork handler can abort a child that is started with `preexec_fn`.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"

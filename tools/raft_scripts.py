@@ -2,8 +2,8 @@
 
     python tools/raft_scripts.py DIR [NAME ...]
 
-DIR holds interaction/, quorum/ and confchange/ (or is one of them, or holds scripts directly); NAMEs restrict the run
-to scripts whose path contains one of them. Prints a diff for each mismatch and a summary; exits 1 on any mismatch.
+DIR holds the scripts (*.txt) at any depth, as raft's Go module does; NAMEs restrict the run to scripts whose path
+contains one of them. Prints a diff for each mismatch and a summary; exits 1 on any mismatch.
 
 A script is a list of blocks: comments, a command line, input lines, `----`, the expected output up to a blank line. The
 commands are described by etcd-io/raft's rafttest package; here each is one method, found by its name.

@@ -1,4 +1,4 @@
-"""etcd-io/raft's data-driven scripts, where they are at hand (see tools/raft_scripts.py)."""
+"""etcd-io/raft's data-driven scripts, which `make real` copies from its Go module (see tools/raft_scripts.py)."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ import pytest
 
 from tools import raft_scripts
 
-ROOT = Path(__file__).resolve().parents[2]
-FOLDER = Path(os.environ.get("QUORATE_RAFT_SCRIPTS") or ROOT.parent / "shared" / "raft-testdata")
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+FOLDER = Path(os.environ.get("QUORATE_RAFT_SCRIPTS") or CACHE / "quorate" / "raft-of-etcd-3.7.4")
 SCRIPTS = raft_scripts.find_scripts(FOLDER, []) if FOLDER.is_dir() else []
 
 
-@pytest.mark.skipif(not SCRIPTS, reason=f"no raft scripts in {FOLDER}; set QUORATE_RAFT_SCRIPTS to their folder")
+@pytest.mark.skipif(not SCRIPTS, reason=f"no raft scripts in {FOLDER}; make real, which needs Go, fetches them")
 @pytest.mark.parametrize("path", SCRIPTS, ids=[str(path.relative_to(FOLDER)) for path in SCRIPTS])
 def test_script(path: Path) -> None:
     difference = raft_scripts.run_script(path)
