@@ -147,3 +147,17 @@ def test_who_takes_a_place_knows_where_clients_find_the_others() -> None:
         swapped.start()
         listed = json.loads(made.ctl(swapped, "member", "list", "-w", "json"))["members"]
         assert {each.get("clientURLs", [""])[0] for each in listed} == {each.url for each in made.members}
+
+
+def test_delete_with_an_explicitly_empty_range_end_deletes_one_key_on_every_member() -> None:
+    # etcd before 3.7.5 can read such a range end as "all following keys", so it must not reach the Raft log.
+    delete = b"\x0a\x01a\x12\x00"  # key: "a", range_end: ""
+    txn = b"\x12\x07\x1a\x05" + delete.replace(b"a", b"b")  # success { request_delete_range { ... } }
+    with cluster(["ours", "real"]) as made:
+        ours = made.running()[0]
+        made.puts(ours, ["a", "b", "c"])
+        with made.channel(ours) as channel:
+            channel.unary_unary("/etcdserverpb.KV/DeleteRange")(delete, timeout=20)
+            channel.unary_unary("/etcdserverpb.KV/Txn")(txn, timeout=20)
+        for member in made.running():
+            assert made.ctl(member, "get", "", "--prefix", "--keys-only").split() == ["c"]
