@@ -156,6 +156,11 @@ docs: .venv/.base
 	$(BIN)/python tools/structure.py
 	$(BIN)/python tools/gen_config_doc.py
 
+# The listing of public names, commands and flags that tests/released compares with; it refuses incompatible changes.
+.PHONY: surface
+surface: $(if $(wildcard .venv/.built),,.venv/.built)
+	PYTHONPATH=src $(BIN)/python -m tests.released.surface --write
+
 # Both modules of each .proto file, *_pb2.py and *_pb2.pyi; what is there already is not built again for it.
 proto: $(if $(wildcard .venv/.dev),,.venv/.dev)
 	$(BIN)/python tools/gen_proto.py

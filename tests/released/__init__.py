@@ -1,0 +1,1 @@
+"""What has been released keeps working: the public surface, data directories and snapshots."""
