@@ -11,7 +11,7 @@ EOF: Final = "EOF"
 NOT_TLS: Final = "tls: first record does not look like a TLS handshake"
 NO_CERTIFICATE: Final = "tls: client didn't provide a certificate"
 
-_ALERT: Final = re.compile(r"(?:SSLV3|TLSV1|TLSV13)_ALERT_(.*)")
+_ALERT: Final = re.compile(r"[A-Z0-9/]++_ALERT_(.*)")
 _ALERTS: Final = {
     "BAD_RECORD_MAC": "bad record MAC",
     "CERTIFICATE_EXPIRED": "expired certificate",
@@ -33,33 +33,26 @@ _REASONS: Final = {
     "WRONG_VERSION_NUMBER": NOT_TLS,
     "HTTP_REQUEST": NOT_TLS,
 }
-_EXPIRED: Final = (9, 10)
-_UNKNOWN: Final = (2, 18, 19, 20, 21)
-_PURPOSE: Final = (26,)
 
 
 def in_go_words(error: BaseException) -> str:
     """Return what Go would say."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"tls: failed to verify certificate: x509: {_verification(error)}"
+        return error.verify_message
     if isinstance(error, ssl.SSLEOFError):
         return EOF
     if isinstance(error, ssl.SSLError):
-        reason = error.reason or ""
-        alert = _ALERT.fullmatch(reason)
-        if alert is not None:
-            return f"remote error: tls: {_ALERTS.get(alert[1], alert[1].lower().replace('_', ' '))}"
-        return _REASONS.get(reason) or f"tls: {reason.lower().replace('_', ' ')}"
+        reason = getattr(error, "reason", None)
+        return of_reason(reason) if reason else str(error)
     if isinstance(error, ConnectionError) and error.errno:
         return os.strerror(error.errno).lower()  # asyncio has words of its own
     return str(error) or EOF  # as when a connection ends amid the handshake
 
 
-def _verification(error: ssl.SSLCertVerificationError) -> str:
-    if error.verify_code in _EXPIRED:
-        return "certificate has expired or is not yet valid"
-    if error.verify_code in _UNKNOWN:
-        return "certificate signed by unknown authority"
-    if error.verify_code in _PURPOSE:
-        return "certificate specifies an incompatible key usage"
-    return error.verify_message
+def of_reason(reason: str) -> str:
+    """Return what Go would say for one of OpenSSL's reasons, given as its text or as the name of its constant."""
+    reason = reason.upper().replace(" ", "_")
+    alert = _ALERT.fullmatch(reason)
+    if alert is not None:
+        return f"remote error: tls: {_ALERTS.get(alert[1], alert[1].lower().replace('_', ' '))}"
+    return _REASONS.get(reason) or f"tls: {reason.lower().replace('_', ' ')}"

@@ -856,8 +856,8 @@ def test_only_authorities_that_are_needed_count(tmp_path: Path) -> None:
     old, new = [Authority(tmp_path / name, name, valid=days * DAY) for name, days in (("old", 20), ("new", 365))]
     both = tmp_path / "both.pem"
     both.write_bytes(old.cert.read_bytes() + new.cert.read_bytes())
-    by_old, by_new = [Validity.of(each.issue("leaf", "etcd").certificate) for each in (old, new)]
-    assert authorities(str(both), [None, by_old]) == {"CN=old": Validity.of(old.certificate)}
+    by_old, by_new = [Validity.of_file(each.issue("leaf", "etcd").cert) for each in (old, new)]
+    assert authorities(str(both), [None, by_old]) == {"CN=old": Validity.of_file(old.cert)}
     assert list(authorities(str(both), [by_new])) == ["CN=new"]
     assert sorted(authorities(str(both), [by_old, by_new, by_old])) == ["CN=new", "CN=old"]
     assert authorities(str(both), []) == {}

@@ -46,7 +46,7 @@ def ask(loop: UvLoop, url: str, tls: ClientContext = PLAIN) -> tuple[int, str]:
     answered: asyncio.Future[tuple[int, str]] = loop.aio.create_future()
     reply = WholeReply(1 << 16, lambda status, _body, error: answered.set_result((status, error)))
     request = request_of(b"GET", "http://h", "/version", [])
-    dialer = PeerDialer(loop, NullLog(), SECOND, tls)
+    dialer = PeerDialer(loop, NullLog(), SECOND, lambda: tls)
     dialer.dial(url, Exchange(loop.monotonic_ns, request, reply, 10 * SECOND))
     try:
         return loop.aio.run_until_complete(asyncio.wait_for(answered, 20))
@@ -77,7 +77,7 @@ def test_whom_we_dial_must_have_an_allowed_name(
     with embedded(tmp_path, None, TlsInfo(*files)) as member:
         url = f"https://127.0.0.1:{member.peer_port}"
         assert ask(loop, url, context) == ((200, "") if good else (0, NOT_ALLOWED))
-        (answer,) = RemotePeers(NullLog(), context).get([f"{url}/version"], 10 * SECOND)
+        (answer,) = RemotePeers(NullLog(), lambda: context).get([f"{url}/version"], 10 * SECOND)
         assert (answer is not None) is good
 
 
@@ -102,7 +102,7 @@ def test_a_member_that_joins_says_why_another_does_not_answer(
     initial = Cluster(log, 1)
     initial.members = {1: Member(1, [url], "m1"), 2: Member(2, ["http://127.0.0.1:2"], "m2")}
     with pytest.raises(StartError):
-        join(initial, 2, RemotePeers(log, PLAIN), log)
+        join(initial, 2, RemotePeers(log, lambda: PLAIN), log)
     said = {"address": f"{url}/members", "error": f'Get "{url}/members": {reason}'}
     assert log.lines == [("failed to get cluster response", said)]
 
@@ -120,7 +120,7 @@ def test_a_name_that_nobody_answers_for_holds_up_no_other(loop: UvLoop, monkeypa
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
     refused: asyncio.Queue[str] = asyncio.Queue()
-    dialer = PeerDialer(loop, NullLog(), 60 * SECOND, PLAIN)
+    dialer = PeerDialer(loop, NullLog(), 60 * SECOND, lambda: PLAIN)
     for _ in range(50):
         reply = WholeReply(0, lambda _status, _body, error: refused.put_nowait(error))
         dialer.dial("http://gone.invalid:1", Exchange(loop.monotonic_ns, b"", reply, SECOND))
@@ -188,7 +188,7 @@ def test_connections_come_from_the_address_that_is_set(loop: UvLoop) -> None:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        dialer = PeerDialer(loop, NullLog(), SECOND, PLAIN, "127.0.0.9")
+        dialer = PeerDialer(loop, NullLog(), SECOND, lambda: PLAIN, "127.0.0.9")
         reply = WholeReply(0, lambda *_: None)
         dialer.dial(url, Exchange(loop.monotonic_ns, b"", reply, SECOND))
         accept = loop.aio.run_in_executor(None, listener.accept)
@@ -196,7 +196,7 @@ def test_connections_come_from_the_address_that_is_set(loop: UvLoop) -> None:
         callers.append(address[0])
         caller.close()
         dialer.close()
-        asking = threading.Thread(target=RemotePeers(NullLog(), PLAIN, "127.0.0.9").get, args=([url], SECOND))
+        asking = threading.Thread(target=RemotePeers(NullLog(), lambda: PLAIN, "127.0.0.9").get, args=([url], SECOND))
         asking.start()
         caller, address = listener.accept()
         callers.append(address[0])

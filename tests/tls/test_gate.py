@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import os
 import random
+import re
 import shutil
 import socket
 import ssl
@@ -16,6 +17,7 @@ from typing import Any
 
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
+from OpenSSL import SSL
 
 from quorate.runtime.tls import pipe
 from quorate.runtime.tls.info import TlsInfo
@@ -50,8 +52,9 @@ def test_who_may_come_in(authority: Authority, tmp_path: Path) -> None:
         (None, "tls: client didn't provide a certificate"),
         (stranger.issue("x"), "tls: failed to verify certificate: x509: certificate signed by unknown authority"),
         (
-            authority.issue("old", valid=timedelta(days=-1)),
-            "tls: failed to verify certificate: x509: certificate has expired or is not yet valid",
+            old := authority.issue("old", valid=timedelta(days=-1)),
+            "tls: failed to verify certificate: x509: certificate has expired or is not yet valid: "
+            f"current time NOW is after {old.certificate.not_valid_after_utc:%Y-%m-%dT%H:%M:%SZ}",
         ),
         (
             authority.issue("servers", uses=("server",)),
@@ -64,7 +67,8 @@ def test_who_may_come_in(authority: Authority, tmp_path: Path) -> None:
         for number, (pair, text) in enumerate(bad, 1):
             assert not served(member.client_port, client_context(authority, pair))
             line = member.rejected(number)[-1]
-            assert (line["level"], line["msg"], line["error"], line["server-name"]) == ("warn", CLIENTS, text, "")
+            error = re.sub(r"current time \S+", "current time NOW", line["error"])
+            assert (line["level"], line["msg"], error, line["server-name"]) == ("warn", CLIENTS, text, "")
         with pytest.raises(ssl.SSLError):
             https_get(member.client_port, "/version", client_context(stranger, good), "localhost")
         line = member.rejected(5)[-1]
@@ -379,8 +383,8 @@ def test_sessions_do_not_outlive_the_files(authority: Authority, tmp_path: Path)
         server.cert.write_bytes(other.cert.read_bytes())
         server.key.write_bytes(other.key.read_bytes())
         assert client.ask() == (False, b"HTTP/1.1 200")
-        stats = member.thread.member.listeners.clients[0].listener.gate.context.context().session_stats()  # type: ignore[union-attr]
-        assert stats["number"] == 0
+        engine = member.thread.member.listeners.clients[0].listener.gate.context.engine()  # type: ignore[union-attr]
+        assert engine.context.get_session_cache_mode() == SSL.SESS_CACHE_OFF
 
 
 def test_a_session_does_not_outlive_what_it_was_begun_with(authority: Authority, tmp_path: Path) -> None:

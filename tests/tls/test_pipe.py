@@ -107,12 +107,12 @@ def test_records_that_bring_nothing_end_the_connection(aio: asyncio.AbstractEven
         reads = 0
         read = world.pipe.tls.read  # type: ignore[union-attr]
 
-        def counted(size: int, read: Any = read) -> bytes:
+        def counted(read: Any = read) -> bytes:
             nonlocal reads
             reads += 1
-            return read(size)
+            return read()
 
-        world.pipe.tls = SimpleNamespace(read=counted)  # type: ignore[assignment]
+        world.pipe.tls.read = counted
         world.pipe.data_received(world.ours.read())
         patient = tickets <= 16
         assert world.socket.aborted is not patient

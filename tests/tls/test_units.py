@@ -8,16 +8,23 @@ from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
+from OpenSSL import SSL
 
+from quorate.addresses import parse_address
 from quorate.gotext import quote
 from quorate.ports import NullLog
+from quorate.runtime.lookups import name_matches_reverse
 from quorate.runtime.tls import ciphers
 from quorate.runtime.tls.contexts import ClientContext, ServerContext
-from quorate.runtime.tls.files import TlsError, WatchedFile, check_pair, load_authorities, pem_blocks, revoked_serials
+from quorate.runtime.tls.engine import Engine
+from quorate.runtime.tls.files import WatchedFile
 from quorate.runtime.tls.hello import asked_name
-from quorate.runtime.tls.identity import Identity, identify, name_matches_reverse, parse_address, serial_hex
 from quorate.runtime.tls.info import TlsInfo
 from quorate.server.bootlog import StartError
+from quorate.tls import TlsError
+from quorate.tls.certificate import Certificate
+from quorate.tls.identity import Identity
+from quorate.tls.pem import KeyPair, certificates_in, pem_blocks, revoked_serials
 from quorate.tls_words import in_go_words
 from tests.tls.certs import Authority
 
@@ -54,9 +61,6 @@ def test_addresses() -> None:
     assert identity.is_for("[::1]")
     assert not identity.is_for("10.9.9.9")
     assert identity.not_for("127.0.0.1") == "x509: certificate is valid for 10.1.2.3, ::1, not 127.0.0.1"
-    assert Identity("", ["x", 'y"'], [], 1).not_among("1.1.1.1") == (
-        'tls: "1.1.1.1" does not match any of DNSNames ["x" "y\\""]'
-    )
     assert parse_address("localhost") is None
 
 
@@ -69,12 +73,11 @@ def test_reverse_names() -> None:
 
 def test_identity_of_a_certificate(tmp_path: Path) -> None:
     pair = Authority(tmp_path).issue("x", "someone", ["a.b", "10.0.0.1"], serial=0x0A0B)
-    identity = identify(pair.certificate.public_bytes(Encoding.DER))
+    identity = Certificate(pair.certificate.public_bytes(Encoding.DER)).identity
     assert (identity.common_name, identity.dns_names, identity.serial) == ("someone", ["a.b"], 0x0A0B)
     assert list(map(str, identity.addresses)) == ["10.0.0.1"]
-    assert serial_hex(identity.serial) == "0a0b"
     with pytest.raises(TlsError):
-        identify(b"\x30\x00")
+        Certificate(b"\x30\x00")
 
 
 def test_cipher_names() -> None:
@@ -95,15 +98,20 @@ def test_cipher_names() -> None:
     ],
 )
 def test_ciphers_of_a_context(asked: list[str], given: set[str]) -> None:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    ciphers.restrict(context, asked)
-    assert {each["name"] for each in context.get_ciphers() if each["protocol"] != "TLSv1.3"} == given
+    engine = Engine(TlsInfo(cipher_suites=asked), True, None, ("", ""))
+    assert set(SSL.Connection(engine.context).get_cipher_list()) - set(ciphers.TLS13) == given
 
 
-def test_without_a_cipher_of_tls_1_2_only_tls_1_3_is_left() -> None:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    ciphers.restrict(context, ["TLS_AES_128_GCM_SHA256"])
-    assert context.minimum_version == ssl.TLSVersion.TLSv1_3
+def test_without_a_cipher_of_tls_1_2_only_tls_1_3_is_left(tmp_path: Path) -> None:
+    pair = Authority(tmp_path).issue("x")
+    info = TlsInfo(str(pair.cert), str(pair.key), cipher_suites=["TLS_AES_128_GCM_SHA256"])
+    assert ClientContext(info, NullLog()).blocking().minimum_version == ssl.TLSVersion.TLSv1_3
+    client = Engine(TlsInfo(max_version="TLS1.2"), False, None, ("", "")).session()
+    client.handshake()
+    server = ServerContext(info, NullLog()).engine().session()
+    server.feed(client.output())
+    with pytest.raises(TlsError, match="client offered only unsupported versions"):
+        server.handshake()
 
 
 def test_a_changed_file_is_read_again(tmp_path: Path) -> None:
@@ -149,8 +157,8 @@ def test_pem_blocks() -> None:
 def test_keys(key: str, form: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair = authority.issue("x", key=key, form=form)
-    check_pair(pair.cert.read_bytes(), pair.key.read_bytes())
-    ServerContext(TlsInfo(str(pair.cert), str(pair.key)), NullLog()).context()
+    KeyPair(pair.cert.read_bytes(), pair.key.read_bytes())
+    ServerContext(TlsInfo(str(pair.cert), str(pair.key)), NullLog()).engine()
 
 
 def test_crls(tmp_path: Path) -> None:
@@ -159,27 +167,29 @@ def test_crls(tmp_path: Path) -> None:
         assert revoked_serials(authority.revoke([7, 255], form).read_bytes()) == {7, 255}
     with pytest.raises(TlsError):
         revoked_serials(b"junk")
-    assert load_authorities(str(authority.cert)) == authority.certificate.public_bytes(Encoding.DER)
+    assert [each.raw for each in certificates_in(authority.cert.read_bytes())] == [
+        authority.certificate.public_bytes(Encoding.DER)
+    ]
 
 
 def test_what_we_show_where_we_dial_may_be_replaced(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair, other = authority.issue("x"), authority.issue("y")
     client = ClientContext(TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=str(authority.cert)), NullLog())
-    first = client.context()
-    assert client.context() is first
+    first = client.engine()
+    assert client.engine() is first
     pair.cert.write_bytes(other.cert.read_bytes())
     with pytest.raises(TlsError, match="private key does not match public key"):
-        client.context()
+        client.engine()
     pair.key.write_bytes(other.key.read_bytes())
-    second = client.context()
+    second = client.engine()
     assert second is not first
-    assert second.check_hostname
-    assert second.verify_mode == ssl.CERT_REQUIRED
+    assert client.blocking().check_hostname
+    assert client.blocking().verify_mode == ssl.CERT_REQUIRED
     assert client.server_name("host") == "host"
     assert ClientContext(TlsInfo(server_name="example.org"), NullLog()).server_name("host") == "example.org"
     made_by_us = TlsInfo(str(other.cert), str(other.key), self_signed=True)
-    assert ClientContext(made_by_us, NullLog()).context().verify_mode == ssl.CERT_NONE
+    assert ClientContext(made_by_us, NullLog()).blocking().verify_mode == ssl.CERT_NONE
 
 
 @pytest.mark.parametrize("name", [None, "localhost", "a-very-long-name.example.org"])

@@ -153,9 +153,7 @@ def _open(target: Target, tls: TlsOptions | None, timeout_s: float) -> _socket.s
     whole = socket.socket(fileno=sock.detach())
     whole.settimeout(timeout_s)
     options = tls if tls is not None else TlsOptions()
-    return options.context().wrap_socket(
-        whole, server_hostname=_plain(options.server_name or target.host or "localhost")
-    )
+    return options.context().wrap_socket(whole, server_hostname=options.server_name or target.tls_name)
 
 
 def _plain(host: str) -> str | bytes:

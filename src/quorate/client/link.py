@@ -166,7 +166,7 @@ async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, ad
     if target.tls:
         options = tls if tls is not None else TlsOptions()
         context = options.context()
-        name = options.server_name or target.host or "localhost"
+        name = options.server_name or target.tls_name
     if target.path:
         await loop.create_unix_connection(lambda: link, target.path, ssl=context, server_hostname=name)
     elif (proxy := target.proxy()) is not None:

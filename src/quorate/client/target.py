@@ -11,14 +11,12 @@ from __future__ import annotations
 
 import os
 
-from quorate.hints import TYPE_CHECKING, Callable, Sequence, TypeVar
+from quorate.hints import TYPE_CHECKING, Sequence
 
 if TYPE_CHECKING:
     import ssl
 
     from quorate.http_proxy import Proxy
-
-Loaded = TypeVar("Loaded")
 
 
 class TlsOptions:
@@ -38,37 +36,35 @@ class TlsOptions:
         self.skip_verify = skip_verify
         self.server_name = server_name
 
+    # Not a dataclass, because importing `dataclasses` would slow the start of etcdctl.
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, TlsOptions) and vars(self) == vars(other)
+
+    def __hash__(self) -> int:
+        return hash((self.ca_file, self.cert_file, self.key_file, self.skip_verify, self.server_name))
+
+    def __repr__(self) -> str:
+        return f"TlsOptions({', '.join(f'{name}={value!r}' for name, value in vars(self).items())})"
+
     def context(self) -> ssl.SSLContext:
-        """Return a client's context. Raises OSError (ssl.SSLError is one) that names the file that cannot be used."""
+        """Return a context that verifies servers as Go does. Raises OSError that names a file that cannot be used."""
         import ssl
 
-        context = _load(lambda: ssl.create_default_context(cafile=self.ca_file or None), self.ca_file)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
-        # As Go judges: any certificate of the file is trusted by itself, names are in the alternative names alone.
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        context.hostname_checks_common_name = False
+        from quorate.tls.client import VerifyingContext
+
+        context = VerifyingContext()
         context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES:AES:@SECLEVEL=1")
+        context.set_alpn_protocols(["h2"])
         if self.skip_verify:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
+        if self.ca_file:
+            context.load_verify_locations(self.ca_file)
+        elif not self.skip_verify:
+            context.set_default_verify_paths()
         if self.cert_file:
-            pair = self.cert_file, self.key_file or self.cert_file
-            _load(lambda: context.load_cert_chain(*pair), *pair)
-        context.set_alpn_protocols(["h2"])
+            context.load_pair(self.cert_file, self.key_file or self.cert_file)
         return context
-
-
-def _load(load: Callable[[], Loaded], *files: str) -> Loaded:
-    """Return what `load` makes of files. Raises OSError that names them."""
-    for file in files:
-        if file:
-            open(file, "rb").close()
-    try:
-        return load()
-    except OSError as error:
-        error.strerror = f"{', '.join(files)}: {error.strerror}"
-        raise
 
 
 class Target:
@@ -76,7 +72,9 @@ class Target:
 
     def __init__(self, name: str, host: str, port: int, path: str, tls: bool) -> None:
         self.name = name
-        self.host = host
+        # A trailing dot, as in SRV records, is unknown to /etc/hosts, but a certificate may hold the name with it.
+        self.host = host.removesuffix(".")
+        self.tls_name = host or "localhost"
         self.port = port
         self.path = path
         self.tls = tls
@@ -136,8 +134,7 @@ def parse_target(endpoint: str, with_tls: bool) -> Target:
         raise ValueError(f"address {address}: missing port in address")
     if not port.isdigit():
         raise ValueError(f"address {address}: invalid port")
-    # SRV records end their names with a dot, which neither /etc/hosts nor certificates know.
-    return Target(endpoint, host.strip("[]").removesuffix(".") or "127.0.0.1", int(port), "", tls)
+    return Target(endpoint, host.strip("[]") or "127.0.0.1", int(port), "", tls)
 
 
 def uses_tls(first: str, configured: bool) -> bool:

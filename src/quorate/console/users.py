@@ -75,10 +75,7 @@ async def readable(client: Client, access: Access) -> Ranges:
 def _certified(access: Access) -> str:
     """Return the name in our certificate, which is a user's where members run with --client-cert-auth; "" for none."""
     shown = Validity.of_file(access.tls.cert_file) if access.tls is not None else None
-    if shown is None:
-        return ""
-    names = [str(each.value) for each in shown.chain[0].subject if each.rfc4514_attribute_name == "CN"]
-    return names[-1] if names else ""
+    return shown.chain[0].identity.common_name if shown is not None else ""
 
 
 def _as_json(permission: Permission) -> dict[str, str]:

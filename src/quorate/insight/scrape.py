@@ -7,15 +7,15 @@ import email.utils
 import ssl
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING
 
 from quorate.client.target import Target, TlsOptions
+from quorate.tls import TlsError
 
 if TYPE_CHECKING:
-    from cryptography.x509 import Certificate
+    from quorate.tls.certificate import Certificate
 
 WORD_S = 1.0  # within which a process that does not hang says something
 FOUND_S = 2.0  # the same with TLS
@@ -33,40 +33,42 @@ class Validity:
     @classmethod
     def of(cls, *chain: Certificate) -> Validity:
         """Return that of a certificate and what is shown with it. A root there counts for nobody."""
-        first = min([chain[0], *_without_roots(chain[1:])], key=lambda each: each.not_valid_after_utc)
-        name = "" if first is chain[0] else first.subject.rfc4514_string()
-        return cls(first.not_valid_before_utc, first.not_valid_after_utc, name, chain)
+        first = min([chain[0], *_without_roots(chain[1:])], key=lambda each: each.not_after)
+        name = "" if first is chain[0] else first.subject_text()
+        return cls(first.not_before, first.not_after, name, chain)
 
     @classmethod
     def of_der(cls, chain: Sequence[bytes]) -> Validity | None:
+        """Return that of the certificates that a server has sent; None if there are none, or if one is malformed."""
         if not chain:
             return None
-        from cryptography import x509
+        from quorate.tls.certificate import Certificate
 
-        return cls.of(*[x509.load_der_x509_certificate(each) for each in chain])
+        try:
+            return cls.of(*map(Certificate, chain))
+        except TlsError:
+            return None
 
     @classmethod
     def of_file(cls, path: str) -> Validity | None:
         """Return that of a file's certificates; None when they cannot be read."""
-        from cryptography import x509
-
-        try:
-            with open(path, "rb") as file:
-                return cls.of(*x509.load_pem_x509_certificates(file.read()))
-        except (OSError, ValueError):
-            return None
+        chain = _certificates_in(path)
+        return cls.of(*chain) if chain else None
 
     def is_for_clients(self) -> bool:
-        """Tell whether who has the certificate may come with it as a client; each authority may restrict that, too."""
-        from cryptography import x509
-        from cryptography.x509.oid import ExtendedKeyUsageOID
+        """Tell whether the certificate and its CAs allow client authentication."""
+        from quorate.tls.certificate import CLIENT_AUTH
 
-        uses = {ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE}
-        for each in self.chain:
-            with suppress(x509.ExtensionNotFound):
-                if uses.isdisjoint(each.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value):
-                    return False
-        return True
+        return all(each.allows(CLIENT_AUTH) for each in self.chain)
+
+
+def _certificates_in(path: str) -> list[Certificate]:
+    from quorate.tls.pem import certificates_in, read_file
+
+    try:
+        return certificates_in(read_file(path))
+    except (OSError, TlsError):
+        return []
 
 
 def _without_roots(chain: Sequence[Certificate]) -> list[Certificate]:
@@ -79,30 +81,18 @@ def authorities(path: str, shown: Sequence[Validity | None]) -> dict[str, Validi
     The file may have others, that nobody needs any more or yet. Where none has signed, as behind an intermediate one
     that is not shown, the only one counts.
     """
-    from cryptography import x509
+    from quorate.tls.signature import signature_problem
 
-    try:
-        with open(path, "rb") as file:
-            known = x509.load_pem_x509_certificates(file.read())
-    except (OSError, ValueError):
-        return {}
+    known = _certificates_in(path)
     chains = [each.chain for each in shown if each is not None and each.chain]
     signed = [one for chain in chains for one in (chain[0], *_without_roots(chain[1:]))]
     leaves = [chain[0] for chain in chains]
-    known = sorted([each for each in known if each not in leaves], key=lambda each: each.not_valid_after_utc)
-    needed = [one for below in signed for one in [each for each in known if _has_signed(each, below)][-1:]]
+    known = sorted([each for each in known if each not in leaves], key=lambda each: each.not_after)
+    needed = []
+    for below in signed:
+        needed += [each for each in known if each.subject == below.issuer and not signature_problem(below, each)][-1:]
     needed = needed or (known if len(known) == 1 else [])
-    return {each.subject.rfc4514_string(): Validity.of(each) for each in sorted(needed, key=known.index, reverse=True)}
-
-
-def _has_signed(authority: Certificate, certificate: Certificate) -> bool:
-    from cryptography.exceptions import InvalidSignature
-
-    try:
-        certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
-        return False
-    return True
+    return {each.subject_text(): Validity.of(each) for each in sorted(needed, key=known.index, reverse=True)}
 
 
 @dataclass(frozen=True)
@@ -142,8 +132,11 @@ async def _connect(
 def _shown(writer: asyncio.StreamWriter) -> list[bytes]:
     """Return the certificates that the other side has shown, verified or not; none without TLS."""
     session = writer.get_extra_info("ssl_object")
-    chain = session._sslobj.get_unverified_chain() if session is not None else None  # public from Python 3.13 on
-    return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain or ()]
+    if session is None:
+        return []
+    from quorate.tls.client import sent_certificates
+
+    return sent_certificates(session)
 
 
 async def takes_connections(target: Target) -> bool:
@@ -195,7 +188,7 @@ async def _knock(target: Target) -> Door:
         context = TlsOptions(skip_verify=True).context()
         context.set_alpn_protocols(["http/1.1"])
         async with asyncio.timeout(FOUND_S):
-            reader, writer = await _connect(target, context, target.host or "localhost")
+            reader, writer = await _connect(target, context, target.tls_name)
             shown = _shown(writer)
             writer.write(b"GET /version HTTP/1.0\r\n\r\n")
             return Door(Validity.of_der(shown), bool(await reader.read(1)))
@@ -212,7 +205,7 @@ async def scrape(target: Target, tls: TlsOptions | None, path: str = "/metrics")
     if target.tls:
         context = (tls or TlsOptions()).context()
         context.set_alpn_protocols(["http/1.1"])
-    name = ((tls and tls.server_name) or target.host or "localhost") if target.tls else None
+    name = ((tls and tls.server_name) or target.tls_name) if target.tls else None
     reader, writer = await _connect(target, context, name)
     try:
         # By HTTP/1.0 the body comes as it is, and ends with the connection.

@@ -12,12 +12,12 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
+from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Final
 
 from quorate.addresses import parse_address
 from quorate.names import LookupFailedError, Names, lookup_failed
-from quorate.runtime.tls.identity import name_matches_reverse
 
 Outcome = list[str] | Exception
 _HOST_NOT_FOUND: Final = 1  # values of h_errno
@@ -104,3 +104,12 @@ async def leads_to(aio: asyncio.AbstractEventLoop, host: str, names: list[str]) 
         except LookupFailedError as error:
             problem = problem or str(error)
     return False, problem
+
+
+def name_matches_reverse(names: Sequence[str], found: Sequence[str]) -> bool:
+    """Tell whether a PTR record's name is among a certificate's names; "*.x" stands for all that ends in ".x"."""
+    for each in found:
+        name = each.removesuffix(".")
+        if any(name == one or (one.startswith("*.") and name.endswith(one[1:])) for one in names):
+            return True
+    return False

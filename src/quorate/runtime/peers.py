@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.errors import reason_of
 from quorate.http_proxy import Proxy, proxy_for
@@ -18,12 +18,14 @@ from quorate.ports import Log
 from quorate.runtime.links import Hub, Link
 from quorate.runtime.lookups import Lookups
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.tls.contexts import ClientContext
 from quorate.runtime.tls.pipe import ClientPipe
 from quorate.sched.limits import Limits
 from quorate.sched.scheduler import CONSENSUS
 from quorate.units import SECOND
 from quorate.urls import Url, parse_url
+
+if TYPE_CHECKING:
+    from quorate.runtime.tls.contexts import ClientContext
 
 DIAL_S: Final = 1.0
 
@@ -31,7 +33,9 @@ DIAL_S: Final = 1.0
 class PeerDialer(Dialer):
     """Connects to other members."""
 
-    def __init__(self, loop: UvLoop, log: Log, election_ns: int, tls: ClientContext, local_address: str = "") -> None:
+    def __init__(
+        self, loop: UvLoop, log: Log, election_ns: int, tls: Callable[[], ClientContext], local_address: str = ""
+    ) -> None:
         """`local_address`: where connections come from; empty: what the system chooses."""
         self._loop = loop
         self._tls = tls
@@ -71,7 +75,9 @@ class PeerDialer(Dialer):
         host, port = (url.host, "0") if url.is_unix else url.host_port()
         pipe: ClientPipe | None = None
         if url.is_secure:
-            pipe = ClientPipe(self._loop, link, self._tls, host, self._hub.eager)
+            pipe = ClientPipe(
+                self._loop, link, self._tls(), host.partition(":")[0] if url.is_unix else host, self._hub.eager
+            )
         protocol = link if pipe is None else pipe
         if url.is_unix:
             await self._loop.aio.create_unix_connection(lambda: protocol, url.host)

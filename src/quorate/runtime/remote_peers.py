@@ -6,19 +6,22 @@ import http.client
 import socket
 import ssl
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.http_proxy import proxy_for
 from quorate.names import LookupFailedError, Names, dial_error, lookup_failed
 from quorate.ports import Log
-from quorate.runtime.tls.contexts import ClientContext
-from quorate.runtime.tls.files import TlsError
 from quorate.server.join import Answer, PeerProbe
 from quorate.server.sameurls import Resolve, ResolveError
+from quorate.tls import TlsError
 from quorate.tls_words import in_go_words
 from quorate.units import SECOND
 from quorate.urls import UrlError, parse_url, split_host_port
+
+if TYPE_CHECKING:
+    from quorate.runtime.tls.contexts import ClientContext
 
 MAX_ANSWER_BYTES: Final = 16 << 20
 THREADS_MAX: Final = 16
@@ -29,7 +32,7 @@ _NETUTIL: Final = "netutil/netutil.go"
 class RemotePeers(PeerProbe):
     """The other members, before this one has started."""
 
-    def __init__(self, log: Log, tls: ClientContext, local_address: str = "") -> None:
+    def __init__(self, log: Log, tls: Callable[[], ClientContext], local_address: str = "") -> None:
         self._log = log
         self._tls = tls
         self._from = (local_address, 0) if local_address else None
@@ -98,15 +101,12 @@ class RemotePeers(PeerProbe):
         return self._failures[url]
 
     def _secure(self, connection: http.client.HTTPConnection) -> None:
-        """Connect, and shake hands. Raises OSError, TlsError when the other side is none of ours."""
-        context = self._tls.context()
+        """Connect and verify the server. Raises OSError or TlsError."""
+        tls = self._tls()
+        context = tls.blocking()
         if connection.sock is None:
             connection.connect()
-        secured = context.wrap_socket(connection.sock, server_hostname=self._tls.server_name(connection.host))
-        connection.sock = secured
-        problem = self._tls.refusal(secured.getpeercert(True))
-        if problem:
-            raise TlsError(problem)
+        connection.sock = context.wrap_socket(connection.sock, server_hostname=tls.server_name(connection.host))
 
 
 def _in_go_words(address: str, error: Exception) -> str:

@@ -6,18 +6,20 @@ etcd, which finds a bad client certificate only when it is ready to serve, all f
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.ports import Disk, Log
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.ciphers import check_http2, check_names
-from quorate.runtime.tls.contexts import ClientContext, ServerContext
-from quorate.runtime.tls.files import TlsError
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.serve import ON_CLIENTS, ON_PEERS, TlsGate
 from quorate.server.bootlog import StartError
+from quorate.tls import TlsError
 from quorate.urls import Url
+
+if TYPE_CHECKING:
+    from quorate.runtime.tls.contexts import ClientContext, ServerContext
 
 _EMBED: Final = "embed/etcd.go"
 _CONFIG: Final = "embed/config.go"
@@ -34,15 +36,28 @@ class Security:
     """The TLS of one member."""
 
     def __init__(self, settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log) -> None:
-        self.dialing: ClientContext
-        """For connections to other members, from `prepare_peers` on."""
-
         self._settings = settings
         self._loop = loop
         self._disk = disk
         self._log = log
+        self._dialing: ClientContext | None = None
         self._peers: ServerContext | None = None
         self._clients: ServerContext | None = None
+
+    # The TLS libraries are imported on first use, so that a member without TLS saves their memory and start-up time.
+
+    def dialing(self) -> ClientContext:
+        """Return the context for connections to other members, after `prepare_peers`. Raises StartError or TlsError."""
+        from quorate.runtime.tls.contexts import ClientContext
+
+        if self._dialing is None:
+            self._dialing = ClientContext(self._settings.peer_tls, self._log)
+        return self._dialing
+
+    def _serving(self, info: TlsInfo) -> ServerContext:
+        from quorate.runtime.tls.contexts import ServerContext
+
+        return ServerContext(info, self._log)
 
     def prepare_peers(self) -> None:
         """Look at everything for other members, make what is to be made, and warn. Raises StartError."""
@@ -65,13 +80,14 @@ class Security:
                 if url.is_secure and info.empty:
                     raise StartError(f"cannot listen on TLS for {url.host}: KeyFile and CertFile are not presented")
                 if url.is_secure and self._peers is None:
-                    self._peers = ServerContext(info, log)
+                    self._peers = self._serving(info)
         except (TlsError, StartError) as error:
             problem = str(error)
             log.error(_EMBED, "creating peer listener failed", error=problem)  # noqa: TRY400
             raise StartError(problem) from None
         try:
-            self.dialing = ClientContext(info, log)
+            if not info.empty or info.trusted_ca_file:
+                self.dialing()
         except TlsError as error:
             raise StartError(str(error)) from None
 
@@ -106,7 +122,7 @@ class Security:
         if any(url.is_secure for url in (*urls, *settings.listen_metrics_urls)):
             try:
                 check_http2(info.cipher_suites, info.min_version)
-                self._clients = ServerContext(info, log)
+                self._clients = self._serving(info)
             except (TlsError, StartError) as error:
                 if any(url.is_secure for url in urls):
                     raise _named("listener failed", error) from None

@@ -68,47 +68,28 @@ def tls_options(flags: FlagSet, side: str = "") -> tuple[TlsOptions, bool]:
     for file in (cacert, cert, key):
         if file and not os.path.exists(file):
             raise ExitError(BAD_ARGS, f"open {file}: no such file or directory")
-    if cacert:
-        _check_authority(cacert)
-    if cert:
-        _check_pair(cert, key)
+    if cacert or cert:
+        _check_files(cacert, cert, key)
     skip_verify = not side and flags.on("insecure-skip-tls-verify")
     server_name = "" if side or flags.on("insecure-discovery") else flags.text("discovery-srv")
     configured = any(files) or skip_verify or not flags.on(f"{side}insecure-transport")
     return TlsOptions(cacert, cert, key, skip_verify, server_name), configured
 
 
-def _check_authority(path: str) -> None:
-    """Refuse a file without certificates, which etcd takes no further than its first PEM block."""
-    import ssl
+def _check_files(cacert: str, cert: str, key: str) -> None:
+    """Refuse a CA file without certificates, and a certificate without its key, in Go's words."""
+    from quorate.tls import TlsError
+    from quorate.tls.pem import KeyPair, certificates_in, read_file
 
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(path)
-    except ssl.SSLError as error:
-        raise ExitError(BAD_ARGS, f"no certificates in {path} ({(error.reason or str(error)).lower()})") from None
-    except OSError as error:
-        raise ExitError(BAD_ARGS, path_error("open", path, error)) from None
-
-
-def _check_pair(cert: str, key: str) -> None:
-    """Refuse files that are no certificate with its key, in Go's words."""
-    import ssl
-
-    try:
-        with open(cert, "rb") as cert_file, open(key, "rb") as key_file:
-            pair = cert_file.read(), key_file.read()
+        if cacert and not certificates_in(read_file(cacert)):
+            raise TlsError(f"no certificates in {cacert}")
+        if cert:
+            KeyPair(read_file(cert), read_file(key))
     except OSError as error:
         raise ExitError(BAD_ARGS, path_error("open", "", error)) from None
-    try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(cert, key, password="")
-    except (OSError, ValueError) as error:
-        from quorate.runtime.tls.files import TlsError, check_pair
-
-        try:
-            check_pair(*pair)
-        except TlsError as problem:
-            raise ExitError(BAD_ARGS, str(problem)) from None
-        raise ExitError(BAD_ARGS, f"tls: {error}") from None
+    except TlsError as error:
+        raise ExitError(BAD_ARGS, str(error)) from None
 
 
 def credentials(flags: FlagSet, side: str = "") -> tuple[str, str]:

@@ -7,10 +7,10 @@ Source: etcd's server/etcdmain/util.go, client/pkg/transport/tls.go.
 from __future__ import annotations
 
 import socket
-import ssl
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.client.target import TlsOptions
 from quorate.names import CLIENTS, LookupFailedError, Names, Service, service_of
 from quorate.ports import Log
 
@@ -68,7 +68,7 @@ def _validate(found: Found, domain: str, ca_file: str) -> str:
     if not found.url.startswith("https://"):
         return f'"{found.url}" is insecure'
     try:
-        context = ssl.create_default_context(cafile=ca_file or None)
+        context = TlsOptions(ca_file).context()
         address = (Names().address(found.service.target), found.service.port)
         with (
             socket.create_connection(address, _DIAL_S) as plain,

@@ -19,9 +19,9 @@ from quorate.runtime.disk import OsDisk
 from quorate.runtime.log import ZapLog
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.process import announce, raise_descriptor_limit
-from quorate.runtime.tls.files import TlsError
 from quorate.runtime.tls.info import TlsInfo
 from quorate.server.bootlog import StartError
+from quorate.tls import TlsError
 from quorate.urls import parse_url
 
 _CALLER: Final = "etcdmain/grpc_proxy.go"

@@ -6,9 +6,7 @@ suites are fixed. Source: etcd's client/pkg/tlsutil/cipher_suites.go, Go's crypt
 
 from __future__ import annotations
 
-import ssl
 from collections.abc import Sequence
-from functools import cache
 from typing import Final
 
 from quorate.gotext import quote
@@ -71,23 +69,6 @@ def check_http2(suites: Sequence[str], min_version: str) -> None:
         )
 
 
-@cache
-def _known() -> frozenset[str]:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.set_ciphers("ALL:@SECLEVEL=0")
-    return frozenset(str(each["name"]) for each in context.get_ciphers())
-
-
-def restrict(context: ssl.SSLContext, suites: Sequence[str]) -> None:
-    """Let a context speak TLS 1.2 with these suites only; those that this OpenSSL lacks are left out.
-
-    With none left TLS 1.2 is off. An empty list means Go's default.
-    """
-    if not suites:
-        context.set_ciphers(GO_DEFAULT + _LEVEL)
-        return
-    wanted = [NAMES[suite] for suite in suites if suite in NAMES and NAMES[suite] in _known()]
-    if wanted:
-        context.set_ciphers(":".join(wanted) + _LEVEL)
-    else:
-        context.minimum_version = ssl.TLSVersion.TLSv1_3
+def openssl_list(suites: Sequence[str]) -> str:
+    """Return OpenSSL's cipher list for TLS 1.2; no suites means Go's default. OpenSSL skips names that it lacks."""
+    return (":".join(NAMES.get(suite, "") for suite in suites) if suites else GO_DEFAULT) + _LEVEL

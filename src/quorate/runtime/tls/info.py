@@ -5,14 +5,17 @@ Source: etcd's client/pkg/transport/listener.go (TLSInfo); `describe` is its Str
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import TYPE_CHECKING
 
 from quorate.gotext import quote_all
-from quorate.runtime.tls.identity import Identity
 from quorate.server.bootlog import StartError
+from quorate.tls import VerificationError
 
-_NOT_ALLOWED: Final = "client certificate authentication failed"
+if TYPE_CHECKING:
+    from quorate.tls.identity import Identity
+    from quorate.tls.pem import KeyPair
 
 
 @dataclass
@@ -40,6 +43,14 @@ class TlsInfo:
     self_signed: bool = False
     """The certificate is our own making (auto TLS), and so are the other members': theirs are not verified."""
 
+    renew: Callable[[KeyPair], bool] | None = field(default=None, compare=False, repr=False)
+    """With auto TLS: replaces an expired certificate in `cert_file`, and returns whether that worked."""
+
+    @property
+    def verifies_clients(self) -> bool:
+        """Tell whether clients must present a valid certificate."""
+        return bool(self.trusted_ca_file) or self.client_cert_auth
+
     @property
     def empty(self) -> bool:
         """Tell whether there is no certificate."""
@@ -53,13 +64,11 @@ class TlsInfo:
             f"client-cert-auth = {str(self.client_cert_auth).lower()}, crl-file = {self.crl_file}"
         )
 
-    def refusal(self, identity: Identity) -> str:
-        """Return why the names of a certificate are not welcome, whoever dialed; empty when they are."""
-        if self.allowed_cns and identity.common_name not in self.allowed_cns:
-            return _NOT_ALLOWED
-        if self.allowed_hostnames and not any(identity.is_for(host) for host in self.allowed_hostnames):
-            return _NOT_ALLOWED
-        return ""
+    def check_allowed(self, identity: Identity) -> None:
+        """Apply the allowed names, as etcd does both to clients and to the servers that it dials."""
+        wrong_cn = self.allowed_cns and identity.common_name not in self.allowed_cns
+        if wrong_cn or (self.allowed_hostnames and not any(identity.is_for(host) for host in self.allowed_hostnames)):
+            raise VerificationError("client certificate authentication failed")
 
     def check(self) -> None:
         """Refuse what cannot go together. Raises StartError with etcd's texts; files are not looked at."""

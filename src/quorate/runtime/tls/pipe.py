@@ -1,6 +1,6 @@
 """TLS between a socket and its link: `TlsPipe` is the protocol of the socket and the transport of the link.
 
-It drives an `SSLObject` over memory buffers: what has come is decrypted and handed on at once, and a turn's output is
+It drives a `Session` over memory buffers: what has come is decrypted and handed on at once, and a turn's output is
 encrypted and written once. OpenSSL gets one record at a time, for it works through any number of those that bring no
 data, such as key updates, before it returns. asyncio's (uvloop's) own TLS carries puts and ranges as fast and shakes
 hands a little slower, but it tells nobody why a handshake failed and from whom it came, takes one context for a
@@ -14,19 +14,21 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-import ssl
 from collections.abc import Callable
-from typing import Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from quorate import tls_words
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.tls.contexts import ClientContext
-from quorate.runtime.tls.files import TlsError
+from quorate.tls import TlsError, VerificationError
+
+if TYPE_CHECKING:
+    from quorate.runtime.tls.contexts import ClientContext
+    from quorate.runtime.tls.engine import Session
 
 HANDSHAKE_S: Final = 10.0
-RECORD_BYTES: Final = 16 << 10  # the most that one record carries
 RECORD_HEAD_BYTES: Final = 5  # type, version, length
 USELESS_RECORDS: Final = 16  # so many in a row may bring no data (Go: maxUselessRecords)
+HANDSHAKE_RECORDS_MAX: Final = 1024  # a chain of 100 KB in fragments of 512 bytes takes 200
 CHUNK_BYTES: Final = 64 << 10  # of output at a time: a memory buffer stays as large as it ever was
 _HANDSHAKE_RECORD: Final = 0x16
 _INTERNAL_ERROR: Final = b"\x15\x03\x01\x00\x02\x02\x50"
@@ -42,7 +44,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
 
     def __init__(self, loop: UvLoop, make: Callable[[], asyncio.Protocol], eager: bool) -> None:
         super().__init__()
-        self.tls: ssl.SSLObject | None = None
+        self.tls: Session | None = None
         self.common_name: str | None = None
         """Of the verified certificate of whoever is at the other end."""
 
@@ -51,20 +53,22 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._eager = eager
         self._raw: asyncio.Transport | None = None
         self._inner: asyncio.Protocol | None = None
-        self._in = ssl.MemoryBIO()
-        self._out = ssl.MemoryBIO()
         self._state = _SHAKING
         self._timer: asyncio.TimerHandle | None = None
-        # What has come since the connection is open
         self._rest = b""  # not yet given to OpenSSL
         self._left = 0  # to come of the record under way
         self._useless = 0
+        self._handshake_records = 0
         self._paused = False
 
     # What the two roles do their own way
 
-    def begin(self, first: bytes) -> ssl.SSLObject:
-        """Return the SSL object for the handshake that these bytes begin. Raises TlsError."""
+    def begin(self, first: bytes) -> Session:
+        """Return the session for the handshake that these bytes begin. Raises TlsError."""
+        raise NotImplementedError
+
+    def verify(self, session: Session) -> None:
+        """Verify the peer's certificates. Raises VerificationError."""
         raise NotImplementedError
 
     def shaken(self) -> None:
@@ -101,10 +105,10 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
                     self._send_raw(_INTERNAL_ERROR)
                     self.refuse(str(error))
                     return
-            self._in.write(data)
+            self._rest += data
             self.shake()
         elif self._state == _CHECKING:
-            self._in.write(data)
+            self._rest += data
 
     def eof_received(self) -> bool:
         if self._state == _OPEN and self._inner is not None:
@@ -134,19 +138,38 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
     def shake(self) -> None:
         if self._state != _SHAKING:
             return
-        assert self.tls is not None
+        session = self.tls
+        assert session is not None
         try:
-            self.tls.do_handshake()
-        except ssl.SSLWantReadError:
-            self._send()
+            complete = self._feed_handshake(session)
+            if complete:
+                self.verify(session)
+        except TlsError as error:
+            self._send_raw(session.rejection(error.alert) if isinstance(error, VerificationError) else session.output())
+            self.refuse(str(error))
             return
-        except (ssl.SSLError, OSError, ValueError) as error:
-            self._send()
-            self.refuse(tls_words.in_go_words(error))
-            return
-        self._send()
-        self._state = _CHECKING
-        self.shaken()
+        self._send_raw(session.output())
+        if complete:
+            self._state = _CHECKING
+            self.shaken()
+
+    def _feed_handshake(self, session: Session) -> bool:
+        """Continue the handshake, one record at a time so that none after it is consumed; return whether it is done."""
+        data, at, left = self._rest, 0, self._left
+        complete = not data and session.handshake()  # a client speaks first
+        while not complete and len(data) - at >= (1 if left else RECORD_HEAD_BYTES):
+            if left == 0:
+                left = RECORD_HEAD_BYTES + (data[at + 3] << 8 | data[at + 4])
+                self._handshake_records += 1
+                if self._handshake_records > HANDSHAKE_RECORDS_MAX:
+                    raise TlsError("tls: too many handshake records")
+            piece = data[at : at + left]
+            session.feed(piece)
+            at += len(piece)
+            left -= len(piece)
+            complete = session.handshake()
+        self._rest, self._left = data[at:], left
+        return complete
 
     def _late(self) -> None:
         self._timer = None
@@ -161,8 +184,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._disarm()
         self._inner = self._make()
         self._inner.connection_made(self)
-        if self._in.pending:
-            self._take(self._in.read())
+        self._take(b"")
 
     def step_aside(self, first: bytes) -> None:
         """Give the link the socket itself, and what has come."""
@@ -199,6 +221,8 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         if self._rest:
             data = self._rest + data
             self._rest = b""
+        tls = self.tls
+        assert tls is not None
         left = self._left
         size = len(data)
         at = 0
@@ -208,32 +232,31 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
                     break
                 left = RECORD_HEAD_BYTES + (data[at + 3] << 8 | data[at + 4])
             piece = data[at : at + left]
-            self._in.write(piece)
+            tls.feed(piece)
             at += len(piece)
             left -= len(piece)
             if left == 0:
-                self._read()
+                self._read(tls)
         self._left = left
         if at < size:
             self._rest = data[at:]
 
-    def _read(self) -> None:
+    def _read(self, tls: Session) -> None:
         """Hand on what a whole record brings."""
-        tls, inner = self.tls, self._inner
-        assert tls is not None
+        inner = self._inner
         if inner is None:
             return
         try:
-            data = tls.read(RECORD_BYTES)
-        except ssl.SSLWantReadError:
+            data = tls.read()
+        except TlsError:
+            self._break()
+            return
+        if data is None:
             self._useless += 1
             if self._useless > USELESS_RECORDS:
                 self._break()
             else:
-                self._send()  # an answer to a key update
-            return
-        except (ssl.SSLError, OSError):
-            self._break()
+                self._send_raw(tls.output())  # an answer to a key update
             return
         self._useless = 0
         if data:
@@ -245,13 +268,9 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._state = _CLOSED
         self.abort()
 
-    def _send(self) -> None:
-        if self._out.pending:
-            self._send_raw(self._out.read())
-
     def _send_raw(self, data: bytes) -> None:
         raw = self._raw
-        if raw is not None and not raw.is_closing():
+        if data and raw is not None and not raw.is_closing():
             if self._eager and raw.get_write_buffer_size() == 0:
                 data = write_now(raw, data)
             if data:
@@ -264,17 +283,13 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         if self._state != _OPEN or tls is None:
             return
         try:
-            if len(data) <= CHUNK_BYTES:
-                sent = tls.write(data)
-                if sent == len(data):
-                    self._send_raw(self._out.read())
-                    return
+            if 0 < len(data) <= CHUNK_BYTES:
+                self._send_raw(tls.encrypt(data))
+                return
             view = memoryview(data)
-            sent = 0 if len(data) > CHUNK_BYTES else sent
-            while sent < len(data):
-                sent += tls.write(view[sent : sent + CHUNK_BYTES])
-                self._send_raw(self._out.read())
-        except (ssl.SSLError, OSError):
+            for at in range(0, len(data), CHUNK_BYTES):
+                self._send_raw(tls.encrypt(view[at : at + CHUNK_BYTES]))
+        except TlsError:
             self.abort()
 
     def get_extra_info(self, name: str, default: object = None) -> object:
@@ -331,11 +346,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
     def _goodbye(self) -> None:
         if self._state == _OPEN and self.tls is not None:
             self._state = _CLOSED
-            try:
-                self.tls.unwrap()
-            except (ssl.SSLError, OSError, ValueError):
-                pass  # it wants the peer's goodbye, which we do not wait for
-            self._send()
+            self._send_raw(self.tls.close())
 
     def abort(self) -> None:
         if self._raw is not None:
@@ -361,22 +372,17 @@ class ClientPipe(TlsPipe):
         super().__init__(loop, lambda: inner, eager)
         self.opened: asyncio.Future[None] = loop.aio.create_future()
         self._settings = settings
-        self._context = settings.context()
+        self._engine = settings.engine()
         self._server_name = settings.server_name(host)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self.tls = self._context.wrap_bio(self._in, self._out, server_hostname=self._server_name)
+        self.tls = self._engine.session(self._server_name)
         self.shake()
 
-    def shaken(self) -> None:
-        """Look at the server's certificate."""
-        assert self.tls is not None
-        problem = self._settings.refusal(self.tls.getpeercert(True))
-        if problem:
-            self.refuse(problem)
-        else:
-            self.open()
+    def verify(self, session: Session) -> None:
+        """Verify the server's certificates."""
+        self._settings.verify(session, self._server_name)
 
     def open(self) -> None:
         """Let whoever dials go on."""

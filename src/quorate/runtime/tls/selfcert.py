@@ -6,6 +6,7 @@ import os
 import secrets
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Final
 
 from cryptography import x509
@@ -14,11 +15,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from quorate.addresses import parse_address
 from quorate.ports import Disk, Log
-from quorate.runtime.tls.identity import parse_address
 from quorate.runtime.tls.info import TlsInfo
 from quorate.server.bootfiles import touch_directory
 from quorate.server.bootlog import StartError
+from quorate.tls.pem import KeyPair, PrivateKey
 from quorate.urls import Url, UrlError, split_host_port
 
 _CALLER: Final = "transport/listener.go"
@@ -34,19 +36,41 @@ def self_signed(disk: Disk, log: Log, directory: str, urls: Sequence[Url], years
     cert, key = (os.path.abspath(os.path.join(directory, name)) for name in ("cert.pem", "key.pem"))
     if not (os.path.exists(cert) and os.path.exists(key)):
         try:
-            _make(log, cert, key, urls, years)
+            private = ec.generate_private_key(ec.SECP521R1())
+            _write(cert, _issue(log, private, urls, years), 0o666)
+            log.info(_CALLER, "created cert file", path=cert)
+            _write(key, private.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()), 0o600)
+            log.info(_CALLER, "created key file", path=key)
         except (OSError, ValueError, OverflowError) as error:
             log.warn(_CALLER, "cannot generate x509 certificate", error=str(error))
             raise StartError(str(error)) from None
-    return TlsInfo(cert, key, cert, key, self_signed=True)
+    return TlsInfo(cert, key, cert, key, self_signed=True, renew=partial(_renew, log, cert, urls, years))
 
 
-def _make(log: Log, cert: str, key: str, urls: Sequence[Url], years: int) -> None:
+def _renew(log: Log, cert: str, urls: Sequence[Url], years: int, expired: KeyPair) -> bool:
+    """Replace an expired certificate. The key stays, so that one atomic rename is enough."""
+    try:
+        _write(cert, _issue(log, expired.key, urls, years), 0o666)
+    except (OSError, ValueError, OverflowError) as error:
+        log.warn(_CALLER, "cannot generate x509 certificate", error=str(error))
+        return False
+    log.info(_CALLER, "renewed expired automatic certificate", path=cert)
+    return True
+
+
+def _write(path: str, content: bytes, mode: int) -> None:
+    with open(os.open(f"{path}.tmp", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    os.replace(f"{path}.tmp", path)
+
+
+def _issue(log: Log, private: PrivateKey, urls: Sequence[Url], years: int) -> bytes:
     now = datetime.now(UTC)
     until = now + timedelta(days=365 * years)
     fields = {"certificate-validity-bound-not-after": until.isoformat(timespec="milliseconds").replace("+00:00", "Z")}
     log.warn(_CALLER, "automatically generate certificates", **fields)
-    private = ec.generate_private_key(ec.SECP521R1())
     name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "etcd")])
     usage = x509.KeyUsage(
         digital_signature=True,
@@ -75,13 +99,7 @@ def _make(log: Log, cert: str, key: str, urls: Sequence[Url], years: int) -> Non
     names = list(dict.fromkeys(_san(url) for url in urls))
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
-    made = builder.sign(private, hashes.SHA512())
-    with open(cert, "wb") as file:
-        file.write(made.public_bytes(Encoding.PEM))
-    log.info(_CALLER, "created cert file", path=cert)
-    with open(os.open(key, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "wb") as file:
-        file.write(private.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()))
-    log.info(_CALLER, "created key file", path=key)
+    return builder.sign(private, hashes.SHA512()).public_bytes(Encoding.PEM)
 
 
 def _san(url: Url) -> x509.GeneralName:

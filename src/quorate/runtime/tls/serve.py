@@ -1,7 +1,7 @@
 """The TLS of a listener: handshakes, who may come in, and what the log says of those who may not.
 
-    handshake -> --*-allowed-cn / --*-allowed-hostname -> the certificate names the address it comes from (members and
-    metrics) -> revocation list -> the link is made
+    handshake -> chain -> --*-allowed-cn / --*-allowed-hostname -> the certificate names the address it comes from
+    (members and metrics) -> revocation list -> the link is made
 
 Source: etcd's client/pkg/transport/listener_tls.go and server/embed/config_logging.go.
 """
@@ -9,23 +9,26 @@ Source: etcd's client/pkg/transport/listener_tls.go and server/embed/config_logg
 from __future__ import annotations
 
 import asyncio
-import ssl
 from collections import deque
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate import tls_words
+from quorate.gotext import quote, quote_all
 from quorate.ports import Log
 from quorate.runtime.lookups import leads_to
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import address_text, host_text
-from quorate.runtime.tls.contexts import ServerContext
-from quorate.runtime.tls.files import TlsError
 from quorate.runtime.tls.hello import KEPT_BYTES, asked_name
-from quorate.runtime.tls.identity import Identity, identify, serial_hex
 from quorate.runtime.tls.pipe import TlsPipe
 from quorate.sched.limits import CLIENT_SLICE_NS
 from quorate.sched.scheduler import CLIENT
+
+if TYPE_CHECKING:
+    from quorate.runtime.tls.contexts import ServerContext
+    from quorate.runtime.tls.engine import Session
+    from quorate.tls.identity import Identity
+    from quorate.tls.verify import Chain
 
 ON_CLIENTS: Final = "rejected connection on client endpoint"
 ON_PEERS: Final = "rejected connection on peer endpoint"
@@ -92,10 +95,6 @@ class TlsGate:
 
     def check(self, pipe: ServerPipe, identity: Identity) -> None:
         """Open the pipe or refuse it, now or after a look-up of names."""
-        problem = self.context.info.refusal(identity)
-        if problem:
-            pipe.refuse(problem)
-            return
         if not self.check_address or not (identity.addresses or identity.dns_names):
             self._check_revoked(pipe)
             return
@@ -115,30 +114,24 @@ class TlsGate:
         if pipe not in self.waiting:
             return
         if not found:
-            pipe.refuse(identity.not_among(host, problem))
+            text = f"tls: {quote(host)} does not match any of DNSNames {quote_all(identity.dns_names)}"
+            pipe.refuse(f"{text} ({problem})" if problem else text)
             return
         pipe.resume_reading()
         self._check_revoked(pipe)
 
     def _check_revoked(self, pipe: ServerPipe) -> None:
-        if self.context.info.crl_file:
-            try:
-                revoked = self.context.revoked()
-                serials = [identify(der).serial for der in pipe.chain()]
-            except TlsError as error:
-                pipe.refuse(str(error))
-                return
-            for serial in serials:
-                if serial in revoked:
-                    pipe.refuse(f"transport: certificate serial {serial_hex(serial)} revoked")
-                    return
-        pipe.open()
+        if problem := self.context.revocation(pipe.certificates):
+            pipe.refuse(problem)
+        else:
+            pipe.open()
 
     def rejected(self, pipe: ServerPipe, problem: str) -> None:
         fields: dict[str, object] = {"remote-addr": pipe.remote, "server-name": asked_name(pipe.hello)}
-        if pipe.identity is not None:
-            fields["ip-addresses"] = [str(each) for each in pipe.identity.addresses]
-            fields["dns-names"] = pipe.identity.dns_names
+        if pipe.certificates:
+            identity = pipe.certificates[0].identity
+            fields["ip-addresses"] = [str(each) for each in identity.addresses]
+            fields["dns-names"] = identity.dns_names
         write = self._log.debug if problem == tls_words.EOF else self._log.warn
         write(_CALLER, self._rejected, **fields, error=problem)
 
@@ -149,7 +142,7 @@ class ServerPipe(TlsPipe):
     def __init__(self, gate: TlsGate, make: Callable[[], asyncio.Protocol], eager: bool) -> None:
         super().__init__(gate.loop, make, eager)
         self.gate = gate
-        self.identity: Identity | None = None
+        self.certificates: Chain = []
         self.remote = ""
         self.remote_host = ""
         self.hello = b""
@@ -166,10 +159,10 @@ class ServerPipe(TlsPipe):
         self._local = address_text(transport.get_extra_info("sockname")) or "@"
         self.gate.waiting[self] = None
 
-    def begin(self, first: bytes) -> ssl.SSLObject:
+    def begin(self, first: bytes) -> Session:
         """Take the certificate as it is now."""
         self.hello = first[:KEPT_BYTES]
-        return self.gate.context.context().wrap_bio(self._in, self._out, server_side=True)
+        return self.gate.context.engine().session()
 
     def not_tls(self, first: bytes) -> None:
         """Let it in if the port is for both."""
@@ -189,28 +182,20 @@ class ServerPipe(TlsPipe):
         self._queued = False
         super().shake()
 
+    def verify(self, session: Session) -> None:
+        """Verify the client's certificates, if it was asked for any."""
+        self.certificates = self.gate.context.verify(session)
+        if self.certificates:
+            self.gate.context.info.check_allowed(self.certificates[0].identity)
+
     def shaken(self) -> None:
-        """Look at the client's certificate."""
-        assert self.tls is not None
-        der = self.tls.getpeercert(True)
-        if der is None:
+        """Check the client's address and the revocation list."""
+        if not self.certificates:
             self.open()
             return
-        try:
-            self.identity = identify(der)
-        except TlsError as error:
-            self.refuse(str(error))
-            return
-        self.common_name = self.identity.common_name
-        self.gate.check(self, self.identity)
-
-    def chain(self) -> list[bytes]:
-        """Return the certificates that the client has sent."""
-        assert self.tls is not None
-        inner = getattr(self.tls, "_sslobj", None)
-        sent = inner.get_unverified_chain() if inner is not None else None
-        leaf = self.tls.getpeercert(True)
-        return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in sent] if sent else [leaf] if leaf else []
+        identity = self.certificates[0].identity
+        self.common_name = identity.common_name
+        self.gate.check(self, identity)
 
     def open(self) -> None:
         self.gate.waiting.pop(self, None)

@@ -1,0 +1,215 @@
+"""A member's TLS sessions over memory buffers, on pyOpenSSL. It is imported only by members that use TLS.
+
+Python's `ssl` cannot ask for a client certificate without also verifying it by OpenSSL's rules. Here OpenSSL accepts
+any certificate whose key the peer holds, and the caller verifies it when the handshake is complete. That cannot be done
+in the verification callback, which does not see all certificates of a client.
+
+The last handshake messages are still in the output buffer then. For a peer that is rejected, `Session.rejection`
+discards them and returns the alert that Go would send.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
+from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
+from OpenSSL import SSL, crypto
+
+from quorate import tls_words
+from quorate.addresses import parse_address
+from quorate.runtime.tls.ciphers import openssl_list
+from quorate.runtime.tls.info import TlsInfo
+from quorate.tls import TlsError
+from quorate.tls.pem import KeyPair
+
+RECORD_BYTES: Final = 16 << 10  # the most that one record carries
+TICKET_LIFETIME_S: Final = 300
+_OVERHEAD_BYTES: Final = 1024  # enough for the framing of a few records
+_VERSIONS: Final = {"TLS1.2": SSL.TLS1_2_VERSION, "TLS1.3": SSL.TLS1_3_VERSION}
+_ALERT_RECORD: Final = b"\x15"
+_FATAL: Final = 2
+
+
+class _Observed:
+    """What the callbacks have seen of a handshake. It is separate from the session, to avoid a reference cycle."""
+
+    def __init__(self, label: bytes) -> None:
+        self.label = label  # of the TLS 1.3 secret with which the peer decrypts our next record
+        self.secret = b""
+        self.certificate = False
+
+
+def _accept(connection: SSL.Connection, *_: object) -> bool:
+    connection.get_app_data().certificate = True
+    return True
+
+
+def _keep_secret(connection: SSL.Connection, line: bytes) -> None:
+    observed = connection.get_app_data()
+    if observed is not None and line.startswith(observed.label):
+        observed.secret = line.rpartition(b" ")[2]
+
+
+def _select_protocol(_: SSL.Connection, offered: list[bytes]) -> bytes:
+    for protocol in (b"h2", b"http/1.1"):
+        if protocol in offered:
+            return protocol
+    return SSL.NO_OVERLAPPING_PROTOCOLS  # type: ignore[return-value]
+
+
+def _problem(error: SSL.Error) -> str:
+    """Return an error of OpenSSL in Go's words."""
+    stack = error.args[0] if error.args else None
+    return tls_words.of_reason(stack[-1][2]) if stack and isinstance(stack, list) else tls_words.EOF
+
+
+class Engine:
+    """Creates the sessions of one role, with one key pair."""
+
+    def __init__(self, info: TlsInfo, server: bool, pair: KeyPair | None, files: tuple[str, str]) -> None:
+        """`files` are the paths that the pair was read from. Raises TlsError."""
+        self.context = context = SSL.Context(SSL.TLS_METHOD)
+        self._server = server
+        context.set_options(SSL.OP_NO_RENEGOTIATION | SSL.OP_NO_COMPRESSION | SSL.OP_CIPHER_SERVER_PREFERENCE)
+        context.set_mode(SSL.MODE_RELEASE_BUFFERS)
+        context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
+        context.set_min_proto_version(_VERSIONS.get(info.min_version, SSL.TLS1_2_VERSION))
+        if info.max_version:
+            context.set_max_proto_version(_VERSIONS[info.max_version])
+        try:
+            context.set_cipher_list(openssl_list(info.cipher_suites).encode())
+        except SSL.Error:  # this OpenSSL has none of the suites
+            context.set_min_proto_version(SSL.TLS1_3_VERSION)
+            context.set_cipher_list(openssl_list(()).encode())
+        if pair is not None:
+            try:
+                pair.load(lambda chain, _: context.use_certificate_chain_file(chain), *files)
+                context.use_privatekey(pair.key)
+            except SSL.Error as error:
+                raise TlsError(_problem(error)) from None
+        if server:
+            context.set_alpn_select_callback(_select_protocol)
+            context.set_session_id(b"etcd")
+            context.set_timeout(TICKET_LIFETIME_S)
+        if server and info.verifies_clients:
+            context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, _accept)
+        if not server or info.verifies_clients:
+            context.set_keylog_callback(_keep_secret)
+
+    def session(self, server_name: str = "") -> Session:
+        """Start a session. A client sends `server_name`, unless that is an address."""
+        connection = SSL.Connection(self.context)
+        if self._server:
+            connection.set_accept_state()
+        else:
+            connection.set_connect_state()
+            name = server_name.rstrip(".")  # Go's server refuses a trailing dot
+            if name and parse_address(name) is None:
+                connection.set_tlsext_host_name(name.encode())
+        return Session(connection, self._server)
+
+
+class Session:
+    """One connection's TLS state. Its methods raise TlsError."""
+
+    def __init__(self, connection: SSL.Connection, server: bool) -> None:
+        self._connection = connection
+        self._server = server
+        self._observed = _Observed(b"SERVER_TRAFFIC_SECRET_0 " if server else b"CLIENT_HANDSHAKE_TRAFFIC_SECRET ")
+        connection.set_app_data(self._observed)
+        self.feed = connection.bio_write
+        """Takes bytes from the peer."""
+
+    def handshake(self) -> bool:
+        """Continue the handshake, and return whether it is complete."""
+        connection = self._connection
+        try:
+            connection.do_handshake()
+        except SSL.WantReadError:
+            if self._server and connection.get_protocol_version() == SSL.TLS1_3_VERSION:
+                connection.set_options(SSL.OP_NO_TICKET)  # they slow the handshake, and etcd's clients do not use them
+            return False
+        except SSL.Error as error:
+            raise TlsError(_problem(error)) from None
+        return True
+
+    @property
+    def resumed(self) -> bool:
+        """Tell whether a client's certificate comes from a session ticket, which holds no intermediates."""
+        return self._server and not self._observed.certificate
+
+    def peer_certificates(self) -> list[bytes]:
+        """Return the peer's certificates in DER, its own first."""
+        chain = self._connection.get_peer_cert_chain() or []
+        leaf = self._connection.get_peer_certificate()
+        if leaf is None:
+            return []
+        return [
+            crypto.dump_certificate(crypto.FILETYPE_ASN1, each) for each in ([leaf, *chain] if self._server else chain)
+        ]
+
+    def rejection(self, alert: int) -> bytes:
+        """Return a fatal alert to send in place of the last handshake messages. The session is unusable after that."""
+        withheld = self.output()
+        message = bytes((_FATAL, alert))
+        if self._observed.secret:
+            return _seal(bytes.fromhex(self._observed.secret.decode()), self._connection.get_cipher_name(), message)
+        # TLS 1.2: an alert is in plaintext until our ChangeCipherSpec. If that was sent, the connection just closes.
+        return _ALERT_RECORD + b"\x03\x03\x00\x02" + message if withheld else b""
+
+    def output(self, expected_bytes: int = RECORD_BYTES) -> bytes:
+        """Take the bytes that are to be sent."""
+        data = b""
+        try:
+            while True:
+                piece = self._connection.bio_read(expected_bytes)
+                data += piece
+                if len(piece) < expected_bytes:
+                    return data
+        except SSL.WantReadError:
+            return data
+
+    def read(self) -> bytes | None:
+        """Return the data of the next record: None if it has none, and empty if the peer has closed the session."""
+        try:
+            return self._connection.recv(RECORD_BYTES)
+        except SSL.WantReadError:
+            return None
+        except SSL.ZeroReturnError:
+            return b""
+        except SSL.Error as error:
+            raise TlsError(_problem(error)) from None
+
+    def encrypt(self, data: bytes | memoryview) -> bytes:
+        """Return the records for some data."""
+        try:
+            sent = self._connection.send(data)
+            while sent < len(data):
+                sent += self._connection.send(memoryview(data)[sent:])
+        except SSL.Error as error:
+            raise TlsError(_problem(error)) from None
+        return self.output(sent + _OVERHEAD_BYTES)
+
+    def close(self) -> bytes:
+        """Return the close_notify alert. The peer's own is not waited for."""
+        try:
+            self._connection.shutdown()
+        except SSL.Error:
+            return b""
+        return self.output()
+
+
+def _seal(secret: bytes, cipher: str | None, alert: bytes) -> bytes:
+    """Encrypt an alert as the first TLS 1.3 record under a traffic secret (RFC 8446, sections 5.2 and 7.3)."""
+    digest = hashes.SHA384() if cipher == "TLS_AES_256_GCM_SHA384" else hashes.SHA256()
+
+    def expand(label: bytes, size: int) -> bytes:
+        info = size.to_bytes(2) + bytes((6 + len(label),)) + b"tls13 " + label + b"\0"
+        return HKDFExpand(digest, size, info).derive(secret)
+
+    key = expand(b"key", 16 if cipher == "TLS_AES_128_GCM_SHA256" else 32)
+    aead = ChaCha20Poly1305(key) if cipher == "TLS_CHACHA20_POLY1305_SHA256" else AESGCM(key)
+    header = b"\x17\x03\x03\x00\x13"  # application data: the alert, its record type, and a tag of 16 bytes
+    return header + aead.encrypt(expand(b"iv", 12), alert + _ALERT_RECORD, header)

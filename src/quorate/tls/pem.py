@@ -1,0 +1,192 @@
+"""Certificates, keys and revocation lists in PEM files. Everything that Go accepts is accepted, with its error texts.
+
+Source: Go's crypto/tls (X509KeyPair) and crypto/x509 (root_unix.go), and etcd's client/pkg/tlsutil.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import ssl
+import stat
+from base64 import b64decode, encodebytes
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import lru_cache
+
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+
+from quorate.tls import TlsError
+from quorate.tls.certificate import Certificate, crl_serials
+from quorate.tls.der import OID
+
+PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
+
+_PEM = re.compile(rb"-----BEGIN ([A-Z0-9 ]++)-----[ \t]*+\r?\n((?:[A-Za-z-]++:[^\n]*+\n)*+)([^-]*+)-----END \1-----")
+_SYSTEM_FILES = (
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/pki/tls/cacert.pem",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+)
+_SYSTEM_DIRECTORIES = ("/etc/ssl/certs", "/etc/pki/tls/certs")
+
+_from_pipes: dict[tuple[int, int], bytes] = {}
+
+
+def read_file(path: str) -> bytes:
+    """Return a file's content. A pipe, as in `--cacert <(...)`, is read once and remembered. Raises OSError."""
+    status = os.stat(path)
+    pipe = status.st_dev, status.st_ino
+    if stat.S_ISFIFO(status.st_mode) and pipe in _from_pipes:
+        return _from_pipes[pipe]
+    with open(path, "rb") as file:
+        content = file.read()
+    if stat.S_ISFIFO(status.st_mode):
+        _from_pipes[pipe] = content
+    return content
+
+
+def pem_blocks(data: bytes) -> list[tuple[str, bytes, bytes]]:
+    """Return the blocks of a PEM text: type, the header lines of encrypted ones, and the content."""
+    blocks = []
+    for match in _PEM.finditer(data):
+        try:
+            blocks.append((match[1].decode(), match[2], b64decode(match[3])))
+        except ValueError:
+            continue
+    return blocks
+
+
+def certificates_in(pem: bytes) -> list[Certificate]:
+    """Return the certificates of a PEM text, ignoring other blocks. Raises TlsError for a malformed certificate."""
+    return [Certificate(data) for kind, _, data in pem_blocks(pem) if kind.endswith("CERTIFICATE")]
+
+
+def readable_certificates(pem: bytes) -> list[Certificate]:
+    """Return the well-formed certificates of a PEM text."""
+    found = []
+    for data in dict.fromkeys(data for _, _, data in pem_blocks(pem)):
+        with suppress(TlsError):
+            found.append(Certificate(data))
+    return found
+
+
+def system_roots() -> list[Certificate]:
+    """Return the system's CAs from where Go or this Python looks for them, or from SSL_CERT_FILE and SSL_CERT_DIR."""
+    return _system_roots(os.environ.get("SSL_CERT_FILE", ""), os.environ.get("SSL_CERT_DIR", ""))
+
+
+@lru_cache(maxsize=1)
+def _system_roots(file: str, directories: str) -> list[Certificate]:
+    python = ssl.get_default_verify_paths()
+    paths = [file] if file else [*_SYSTEM_FILES, python.openssl_cafile]
+    for directory in directories.split(":") if directories else (*_SYSTEM_DIRECTORIES, python.openssl_capath):
+        with suppress(OSError):
+            paths += [os.path.join(directory, name) for name in sorted(os.listdir(directory))]
+    contents = []
+    for path in dict.fromkeys(map(os.path.realpath, paths)):
+        with suppress(OSError):
+            contents.append(read_file(path))
+    return readable_certificates(b"\n".join(contents))
+
+
+def revoked_serials(content: bytes) -> frozenset[int]:
+    """Return the serial numbers of all revocation lists in a file, DER or PEM. Raises TlsError if any is malformed."""
+    if b"-----BEGIN" not in content:
+        return frozenset(crl_serials(content))
+    lists = [data for kind, _, data in pem_blocks(content) if kind == "X509 CRL"]
+    # A list must never be skipped: neither a damaged block, nor DER (which always holds an OID) between the blocks.
+    if content.count(b"X509 CRL-") != 2 * len(lists) or OID in content:
+        raise TlsError("x509: malformed crl")
+    return frozenset(crl_serials(b"".join(lists)))
+
+
+class KeyPair:
+    """A certificate, the intermediates that are sent with it, and its private key."""
+
+    def __init__(self, cert_pem: bytes, key_pem: bytes) -> None:
+        """Check that the key belongs to the certificate. Raises TlsError."""
+        self._chain = _chain_of(cert_pem)
+        self.key = _key_of(key_pem)
+        self.certificate = Certificate(self._chain[0])
+        try:
+            public = serialization.load_der_public_key(self.certificate.public_key)
+        except (ValueError, UnsupportedAlgorithm):
+            raise TlsError("tls: unknown public key algorithm") from None
+        if type(public) is not type(self.key.public_key()):
+            raise TlsError("tls: private key type does not match public key type")
+        if public != self.key.public_key():
+            raise TlsError("tls: private key does not match public key")
+
+    def load(self, loader: Callable[[str, str], None], cert_file: str, key_file: str) -> None:
+        """Call `loader` with the paths of a certificate chain and a key, for OpenSSL, which only reads files.
+
+        The paths name pipes that hold what was checked, as clean PEM. The original files are used where /dev/fd does
+        not exist, or if the chain does not fit into a pipe.
+        """
+        chain = b"".join(
+            b"-----BEGIN CERTIFICATE-----\n%b-----END CERTIFICATE-----\n" % encodebytes(each) for each in self._chain
+        )
+        key = self.key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
+        with _piped(chain) as chain_pipe, _piped(key) as key_pipe:
+            loader(chain_pipe or cert_file, key_pipe or key_file)
+
+
+@contextmanager
+def _piped(content: bytes) -> Iterator[str]:
+    """Yield a path from which the content can be read once, or "" if that is not possible."""
+    read_end, write_end = os.pipe()
+    with open(read_end, "rb", buffering=0):
+        with open(write_end, "wb", buffering=0) as pipe:
+            os.set_blocking(write_end, False)
+            complete = pipe.write(content) == len(content)
+        path = f"/dev/fd/{read_end}"
+        yield path if complete and os.path.exists(path) else ""
+
+
+def _chain_of(cert_pem: bytes) -> list[bytes]:
+    blocks = pem_blocks(cert_pem)
+    certificates = [data for kind, _, data in blocks if kind == "CERTIFICATE"]
+    if not certificates:
+        if not blocks:
+            raise TlsError("tls: failed to find any PEM data in certificate input")
+        if len(blocks) == 1 and blocks[0][0].endswith("PRIVATE KEY"):
+            raise TlsError(
+                "tls: failed to find certificate PEM data in certificate input, but did find a private key; "
+                "PEM inputs may have been switched"
+            )
+        raise TlsError(
+            'tls: failed to find "CERTIFICATE" PEM block in certificate input after skipping PEM blocks of the '
+            f"following types: [{' '.join(kind for kind, _, _ in blocks)}]"
+        )
+    return certificates
+
+
+def _key_of(pem: bytes) -> PrivateKey:
+    blocks = pem_blocks(pem)
+    found = [block for block in blocks if block[0] == "PRIVATE KEY" or block[0].endswith(" PRIVATE KEY")]
+    if not found:
+        if not blocks:
+            raise TlsError("tls: failed to find any PEM data in key input")
+        if len(blocks) == 1 and blocks[0][0] == "CERTIFICATE":
+            raise TlsError("tls: found a certificate rather than a key in the PEM for the private key")
+        raise TlsError(
+            'tls: failed to find PEM block with type ending in "PRIVATE KEY" in key input after skipping PEM blocks '
+            f"of the following types: [{' '.join(kind for kind, _, _ in blocks)}]"
+        )
+    # PKCS 1, PKCS 8 and SEC 1 are told apart by their content. The key is the user's own, so the primality tests,
+    # which take longer than a whole etcdctl command, are skipped.
+    try:
+        key = serialization.load_der_private_key(found[0][2], None, unsafe_skip_rsa_key_validation=True)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        raise TlsError("tls: failed to parse private key") from None
+    if not isinstance(key, PrivateKey):
+        raise TlsError("tls: found unknown private key type in PKCS#8 wrapping")
+    return key
