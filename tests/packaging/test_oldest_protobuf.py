@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -9,7 +10,8 @@ import tomllib
 
 import pytest
 
-from tests.oracle import ROOT, environment
+from quorate.testing import EmbeddedMember
+from tests.oracle import OUR_ETCDCTL, PATIENCE, ROOT, environment
 
 FLOOR = "5.29"
 OLDEST = "5.29.1"  # 5.29.0 is yanked
@@ -51,3 +53,9 @@ def test_client_member_and_gateway(env: dict[str, str]) -> None:
     command = [sys.executable, "-c", PROGRAM]
     done = subprocess.run(command, env=env, capture_output=True, text=True, check=False, timeout=100)
     assert done.stdout == f"{OLDEST} b'v' dg==\n", done.stderr
+
+
+def test_etcdctl_prints_json(env: dict[str, str], etcd: EmbeddedMember) -> None:
+    command = [*OUR_ETCDCTL, *PATIENCE, f"--endpoints={etcd.endpoint}", "member", "list", "-w", "json"]
+    (member,) = json.loads(subprocess.check_output(command, env=env, timeout=100))["members"]
+    assert member["clientURLs"] == [etcd.url]

@@ -29,6 +29,12 @@ class MemberThread:
         self._thread = threading.Thread(target=self._run, name="member", daemon=True)
         self._error: BaseException | None = None
 
+    def start(self, timeout_s: float = 30.0) -> MemberThread:
+        """Start, and wait until clients are served. Raises as `begin` does."""
+        self.begin(timeout_s)
+        self.wait(timeout_s)
+        return self
+
     def begin(self, timeout_s: float) -> None:
         """Start, and wait until it listens and has loaded its files. Raises what hinders it, or TimeoutError.
 

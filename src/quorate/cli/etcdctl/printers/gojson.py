@@ -10,6 +10,7 @@ from binascii import b2a_base64
 from quorate.cli.etcdctl.printers import Printer, write
 from quorate.gotext import to_json
 from quorate.hints import Any, Callable, SimpleNamespace
+from quorate.proto.fields import is_repeated
 
 
 def _value(value: Any) -> Any:
@@ -25,7 +26,7 @@ def message(value: Any) -> dict[str, Any]:
         if field.containing_oneof is not None:
             continue
         content = getattr(value, field.name)
-        if field.is_repeated:
+        if is_repeated(field):
             if content:
                 out[field.name] = [_value(each) for each in content]
         elif value.HasField(field.name) if field.message_type else content:
