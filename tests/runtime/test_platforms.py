@@ -19,6 +19,8 @@ import pytest
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.process import raise_descriptor_limit
 from tests.oracle import OUR_ETCDCTL, OUR_ETCDUTL, PATIENCE, Member, environment, free_port, our_command, our_path
+from tests.tls.certs import Authority
+from tests.tls.world import TlsMember
 from tests.waiting import until
 
 
@@ -88,6 +90,17 @@ def test_a_cluster_its_proxies_and_the_commands(machine: Machine, tmp_path: Path
     identity.append(f"--initial-advertise-peer-urls={restored.peer_url}")
     machine.run(*OUR_ETCDUTL, "snapshot", "restore", "backup", "--data-dir=restored", *identity)
     assert machine.etcdctl(restored.start().endpoint, "get", "k") == "k\nv\n"
+
+
+@pytest.mark.process
+def test_mutual_tls(machine: Machine, tmp_path: Path) -> None:
+    authority = Authority(tmp_path / "pki")
+    pair = authority.issue("both")
+    flags = [*pair.flags(), f"--trusted-ca-file={authority.cert}"]
+    with closing(TlsMember("ours", authority, flags, client=pair)) as member:
+        member.env = machine.env
+        member.start()
+        assert machine.etcdctl(member.url, *member.tls_words, "put", "k", "v") == "OK\n"
 
 
 def test_a_failed_full_sync_is_not_hidden_by_fsync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

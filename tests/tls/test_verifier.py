@@ -11,6 +11,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.bindings.openssl.binding import Binding
+from OpenSSL import SSL
 
 from quorate.client.target import TlsOptions
 from quorate.runtime.tls.engine import Engine
@@ -131,6 +133,17 @@ def test_the_peer_can_read_a_rejection(suite: str, rejecting: str, authority: Au
         client.feed(server.rejection(42))
     with pytest.raises(TlsError, match="remote error: tls: bad certificate"):
         (server.handshake if rejecting == "client" else client.read)()
+
+
+def test_the_key_exchange_is_the_one_that_go_prefers(authority: Authority, tmp_path: Path) -> None:
+    context = SSL.Context(SSL.TLS_METHOD)
+    assert Binding.lib.SSL_CTX_set1_curves_list(context._context, b"X25519:P-256:P-384")
+    with embedded(tmp_path, info(authority.issue("server"))) as member, raw(member.client_port) as sock:
+        sock.settimeout(None)
+        connection = SSL.Connection(context, sock)
+        connection.set_connect_state()
+        connection.do_handshake()
+        assert connection.get_group_name().lower() == "x25519"
 
 
 def test_a_handshake_of_too_many_records_is_refused(authority: Authority, tmp_path: Path) -> None:

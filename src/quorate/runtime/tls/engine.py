@@ -6,12 +6,16 @@ in the verification callback, which does not see all certificates of a client.
 
 The last handshake messages are still in the output buffer then. For a peer that is rejected, `Session.rejection`
 discards them and returns the alert that Go would send.
+
+Records are moved by direct calls to pyOpenSSL's C binding. Its own methods allocate a buffer for each call, which cost
+a fifth of the throughput of small reads. pyproject.toml limits pyOpenSSL's version because of that.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
+from cryptography.hazmat.bindings.openssl.binding import Binding
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
@@ -26,10 +30,17 @@ from quorate.tls.pem import KeyPair
 
 RECORD_BYTES: Final = 16 << 10  # the most that one record carries
 TICKET_LIFETIME_S: Final = 300
-_OVERHEAD_BYTES: Final = 1024  # enough for the framing of a few records
+_BUFFER_BYTES: Final = 80 << 10  # the records of one chunk of `pipe`
 _VERSIONS: Final = {"TLS1.2": SSL.TLS1_2_VERSION, "TLS1.3": SSL.TLS1_3_VERSION}
+# Go's key exchanges in Go's order. The first form needs OpenSSL 3.5; "*" marks the key shares that a client sends.
+_GROUPS: Final = (
+    b"*X25519MLKEM768:SecP256r1MLKEM768:SecP384r1MLKEM1024:*X25519:P-256:P-384:P-521",
+    b"X25519:P-256:P-384:P-521",
+)
 _ALERT_RECORD: Final = b"\x15"
 _FATAL: Final = 2
+_lib: Final[Any] = Binding.lib
+_ffi: Final[Any] = Binding.ffi
 
 
 class _Observed:
@@ -59,6 +70,14 @@ def _select_protocol(_: SSL.Connection, offered: list[bytes]) -> bytes:
     return SSL.NO_OVERLAPPING_PROTOCOLS  # type: ignore[return-value]
 
 
+def _set_groups(context: SSL.Context) -> None:
+    """Choose the key exchanges, for which pyOpenSSL has no method. The default can be the much slower P-384."""
+    for groups in _GROUPS:
+        if _lib.SSL_CTX_set1_curves_list(context._context, groups):
+            return
+        _lib.ERR_clear_error()
+
+
 def _problem(error: SSL.Error) -> str:
     """Return an error of OpenSSL in Go's words."""
     stack = error.args[0] if error.args else None
@@ -72,8 +91,11 @@ class Engine:
         """`files` are the paths that the pair was read from. Raises TlsError."""
         self.context = context = SSL.Context(SSL.TLS_METHOD)
         self._server = server
+        self._buffer = _ffi.new("char[]", _BUFFER_BYTES)  # shared: all sessions run on one thread
         context.set_options(SSL.OP_NO_RENEGOTIATION | SSL.OP_NO_COMPRESSION | SSL.OP_CIPHER_SERVER_PREFERENCE)
         context.set_mode(SSL.MODE_RELEASE_BUFFERS)
+        context.clear_mode(_lib.SSL_MODE_ENABLE_PARTIAL_WRITE)
+        _set_groups(context)
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         context.set_min_proto_version(_VERSIONS.get(info.min_version, SSL.TLS1_2_VERSION))
         if info.max_version:
@@ -108,19 +130,25 @@ class Engine:
             name = server_name.rstrip(".")  # Go's server refuses a trailing dot
             if name and parse_address(name) is None:
                 connection.set_tlsext_host_name(name.encode())
-        return Session(connection, self._server)
+        return Session(connection, self._server, self._buffer)
 
 
 class Session:
     """One connection's TLS state. Its methods raise TlsError."""
 
-    def __init__(self, connection: SSL.Connection, server: bool) -> None:
+    def __init__(self, connection: SSL.Connection, server: bool, buffer: Any) -> None:
         self._connection = connection
+        self._ssl, self._incoming, self._outgoing = connection._ssl, connection._into_ssl, connection._from_ssl
+        self._buffer = buffer
+        self._bytes = _ffi.buffer(buffer)
         self._server = server
         self._observed = _Observed(b"SERVER_TRAFFIC_SECRET_0 " if server else b"CLIENT_HANDSHAKE_TRAFFIC_SECRET ")
         connection.set_app_data(self._observed)
-        self.feed = connection.bio_write
-        """Takes bytes from the peer."""
+
+    def feed(self, data: bytes) -> None:
+        """Take bytes from the peer."""
+        if _lib.BIO_write(self._incoming, data, len(data)) != len(data):
+            raise MemoryError
 
     def handshake(self) -> bool:
         """Continue the handshake, and return whether it is complete."""
@@ -159,38 +187,34 @@ class Session:
         # TLS 1.2: an alert is in plaintext until our ChangeCipherSpec. If that was sent, the connection just closes.
         return _ALERT_RECORD + b"\x03\x03\x00\x02" + message if withheld else b""
 
-    def output(self, expected_bytes: int = RECORD_BYTES) -> bytes:
+    def output(self) -> bytes:
         """Take the bytes that are to be sent."""
-        data = b""
-        try:
-            while True:
-                piece = self._connection.bio_read(expected_bytes)
-                data += piece
-                if len(piece) < expected_bytes:
-                    return data
-        except SSL.WantReadError:
-            return data
+        size = _lib.BIO_read(self._outgoing, self._buffer, _BUFFER_BYTES)
+        data: bytes = self._bytes[:size] if size > 0 else b""
+        return data + self.output() if size == _BUFFER_BYTES else data
 
     def read(self) -> bytes | None:
         """Return the data of the next record: None if it has none, and empty if the peer has closed the session."""
+        size = _lib.SSL_read(self._ssl, self._buffer, RECORD_BYTES)
+        if size > 0:
+            data: bytes = self._bytes[:size]
+            return data
         try:
-            return self._connection.recv(RECORD_BYTES)
+            self._connection._raise_ssl_error(self._ssl, size)
         except SSL.WantReadError:
             return None
         except SSL.ZeroReturnError:
-            return b""
+            pass
         except SSL.Error as error:
             raise TlsError(_problem(error)) from None
+        return b""
 
     def encrypt(self, data: bytes | memoryview) -> bytes:
-        """Return the records for some data."""
-        try:
-            sent = self._connection.send(data)
-            while sent < len(data):
-                sent += self._connection.send(memoryview(data)[sent:])
-        except SSL.Error as error:
-            raise TlsError(_problem(error)) from None
-        return self.output(sent + _OVERHEAD_BYTES)
+        """Return the records for data that is not empty."""
+        if _lib.SSL_write(self._ssl, data if type(data) is bytes else _ffi.from_buffer(data), len(data)) != len(data):
+            _lib.ERR_clear_error()
+            raise TlsError("tls: use of closed connection")
+        return self.output()
 
     def close(self) -> bytes:
         """Return the close_notify alert. The peer's own is not waited for."""
