@@ -164,6 +164,14 @@ def test_what_changes_nothing_is_accepted_with_a_warning(tmp_path: Path) -> None
     assert failure(done)[1][0][2].startswith("--election-timeout[1ms] should be")  # type: ignore[index]
 
 
+@pytest.mark.parametrize("words", [["--discovery-password=hunter2"], ["--discovery-password", "hunter2"]])
+def test_a_password_on_the_command_line_is_not_logged(words: list[str], tmp_path: Path) -> None:
+    done = run(our_command(), [*words, "--election-timeout=1"], tmp_path)
+    (args,) = [line["args"] for line in lines(done.stderr) if "args" in line]
+    assert args[1:] == [*(word.replace("hunter2", "[redacted]") for word in words), "--election-timeout=1"]
+    assert "hunter2" not in done.stderr
+
+
 def test_version_is_in_etcd_s_form(tmp_path: Path) -> None:
     done = run(our_command(), ["--version"], tmp_path)
     assert done.returncode == 0

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from quorate.cli.framework.flags import SHADOWED, GoFlagSet, HelpRequestedError, UsageError, take_environment
+from quorate.cli.framework.flags import SHADOWED, GoFlagSet, HelpRequestedError, UsageError, redact, take_environment
 from quorate.cli.framework.process import prepare
 from quorate.runtime.signals import exit_on_signals
 from quorate.version import ETCD_VERSION, VERSION
@@ -131,7 +131,7 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
         log.flush()
         sys.stderr.write(f"{stop.text}\n" if stop.text else "")
         return stop.status
-    log.info(_MAIN, "Running: ", args=list(argv))
+    log.info(_MAIN, "Running: ", args=_without_secrets(argv))
     if settings is None:
         log.warn(_MAIN, "failed to verify flags", error=problem)
         if problem == NO_ADVERTISED:
@@ -175,6 +175,19 @@ def _values(flags: GoFlagSet, log: ZapLog) -> Values:
     if problem:
         raise SettingError(problem)
     return Values(flags.values, set(flags.values), from_file=False)
+
+
+def _without_secrets(argv: Sequence[str]) -> list[str]:
+    """Return a command line for the log. A flag's value is in the same word or in the next one."""
+    shown = []
+    for previous, word in zip(["", *argv], argv, strict=False):
+        flag, equals, value = word.partition("=")
+        if previous.startswith("-") and "=" not in previous and not word.startswith("--"):
+            word = redact(previous.lstrip("-"), word)
+        elif flag.startswith("-") and equals:
+            word = f"{flag}={redact(flag.lstrip('-'), value)}"
+        shown.append(word)
+    return shown
 
 
 if __name__ == "__main__":
