@@ -46,6 +46,21 @@ def test_renewal_keeps_hosts_and_client_cn(layout: str, suffix: str, client: str
     assert "CN=client" in load(f"pki/m2/{client}.{suffix}").subject.rfc4514_string()
 
 
+@pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
+def test_renewal_keeps_the_layout(layout: str) -> None:
+    certs(f"--layout={layout}", "m1")
+    before = sorted(Path("pki").rglob("*"))
+    assert "m1, renewed" in certs("m1")
+    assert sorted(Path("pki").rglob("*")) == before
+
+
+def test_the_form_for_one_member_reports_what_it_drops() -> None:
+    certs("--name=x", "--hosts=192.0.2.7", "--client-cn=root")
+    said = certs("--name=x")
+    assert "x is no longer valid for 192.0.2.7" in said
+    assert "now for user 'client', not 'root'" in said
+
+
 def test_renewal_with_new_values_reports_what_it_drops() -> None:
     certs("--client-cn=root", "m1=192.0.2.7,m1.example")
     output = certs("--client-cn=backup", "m1=192.0.2.8,m1.example")

@@ -102,7 +102,6 @@ class Request:
     """The subject alternative names of the certificates "server" and "peer"."""
 
     client_cn: str
-    changes: Sequence[str] = ()
 
 
 def main() -> int:
@@ -128,7 +127,9 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
         help="a member, and its further names and addresses; NAME alone keeps those of its earlier certificates",
     )
     parser.add_argument("--dir", help="where the folders go: ca, and one for each member (default: pki)")
-    parser.add_argument("--layout", choices=sorted(LAYOUTS), help="file names and authorities (default: separate)")
+    parser.add_argument(
+        "--layout", choices=sorted(LAYOUTS), help="file names and authorities (default: the earlier one, or separate)"
+    )
     parser.add_argument(
         "--client-cn", help="common name (user) of the client's certificate (default: the earlier one, or client)"
     )
@@ -150,8 +151,16 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
     if not wanted.members and not single_given and (Path(wanted.dir or "pki") / "ca").is_dir():
         parser.error(f"name the members to add or renew in {wanted.dir or 'pki'}")
     wanted.dir = wanted.dir or ("pki" if wanted.members else ".")
-    wanted.layout = wanted.layout or ("separate" if wanted.members else "cfssl")
+    wanted.layout = wanted.layout or (_layout_of(Path(wanted.dir) / "ca") if wanted.members else "cfssl")
     return wanted
+
+
+def _layout_of(authorities: Path) -> str:
+    """Return the layout of existing CAs, so that a renewal never creates another CA."""
+    for name, layout in LAYOUTS.items():
+        if (authorities / layout.cert.format(layout.peer_authority)).exists():
+            return name
+    return "separate"
 
 
 def make(wanted: argparse.Namespace) -> list[Made]:
@@ -177,9 +186,9 @@ def make(wanted: argparse.Namespace) -> list[Made]:
 def told(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
     """Return what the command says: what there is now, until when, and what to do with it."""
     rows = [(each.what, str(each.path), f"until {each.cert.not_valid_after_utc:%Y-%m-%d}") for each in made]
-    if not wanted.members:
-        return columns(rows, "<<<")
     changes = "".join(f"Warning: {change}\n" for each in made for change in each.changes)
+    if not wanted.members:
+        return columns(rows, "<<<") + changes
     place = "/etc/kubernetes/pki/etcd" if wanted.layout == "kubeadm" else "/etc/etcd/ssl"
     return (
         columns(rows, "<<<")
@@ -200,18 +209,12 @@ def _request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Re
     folder = home / name
     given = [_host(each) for each in (name, *filter(None, others.split(",")), *_LOOPBACK)]
     hosts: dict[str, list[x509.GeneralName]] = {}
-    dropped: list[str] = []
     for purpose in ("server", "peer"):
         _, earlier = _earlier_names(folder / layout.cert.format(purpose))
         hosts[purpose] = list(dict.fromkeys(given if replace else [*earlier, *given]))
-        dropped += [str(each.value) for each in earlier if each not in hosts[purpose]]
-    changes = [f"{name} is no longer valid for {', '.join(dict.fromkeys(dropped))}"] if dropped else []
-    earlier_cn, _ = _earlier_names(folder / layout.cert.format(layout.client))
     if client_cn is None:
-        client_cn = earlier_cn or _CLIENT_CN
-    if earlier_cn and earlier_cn != client_cn:
-        changes.append(f"the client certificate of {name} is now for user {client_cn!r}, not {earlier_cn!r}")
-    return Request(name, folder, hosts, client_cn, changes)
+        client_cn = _earlier_names(folder / layout.cert.format(layout.client))[0] or _CLIENT_CN
+    return Request(name, folder, hosts, client_cn)
 
 
 def _single_request(wanted: argparse.Namespace) -> Request:
@@ -221,6 +224,20 @@ def _single_request(wanted: argparse.Namespace) -> Request:
         raise CertsError("--hosts is empty: clients could not verify the member")
     names = {"server": hosts, "peer": hosts}
     return Request(wanted.name or "etcd", Path(wanted.dir), names, wanted.client_cn or _CLIENT_CN)
+
+
+def _changes(request: Request, layout: Layout) -> list[str]:
+    """Return what the earlier certificates in the request's folder have, and the new ones will lack."""
+    name, folder = request.name, request.folder
+    dropped = []
+    for purpose, hosts in request.hosts.items():
+        _, earlier = _earlier_names(folder / layout.cert.format(purpose))
+        dropped += [str(each.value) for each in earlier if each not in hosts]
+    changes = [f"{name} is no longer valid for {', '.join(dict.fromkeys(dropped))}"] if dropped else []
+    earlier_cn, _ = _earlier_names(folder / layout.cert.format(layout.client))
+    if earlier_cn and earlier_cn != request.client_cn:
+        changes.append(f"the client certificate of {name} is now for user {request.client_cn!r}, not {earlier_cn!r}")
+    return changes
 
 
 def _earlier_names(path: Path) -> tuple[str, list[x509.GeneralName]]:
@@ -280,6 +297,7 @@ class Pki:
         """Write a member's folder; what is returned has the certificate that ends first."""
         name, folder, layout = request.name, request.folder, self.layout
         new = not (folder / layout.cert.format("server")).exists()
+        changes = _changes(request, layout)
         folder.mkdir(mode=0o755, parents=True, exist_ok=True)
         if folder != self.folder:
             for purpose, authority in self.authorities.items():
@@ -297,7 +315,7 @@ class Pki:
             certs.append(_issue(self.authorities[signer], key, x509.Name(subject), names, end))
             self._write(folder, purpose, certs[-1], key)
         what = f"{name}, {'new' if new else 'renewed'}"
-        return Made(what, folder, min(certs, key=lambda cert: cert.not_valid_after_utc), request.changes)
+        return Made(what, folder, min(certs, key=lambda cert: cert.not_valid_after_utc), changes)
 
     def _write(self, folder: Path, purpose: str, cert: x509.Certificate, key: PrivateKey | None) -> None:
         files = [(self.layout.cert.format(purpose), cert.public_bytes(serialization.Encoding.PEM), 0o644)]
