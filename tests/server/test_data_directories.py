@@ -9,10 +9,14 @@ from pathlib import Path
 
 import pytest
 
+from quorate.backup.offline import Paths
 from quorate.backup.restore import RestoreOptions, restore
+from quorate.backup.verify import verify_directory
 from quorate.ports import NullLog
 from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.runtime.disk import OsDisk
+from quorate.server.bootfiles import touch_directory
+from quorate.server.bootlog import StartError
 from quorate.server.bootrestored import OldWalError
 from quorate.server.config import ServerConfig
 from quorate.server.received_snapshot import save_received
@@ -93,6 +97,20 @@ def restore_to(disk: SimDisk, data_dir: str, cluster: str = f"m1={PEER}", token:
     restore(disk, options, NullLog())
 
 
+def reports_old_wal(disk: SimDisk) -> bool:
+    return any("not written by that restore" in each.text for each in verify_directory(disk, Paths("d")).findings)
+
+
+def test_verify_accepts_a_restored_directory() -> None:
+    assert not reports_old_wal(restored())
+
+
+def test_a_dangling_symlink_is_named(tmp_path: Path) -> None:
+    (tmp_path / "wal").symlink_to(tmp_path / "absent")
+    with pytest.raises(StartError, match="wal is a symlink whose target does not exist"):
+        touch_directory(OsDisk(), str(tmp_path / "wal"), NullLog(), "cannot write to WAL directory")
+
+
 def restored(bump: int = 0) -> SimDisk:
     disk = used(new_disk())
     disk.remove_tree("d")
@@ -114,7 +132,9 @@ def test_a_restored_database_refuses_the_old_wal(cluster: str, snapshot_count: i
         disk.write(DB, disk.content("new/member/snap/db"))
     with pytest.raises(OldWalError, match="restored from a snapshot, but the WAL in d/member/wal was not written"):
         Node(disk)
+    assert reports_old_wal(disk)
     disk.write(DB, original)
+    assert not reports_old_wal(disk)
     assert Node(disk).start().range(b"k0").kvs[0].version == 1
 
 

@@ -16,15 +16,18 @@ from typing import Final
 from quorate.backup.contents import read_snap, read_wal
 from quorate.backup.database import check_database
 from quorate.backup.findings import BAD, NOTE, Report
-from quorate.backup.offline import BackupError, Paths
+from quorate.backup.offline import BackupError, Paths, leaves, reading
 from quorate.backup.status import check_digest
 from quorate.errors import CorruptError
+from quorate.membership.member import parse_member_json
 from quorate.membership.v2store import decode_v2store
 from quorate.ports import Disk, File, NullLog
 from quorate.raft.codec import decode_hard_state
+from quorate.server.bootrestored import DATA_BUCKETS, REMEDY, is_old_wal
 from quorate.server.bootwal import check_commit, read_metadata
+from quorate.storage.schema import MEMBERS
 from quorate.storage.snapfile import snap_name
-from quorate.storage.wal_reader import TORN, RecordReader, WalContents, list_segments
+from quorate.storage.wal_reader import TORN, RecordReader, WalContents, list_segments, valid_snapshots
 from quorate.storage.wal_record import SNAPSHOT, STATE, WalSnapshot, decode_wal_snapshot
 
 _FROM_OTHERS: Final = (
@@ -64,6 +67,9 @@ def verify_directory(disk: Disk, paths: Paths) -> Report:
     else:
         report.add(BAD, paths.db, -1, "there is no database", _FROM_OTHERS)
     received = _check_received(report, paths, start)
+    if index > 0 and not received and known is not None and _is_old_wal(disk, paths, index):
+        text = "the database was restored from a snapshot, but this WAL was not written by that restore"
+        report.add(BAD, paths.wal, -1, text, REMEDY)
     if contents is not None and start is not None:
         _check_together(report, paths, start, contents, index, received)
     return report
@@ -178,6 +184,19 @@ def _check_received(report: Report, paths: Paths, start: WalSnapshot | None) -> 
             text = f"it has seen entries up to {index}, and belongs to the snapshot at {start.index}"
             report.add(BAD, path, -1, text, advice)
     return found
+
+
+def _is_old_wal(disk: Disk, paths: Paths, index: int) -> bool:
+    """Make the check of `server.bootrestored`, as a start would."""
+    try:
+        with reading(disk, paths.db, NullLog()) as (_, tx):
+            members = [parse_member_json(each)[0] for scan in leaves(tx.bucket(MEMBERS)) for each in scan.values]
+            has_data = any(scan.keys for name in DATA_BUCKETS for scan in leaves(tx.bucket(name)))
+        if not has_data or len(members) != index:
+            return False
+        return is_old_wal(members, index, valid_snapshots(disk, paths.wal, NullLog()))
+    except (CorruptError, ValueError):
+        return False  # the other checks have reported it
 
 
 def _check_together(

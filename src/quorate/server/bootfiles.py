@@ -28,7 +28,10 @@ def touch_directory(disk: Disk, path: str, log: Log, what: str) -> None:
     verb = "open"
     try:
         if disk.exists(path):
-            mode = disk.mode(path)
+            try:
+                mode = disk.mode(path)
+            except FileNotFoundError:
+                raise StartError(f"{what}: {path} is a symlink whose target does not exist") from None
             if mode != 0o700:
                 reason = (
                     f'directory "{path}" exist, but the permission is "{filemode(S_IFDIR | mode)}". '

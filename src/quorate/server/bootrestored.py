@@ -13,17 +13,27 @@ its database before it takes a snapshot, and the caller skips this check when a 
 replace the database.
 
 Not detected: the old WAL began with an earlier restore that had the same peer URLs and token, and has no later
-snapshot. Such files look exactly like those of a member that crashed before its first database commit.
+snapshot. Such files look exactly like those of a member that crashed before its first database commit. So does the
+restore of a snapshot without any data.
 """
 
 from __future__ import annotations
 
+from typing import Final
+
 from quorate.membership.cluster import Cluster
+from quorate.membership.member import Member
 from quorate.ports import NullLog
 from quorate.server.bootlog import StartError
 from quorate.storage import schema
 from quorate.storage.backend import Backend
 from quorate.storage.wal_record import WalSnapshot
+
+DATA_BUCKETS: Final = (schema.KEY, schema.LEASE, schema.AUTH_USERS, schema.AUTH_ROLES)
+REMEDY: Final = (
+    "Run `etcdutl snapshot restore` again with a new --data-dir (and a new --wal-dir, if the member uses one), and "
+    "start the member on those directories"
+)
 
 
 class OldWalError(StartError):
@@ -34,27 +44,22 @@ class OldWalError(StartError):
 
 def refuse_old_wal(backend: Backend, index: int, records: list[WalSnapshot], wal_dir: str) -> None:
     """Raise OldWalError if the database is freshly restored and the WAL with these records is not its own."""
-    members = _restored_members(backend, index)
-    if not members:
-        return
-    newest = max(records, key=lambda record: record.index, default=WalSnapshot())
-    voters = [] if newest.conf_state is None else sorted(newest.conf_state.voters)  # etcd 3.4 records none
-    if (newest.index, newest.term) == (index, 1) and voters in ([], members):
-        return
-    raise OldWalError(
-        f"database file ({backend.path}) was restored from a snapshot, but the WAL in {wal_dir} was not written by "
-        "that restore; starting would apply old writes a second time. Run `etcdutl snapshot restore` again with a new "
-        "--data-dir (and a new --wal-dir, if the member uses one), and start the member on those directories"
-    )
-
-
-def _restored_members(backend: Backend, index: int) -> list[int]:
-    """Return the sorted member IDs of a freshly restored database; for any other database, none."""
     if len(backend.range(schema.MEMBERS, b"", b"\xff")) != index:
-        return []
+        return
     cluster = Cluster(NullLog())
     cluster.load(backend)
-    if any(member.client_urls for member in cluster.member_list()):
-        return []
-    buckets = (schema.KEY, schema.LEASE, schema.AUTH_USERS, schema.AUTH_ROLES)
-    return sorted(cluster.members) if any(backend.range(name, b"", b"\xff", 1) for name in buckets) else []
+    has_data = any(backend.range(name, b"", b"\xff", 1) for name in DATA_BUCKETS)
+    if has_data and is_old_wal(cluster.member_list(), index, records):
+        raise OldWalError(
+            f"database file ({backend.path}) was restored from a snapshot, but the WAL in {wal_dir} was not written "
+            f"by that restore; starting would apply old writes a second time. {REMEDY}"
+        )
+
+
+def is_old_wal(members: list[Member], index: int, records: list[WalSnapshot]) -> bool:
+    """Tell whether a database that has data is freshly restored, and these snapshot records are of another WAL."""
+    if not members or len(members) != index or any(member.client_urls for member in members):
+        return False
+    newest = max(records, key=lambda record: record.index, default=WalSnapshot())
+    voters = [] if newest.conf_state is None else sorted(newest.conf_state.voters)  # etcd 3.4 records none
+    return (newest.index, newest.term) != (index, 1) or voters not in ([], sorted(member.id for member in members))
