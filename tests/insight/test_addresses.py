@@ -251,7 +251,7 @@ def test_a_port_is_open_where_nobody_must_show_a_certificate(kind: str, tmp_path
     for flags, is_open in ((server.flags(), True), ([*server.flags(), *asking], False)):
         with tls_member(kind, authority, flags, client) as member:
             door = asyncio.run(knock(parse_targets([member.url], True)[0]))
-            assert (door.is_open, door.certificate) == (is_open, Validity.of(server.certificate))
+            assert (door.is_open, door.certificate) == (is_open, Validity.of_file(server.cert))
             tls = TlsOptions(str(authority.cert), str(client.cert), str(client.key))
             (seen,) = asyncio.run(fetch_state(Access([member.url], tls))).members
             assert seen.is_open == is_open
@@ -268,8 +268,8 @@ def test_what_members_show_each_other(kind: str, tmp_path: Path) -> None:
     with tls_cluster([kind], authority, server, client, flags) as made:
         tls = TlsOptions(str(authority.cert), str(client.cert), str(client.key))
         (seen,) = asyncio.run(fetch_state(Access([f"https://{made.members[0].endpoint}"], tls))).members
-        assert seen.certificate == Validity.of(server.certificate)
-        assert seen.peer_door == Door(Validity.of(peer.certificate), is_open=False)
+        assert seen.certificate == Validity.of_file(server.cert)
+        assert seen.peer_door == Door(Validity.of_file(peer.cert), is_open=False)
 
 
 @pytest.mark.process

@@ -15,6 +15,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from quorate.cli.etcdctl.doctor import as_text
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
@@ -938,7 +939,9 @@ def test_peers_that_come_to_ask_for_certificates_do_not_lose_each_other(tmp_path
         (authority.certificate, "stop all members"),
     ]
     for certificate, advice in shown:
-        state.members[2].peer_door = Door(replace(Validity.of(certificate), end=NOW + 90 * DAY), is_open=True)
+        state.members[2].peer_door = Door(
+            replace(Validity.of_der([certificate.public_bytes(Encoding.DER)]), end=NOW + 90 * DAY), is_open=True
+        )
         (found,) = run_checks(state)
         assert (found.check, found.advice[: len(advice)]) == ("open-peers", advice)
 

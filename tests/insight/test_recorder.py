@@ -120,7 +120,7 @@ def test_certificates_that_are_being_renewed_end_nothing(etcd: EmbeddedMember, t
             await asking.ask()
             errors.append(asking.latest().error)
             old.key.write_bytes(new.key.read_bytes())
-        assert errors == ["tls: key values mismatch", ""]
+        assert errors == [f"{new.cert}, {old.key}: tls: private key does not match public key", ""]
         await asking.close()
 
     asyncio.run(work())

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
 import ssl
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
+from OpenSSL import SSL
 
 from quorate.client.target import TlsOptions
 from quorate.ports import NullLog
@@ -21,8 +24,10 @@ from quorate.tls import TlsError
 from quorate.tls.pem import revoked_serials
 from quorate.urls import parse_urls
 from tests.tls.certs import Authority
+from tests.tls.forge import pem
+from tests.tls.matrix import Pki, san
 from tests.tls.test_gate import Resuming, info
-from tests.tls.world import client_context, embedded, https_get, lines_of, served
+from tests.tls.world import client_context, embedded, https_get, lines_of, raw, served, tls_member
 
 FORMS = {
     "CRLF": lambda text: text.replace(b"\n", b"\r\n"),
@@ -30,9 +35,10 @@ FORMS = {
     "leading text": lambda text: "Bag Attributes\n    friendlyName: Müller\n".encode() + text,
     "no last newline": bytes.rstrip,
     "trailing spaces": lambda text: text.replace(b"\n", b" \n"),
-    "indented": lambda text: text.replace(b"\n", b"\n    "),
+    "indented content": lambda text: re.sub(rb"\n(?=[^-])", b"\n    ", text),
+    "commented copy above": lambda text: b"# " + text.replace(b"\n", b"\n# ") + b"\n" + text,
     "double spaced": lambda text: text.replace(b"\n", b"\n\n"),
-    "one line": lambda text: text.replace(b"\n", b"").replace(b"E-----", b"E-----\n").replace(b"Y-----", b"Y-----\n"),
+    "one line": lambda text: re.sub(rb"(?<=[^-])\n(?=[^-])", b"", text),
 }
 
 
@@ -54,6 +60,49 @@ def test_pem_forms_work_in_member_and_client(form: str, authority: Authority, tm
         path.write_bytes(FORMS[form](path.read_bytes()))
     with embedded(tmp_path, info(pair, authority)) as member:
         assert served(member.client_port, http(TlsOptions(str(authority.cert), str(pair.cert), str(pair.key))))
+
+
+@pytest.mark.oracle
+@pytest.mark.process
+@pytest.mark.parametrize("kind", ["3.7", "ours"])
+def test_a_disabled_ca_is_not_trusted(kind: str, authority: Authority, tmp_path: Path) -> None:
+    edits = [
+        lambda text: re.sub(rb"(?m)^(?=.)", b"# ", text),
+        lambda text: re.sub(rb"(?m)^(?=.)", b"  ", text),
+        lambda text: b"#" + text,
+        lambda text: text.replace(b"\nM", b"\n!!M", 1),
+        lambda text: text.replace(b"-----END", b"#-----END"),
+        lambda text: text.rstrip() + b" disabled\n",
+    ]
+    disabled = [Authority(tmp_path / str(number), f"old {number}") for number in range(len(edits))]
+    texts = [edit(each.cert.read_bytes()) for edit, each in zip(edits, disabled, strict=True)]
+    trusted = tmp_path / "trusted.pem"
+    trusted.write_bytes(b"".join([*texts, authority.cert.read_bytes()]))
+    flags = [*authority.issue("server").flags(), f"--trusted-ca-file={trusted}"]
+    with tls_member(kind, authority, flags, authority.issue("client")) as member:
+        contexts = [client_context(None, each.issue("client")) for each in (*disabled, authority)]
+        assert [served(member.client_port, each) for each in contexts] == [False] * len(edits) + [True]
+        connection = SSL.Connection(SSL.Context(SSL.TLS_METHOD), sock := raw(member.client_port))
+        with sock:
+            sock.settimeout(None)
+            connection.set_connect_state()
+            connection.do_handshake()
+        assert connection.get_client_ca_list(as_cryptography=True) == [authority.name]
+
+
+def test_a_pair_that_openssl_finds_weak_is_presented(tmp_path: Path) -> None:
+    pki = Pki(1, "client")
+    pki.leaf.key_kind = "rsa1024"
+    pki.leaf.extensions.update(usages=None, san=san("IP:127.0.0.1"))
+    signed = pki.sign()
+    unused = replace(pki.middle, digest="sha1", key_label="unused").signed_by(pki.root)
+    ca, both = tmp_path / "ca.pem", tmp_path / "both.pem"
+    ca.write_bytes(pem(signed["root"]))
+    both.write_bytes(b"".join(map(pem, (signed["leaf"], signed["middle"], unused))) + pki.leaf.key_pem())
+    files = TlsInfo(str(both), str(both), trusted_ca_file=str(ca))
+    with embedded(tmp_path, files) as member:
+        assert served(member.client_port, http(TlsOptions(str(ca), str(both))))
+        assert served(member.client_port, ClientContext(files, NullLog()).blocking())
 
 
 def test_files_may_be_pipes(authority: Authority, tmp_path: Path) -> None:
@@ -113,7 +162,7 @@ def test_the_ca_file_is_reloaded(authority: Authority, tmp_path: Path) -> None:
         assert accepted() == [True, True]
         resuming = Resuming(member.client_port, resuming_context)
         assert [resuming.ask()[0] for _ in range(2)] == [False, True]
-        authority.cert.write_bytes(new_text)
+        authority.cert.write_bytes(re.sub(rb"(?m)^(?=.)", b"# ", old_text) + new_text)
         assert accepted() == [False, True]
         with pytest.raises(ssl.SSLError, match="UNKNOWN_CA"):
             resuming.ask()

@@ -14,7 +14,7 @@ import pytest
 from cryptography.hazmat.bindings.openssl.binding import Binding
 from OpenSSL import SSL
 
-from quorate.client.target import TlsOptions
+from quorate.client.target import TlsOptions, parse_targets
 from quorate.runtime.tls.engine import Engine
 from quorate.runtime.tls.info import TlsInfo
 from quorate.tls import TlsError, VerificationError
@@ -151,6 +151,10 @@ def test_a_handshake_of_too_many_records_is_refused(authority: Authority, tmp_pa
     with embedded(tmp_path, info(authority.issue("server"))) as member, raw(member.client_port) as sock:
         sock.sendall(b"".join(b"\x16\x03\x01\x00\x01" + bytes([byte]) for byte in hello))
         assert member.rejected()[0]["error"] == "tls: too many handshake records"
+
+
+def test_the_scheme_of_an_endpoint_may_be_in_capitals() -> None:
+    assert [parse_targets([each], False)[0].tls for each in ("HTTP://a:1", "Https://a:1")] == [False, True]
 
 
 def test_equal_options_compare_equal() -> None:

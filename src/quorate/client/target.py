@@ -118,6 +118,7 @@ def split_endpoints(endpoints: str | Sequence[str]) -> list[str]:
 def parse_target(endpoint: str, with_tls: bool) -> Target:
     """Return where an endpoint leads. Raises ValueError with Go's text when host or port is missing."""
     scheme, mark, rest = endpoint.partition("://")
+    scheme = scheme.lower()
     if not mark:
         if endpoint.startswith(("unix:", "unixs:")):
             scheme, _, rest = endpoint.partition(":")
@@ -139,6 +140,7 @@ def parse_target(endpoint: str, with_tls: bool) -> Target:
 
 def uses_tls(first: str, configured: bool) -> bool:
     """Tell whether the cluster is spoken to by TLS: the first endpoint decides."""
+    first = first.lower()
     if first.startswith(("https://", "unixs:")):
         return True
     return configured and not first.startswith("http://")

@@ -17,6 +17,7 @@ from quorate.addresses import bind_tcp
 from quorate.console.app import make_app
 from quorate.console.security import Sessions, Strangers
 from quorate.insight.access import Access
+from quorate.tls import TlsError
 
 LEAVING_S = 1  # what open pages get when the console ends
 STRANGERS_MAX, BACKLOG = 200, 100  # connections, which fit into the 1024 descriptors that processes usually have
@@ -63,12 +64,18 @@ class Site:
         host = f"[{self.host}]" if ":" in self.host else self.host or "localhost"
         return f"{'https' if self.cert_file else 'http'}://{host}:{self.listener.getsockname()[1]}/"
 
+    def tls_context(self) -> ssl.SSLContext:
+        """Return a context with the files as they are now. Raises OSError or TlsError."""
+        from quorate.tls.pem import KeyPair, read_file
+
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        KeyPair(read_file(self.cert_file), read_file(self.key_file)).load_into(context, self.cert_file, self.key_file)
+        return context
+
     def show_latest(self, connection: ssl.SSLObject, *_: object) -> None:
         """Give a new connection the certificate that the files have by now, unless only one of them is renewed yet."""
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        with suppress(OSError):
-            context.load_cert_chain(self.cert_file, self.key_file)
-            connection.context = context
+        with suppress(OSError, TlsError):
+            connection.context = self.tls_context()
 
 
 def listen(host: str, port: int) -> Listener:
@@ -103,11 +110,10 @@ def serve(access: Access, site: Site, announce: Callable[[str], None]) -> None:
             ws="none",
             proxy_headers=False,
             timeout_graceful_shutdown=LEAVING_S,
-            ssl_certfile=site.cert_file or None,
-            ssl_keyfile=site.key_file or None,
         )
         config.load()
-        if config.ssl is not None:
+        if site.cert_file:
+            config.ssl = site.tls_context()
             config.ssl.sni_callback = site.show_latest
         logging.getLogger("uvicorn.error").addFilter(_is_news)
         sessions.start()

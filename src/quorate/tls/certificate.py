@@ -111,11 +111,11 @@ class Certificate:
             raise TlsError("x509: negative serial number")
         if fields.read(der.SEQUENCE) != self.signature_algorithm:
             raise TlsError("x509: inner and outer signature algorithm identifiers don't match")
-        self.issuer = fields.read(der.SEQUENCE)
+        self.issuer = fields.element()
         _attributes(self.issuer)
         validity = fields.enter()
         self.not_before, self.not_after = validity.time(), validity.time()
-        self.subject = fields.read(der.SEQUENCE)
+        self.subject = fields.element()
         self._attributes = _attributes(self.subject)
         self.public_key = fields.element()
         self._parse_public_key()
@@ -220,7 +220,7 @@ class Certificate:
 
 def _attributes(name: bytes) -> list[tuple[str, str]]:
     attributes = []
-    sets = Reader(name)
+    sets = Reader(name).enter()
     while sets:
         members = sets.enter(der.SET)
         while members:

@@ -110,7 +110,7 @@ class VerifyingContext(ssl.SSLContext):
             if b"ENCRYPTED" in key:
                 self.load_cert_chain(cert_file, key_file)  # OpenSSL asks for the password on the terminal
             else:
-                KeyPair(read_file(cert_file), key).load(self.load_cert_chain, cert_file, key_file)
+                KeyPair(read_file(cert_file), key).load_into(self, cert_file, key_file)
         except (TlsError, ssl.SSLError) as error:
             raise ssl.SSLError(ssl.SSL_ERROR_SSL, f"{cert_file}, {key_file}: {error}") from None
 

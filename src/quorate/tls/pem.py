@@ -24,7 +24,12 @@ from quorate.tls.der import OID
 
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 
-_PEM = re.compile(rb"-----BEGIN ([A-Z0-9 ]++)-----[ \t]*+\r?\n((?:[A-Za-z-]++:[^\n]*+\n)*+)([^-]*+)-----END \1-----")
+# As in Go, both marks must start a line: a block that is commented out or indented does not count.
+_BEGIN = rb"^(?:\xef\xbb\xbf)?-----BEGIN "
+_PEM = re.compile(
+    _BEGIN + rb"([A-Z0-9 ]++)-----[ \t]*+\r?\n((?:[A-Za-z-]++:[^\n]*+\n)*+)([^-]*+)^-----END \1-----[ \t]*+\r?$",
+    re.MULTILINE,
+)
 _SYSTEM_FILES = (
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -56,10 +61,15 @@ def pem_blocks(data: bytes) -> list[tuple[str, bytes, bytes]]:
     blocks = []
     for match in _PEM.finditer(data):
         try:
-            blocks.append((match[1].decode(), match[2], b64decode(match[3])))
+            blocks.append((match[1].decode(), match[2], b64decode(match[3].translate(None, b" \t\r\n"), validate=True)))
         except ValueError:
             continue
     return blocks
+
+
+def has_damaged_block(pem: bytes) -> bool:
+    """Tell whether a block begins that `pem_blocks` skips, as in a file that is half written."""
+    return len(re.findall(_BEGIN, pem, re.MULTILINE)) != len(pem_blocks(pem))
 
 
 def certificates_in(pem: bytes) -> list[Certificate]:
@@ -138,6 +148,21 @@ class KeyPair:
         with _piped(chain) as chain_pipe, _piped(key) as key_pipe:
             loader(chain_pipe or cert_file, key_pipe or key_file)
 
+    def load_into(self, context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
+        """Load the pair into a context of the `ssl` module. Raises ssl.SSLError.
+
+        Go presents any certificates and leaves their judgement to the peer. OpenSSL refuses to present a short key or
+        a SHA-1 signature, even an unused one, so its security level is lowered for such a pair.
+        """
+        try:
+            self.load(context.load_cert_chain, cert_file, key_file)
+        except ssl.SSLError as error:
+            if error.reason not in ("CA_MD_TOO_WEAK", "CA_KEY_TOO_SMALL", "EE_KEY_TOO_SMALL"):
+                raise
+            suites = ":".join(each["name"] for each in context.get_ciphers())
+            context.set_ciphers(f"{suites}:!aNULL:!kDHE:@SECLEVEL=0")
+            self.load(context.load_cert_chain, cert_file, key_file)
+
 
 @contextmanager
 def _piped(content: bytes) -> Iterator[str]:
@@ -181,7 +206,7 @@ def _key_of(pem: bytes) -> PrivateKey:
             'tls: failed to find PEM block with type ending in "PRIVATE KEY" in key input after skipping PEM blocks '
             f"of the following types: [{' '.join(kind for kind, _, _ in blocks)}]"
         )
-    # PKCS 1, PKCS 8 and SEC 1 are told apart by their content. The key is the user's own, so the primality tests,
+    # PKCS 1, PKCS 8 and SEC 1 are recognized by their content. The key is the user's own, so the primality tests,
     # which take longer than a whole etcdctl command, are skipped.
     try:
         key = serialization.load_der_private_key(found[0][2], None, unsafe_skip_rsa_key_validation=True)

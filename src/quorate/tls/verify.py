@@ -42,6 +42,10 @@ class CertPool:
         for certificate in certificates:
             self._by_subject.setdefault(certificate.subject, {})[certificate] = None
 
+    def subjects(self) -> list[bytes]:
+        """Return the distinct subjects, in DER."""
+        return list(self._by_subject)
+
     def named(self, subject: bytes) -> Iterable[Certificate]:
         """Return the certificates with this subject."""
         return self._by_subject.get(subject, ())
@@ -117,7 +121,7 @@ class _PathBuilder:
         self._candidates = 0
 
     def check(self, certificate: Certificate, below: Chain) -> None:
-        """Check a certificate by itself, and its path length limit against the chain below it."""
+        """Check a certificate's critical extensions, its validity period and its path length limit."""
         if certificate.has_unhandled_critical_extension:
             raise VerificationError("x509: unhandled critical extension")
         if not certificate.not_before <= self._now <= certificate.not_after:

@@ -107,7 +107,7 @@ def _cluster_tls(flags: Context, log: ZapLog) -> TlsOptions | None:
     if problem := half_pair(cert, key):
         raise ValueError(problem)
     if cert:
-        _refuse_common_name(cert)
+        _refuse_common_name(cert, key)
     if skip:
         text = "--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of etcd server TLS "
         log.warn(_CALLER, f"{text}certificates. This option should be enabled only for testing purposes.")
@@ -116,16 +116,12 @@ def _cluster_tls(flags: Context, log: ZapLog) -> TlsOptions | None:
     return TlsOptions(ca_file, cert, key, skip_verify=skip)
 
 
-def _refuse_common_name(path: str) -> None:
+def _refuse_common_name(path: str, key_path: str) -> None:
     """Refuse a certificate that names a user: the cluster would take every client of the proxy for that one."""
-    from cryptography import x509
-    from cryptography.x509.oid import NameOID
+    from quorate.tls.pem import KeyPair, read_file
 
-    with open(path, "rb") as file:
-        certificate = x509.load_pem_x509_certificate(file.read())
-    names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    if names and names[0].value:
-        raise ValueError(f"cert has non empty Common Name ({names[0].value!s}): {path}")
+    if name := KeyPair(read_file(path), read_file(key_path)).certificate.identity.common_name:
+        raise ValueError(f"cert has non empty Common Name ({name}): {path}")
 
 
 def _listen_tls(flags: Context, log: ZapLog) -> TlsInfo:

@@ -57,9 +57,12 @@ class ServerContext:
             self._expired = pair
             self._on_expiry(pair)
             pair = self._pair.current(self._log, "peer")
-        made_of = pair, self._cas.current() if self.info.verifies_clients else None
+        roots = self._cas.current() if self.info.verifies_clients else None
+        made_of = pair, roots
         if made_of != self._made_of or len(self._verified) > VERIFIED_CLIENTS_MAX:
             self._engine = Engine(self.info, True, pair, self._pair.files)  # it accepts no older tickets
+            if roots is not None and self.info.trusted_ca_file:
+                self._engine.announce_cas(roots.subjects())
             self._made_of = made_of
             self._verified = {}
         return self._engine
@@ -154,5 +157,5 @@ class ClientContext:
             context.roots = self._cas.current()
             context.check = lambda chain: info.check_allowed(chain[0].identity)
         if pair := self._current_pair():
-            pair.load(context.load_cert_chain, *self._files)
+            pair.load_into(context, *self._files)
         return context

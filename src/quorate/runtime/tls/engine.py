@@ -37,6 +37,7 @@ _GROUPS: Final = (
     b"*X25519MLKEM768:SecP256r1MLKEM768:SecP384r1MLKEM1024:*X25519:P-256:P-384:P-521",
     b"X25519:P-256:P-384:P-521",
 )
+_CA_NAMES_BYTES_MAX: Final = 60_000  # a certificate request holds 64 KiB
 _ALERT_RECORD: Final = b"\x15"
 _FATAL: Final = 2
 _lib: Final[Any] = Binding.lib
@@ -119,6 +120,20 @@ class Engine:
             context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, _accept)
         if not server or info.verifies_clients:
             context.set_keylog_callback(_keep_secret)
+
+    def announce_cas(self, subjects: list[bytes]) -> None:
+        """Send the names of the trusted CAs to clients. Java, for one, chooses its certificate by them."""
+        if sum(len(each) + 2 for each in subjects) > _CA_NAMES_BYTES_MAX:
+            return
+        names = _lib.sk_X509_NAME_new_null()
+        for der in subjects:
+            buffer = _ffi.new("unsigned char[]", der)
+            name = _lib.d2i_X509_NAME(_ffi.NULL, _ffi.new("unsigned char **", buffer), len(der))
+            if name == _ffi.NULL:
+                _lib.ERR_clear_error()
+            else:
+                _lib.sk_X509_NAME_push(names, name)
+        _lib.SSL_CTX_set_client_CA_list(self.context._context, names)  # it takes ownership
 
     def session(self, server_name: str = "") -> Session:
         """Start a session. A client sends `server_name`, unless that is an address."""

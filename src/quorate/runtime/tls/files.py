@@ -14,7 +14,7 @@ from quorate.errors import path_error
 from quorate.ports import Log
 from quorate.tls import TlsError
 from quorate.tls.certificate import Certificate
-from quorate.tls.pem import KeyPair, pem_blocks, read_file, system_roots
+from quorate.tls.pem import KeyPair, has_damaged_block, pem_blocks, read_file, system_roots
 from quorate.tls.verify import CertPool
 
 SETTLED_NS: Final = 2 * 10**9
@@ -102,7 +102,7 @@ class TrustedCas:
             if path and self._file.refresh() != self._version:
                 self._version = self._file.version
                 certificates = self._parse()
-                if not certificates or len(certificates) != self._file.content.count(b"-----BEGIN"):
+                if not certificates or has_damaged_block(self._file.content):
                     raise TlsError("the file is empty or has an incomplete certificate")
                 self._pool = CertPool(certificates)
                 self._log.info(CALLER, "reloaded trusted CA file", path=path, certificates=len(certificates))
