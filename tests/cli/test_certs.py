@@ -54,6 +54,32 @@ def test_renewal_keeps_the_layout(layout: str) -> None:
     assert sorted(Path("pki").rglob("*")) == before
 
 
+@pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
+def test_renewal_of_one_member_keeps_the_layout(layout: str) -> None:
+    certs(f"--layout={layout}", "--hosts=a")
+    (peer,) = Path().glob("peer.[cp]*")
+    before, files = load(str(peer)), sorted(Path().iterdir())
+    certs("--hosts=a")
+    assert sorted(Path().iterdir()) == files
+    assert load(str(peer)) != before
+    assert load(str(peer)).issuer == before.issuer
+
+
+def test_renewal_refuses_to_guess_between_layouts() -> None:
+    certs("--layout=kubeadm", "m1")
+    certs("--layout=cfssl", "m1")
+    with pytest.raises(CertsError, match="choose one with --layout"):
+        certs("m1")
+
+
+def test_renewal_keeps_an_appended_ca() -> None:
+    certs("m1")
+    bundle = Path("pki/m1/ca.pem").read_bytes() + Path("pki/m1/peer-ca.pem").read_bytes()
+    Path("pki/m1/ca.pem").write_bytes(bundle)
+    certs("m1")
+    assert Path("pki/m1/ca.pem").read_bytes() == bundle
+
+
 def test_the_form_for_one_member_reports_what_it_drops() -> None:
     certs("--name=x", "--hosts=192.0.2.7", "--client-cn=root")
     said = certs("--name=x")

@@ -41,6 +41,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from quorate.cli.framework.terminal import columns
+from quorate.tls.pem import readable_certificates
 
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 
@@ -151,16 +152,21 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
     if not wanted.members and not single_given and (Path(wanted.dir or "pki") / "ca").is_dir():
         parser.error(f"name the members to add or renew in {wanted.dir or 'pki'}")
     wanted.dir = wanted.dir or ("pki" if wanted.members else ".")
-    wanted.layout = wanted.layout or (_layout_of(Path(wanted.dir) / "ca") if wanted.members else "cfssl")
+    wanted.layout = wanted.layout or _layout_of(Path(wanted.dir), bool(wanted.members))
     return wanted
 
 
-def _layout_of(authorities: Path) -> str:
-    """Return the layout of existing CAs, so that a renewal never creates another CA."""
-    for name, layout in LAYOUTS.items():
-        if (authorities / layout.cert.format(layout.peer_authority)).exists():
-            return name
-    return "separate"
+def _layout_of(home: Path, with_members: bool) -> str:
+    """Return the layout of an earlier run, so that a renewal uses the same CAs and files. Raises CertsError."""
+    found = [
+        name
+        for name, layout in LAYOUTS.items()
+        if (home / ("ca" if with_members else "") / layout.key.format(layout.peer_authority)).exists()
+        and (with_members or (home / layout.cert.format(layout.client)).exists())
+    ]
+    if "kubeadm" in found and len(found) > 1:
+        raise CertsError(f"{home} holds CAs of the layouts {found[0]} and kubeadm: choose one with --layout")
+    return found[0] if found else "separate" if with_members else "cfssl"
 
 
 def make(wanted: argparse.Namespace) -> list[Made]:
@@ -301,7 +307,10 @@ class Pki:
         folder.mkdir(mode=0o755, parents=True, exist_ok=True)
         if folder != self.folder:
             for purpose, authority in self.authorities.items():
-                self._write(folder, purpose, authority.cert, None)
+                trusted = folder / layout.cert.format(purpose)  # during a rotation it holds further CAs, which stay
+                known = readable_certificates(trusted.read_bytes()) if trusted.exists() else []
+                if authority.cert.public_bytes(serialization.Encoding.DER) not in [each.raw for each in known]:
+                    self._write(folder, purpose, authority.cert, None)
         certs = []
         for purpose, signer, common_name, names in (
             ("server", "ca", name, request.hosts["server"]),
