@@ -18,6 +18,7 @@ from quorate.client.target import TlsOptions
 from quorate.ports import NullLog
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.tls.contexts import ClientContext, ServerContext
+from quorate.runtime.tls.files import TrustedCas
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.selfcert import self_signed
 from quorate.tls import TlsError
@@ -33,6 +34,7 @@ FORMS = {
     "CRLF": lambda text: text.replace(b"\n", b"\r\n"),
     "BOM": lambda text: b"\xef\xbb\xbf" + text,
     "leading text": lambda text: "Bag Attributes\n    friendlyName: Müller\n".encode() + text,
+    "note after BEGIN": lambda text: re.sub(rb"(BEGIN .*\n)", rb"\1# X509 expires: 2030\n", text),
     "no last newline": bytes.rstrip,
     "trailing spaces": lambda text: text.replace(b"\n", b" \n"),
     "indented content": lambda text: re.sub(rb"\n(?=[^-])", b"\n    ", text),
@@ -137,6 +139,22 @@ def test_every_crl_in_a_file_counts(form: Encoding, authority: Authority) -> Non
     for size in range(25, len(second) - 1):
         with pytest.raises(TlsError, match="malformed crl"):
             revoked_serials(first + second[:size])
+
+
+def test_crls_as_people_edit_them(authority: Authority) -> None:
+    first, second = (authority.revoke([serial], Encoding.PEM).read_bytes() for serial in (7, 8))
+    assert revoked_serials(re.sub(rb"(?m)^", b"# ", first) + b"\n" + second) == {8}
+    assert revoked_serials(re.sub(rb"(?m)^", b"  ", first) + second) == {7, 8}
+    assert revoked_serials(first.rstrip() + second) == {7, 8}
+
+
+def test_a_block_that_was_skipped_at_the_start_does_not_prevent_a_reload(authority: Authority, tmp_path: Path) -> None:
+    new = Authority(tmp_path / "new", "new")
+    skipped = new.cert.read_bytes().replace(b"-----END", b"#-----END")
+    authority.cert.write_bytes(skipped + authority.cert.read_bytes())
+    trusted = TrustedCas(str(authority.cert), NullLog())
+    authority.cert.write_bytes(skipped + new.cert.read_bytes())
+    assert trusted.current().subjects() == [new.name.public_bytes()]
 
 
 def test_a_damaged_crl_is_not_skipped(authority: Authority) -> None:

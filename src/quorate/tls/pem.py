@@ -27,7 +27,7 @@ PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519Pri
 # As in Go, both marks must start a line: a block that is commented out or indented does not count.
 _BEGIN = rb"^(?:\xef\xbb\xbf)?-----BEGIN "
 _PEM = re.compile(
-    _BEGIN + rb"([A-Z0-9 ]++)-----[ \t]*+\r?\n((?:[A-Za-z-]++:[^\n]*+\n)*+)([^-]*+)^-----END \1-----[ \t]*+\r?$",
+    _BEGIN + rb"([A-Za-z0-9 ]++)-----[ \t]*+\r?\n((?:[^:\n]*+:[^\n]*+\n)*+)([^-]*+)^-----END \1-----[ \t]*+\r?$",
     re.MULTILINE,
 )
 _SYSTEM_FILES = (
@@ -67,14 +67,14 @@ def pem_blocks(data: bytes) -> list[tuple[str, bytes, bytes]]:
     return blocks
 
 
-def has_damaged_block(pem: bytes) -> bool:
-    """Tell whether a block begins that `pem_blocks` skips, as in a file that is half written."""
-    return len(re.findall(_BEGIN, pem, re.MULTILINE)) != len(pem_blocks(pem))
+def damaged_blocks(pem: bytes) -> int:
+    """Return how many blocks begin that `pem_blocks` skips, as in a file that is half written."""
+    return len(re.findall(_BEGIN, pem, re.MULTILINE)) - len(pem_blocks(pem))
 
 
 def certificates_in(pem: bytes) -> list[Certificate]:
     """Return the certificates of a PEM text, ignoring other blocks. Raises TlsError for a malformed certificate."""
-    return [Certificate(data) for kind, _, data in pem_blocks(pem) if kind.endswith("CERTIFICATE")]
+    return [Certificate(data) for kind, _, data in pem_blocks(pem) if kind.upper().endswith("CERTIFICATE")]
 
 
 def readable_certificates(pem: bytes) -> list[Certificate]:
@@ -109,6 +109,9 @@ def revoked_serials(content: bytes) -> frozenset[int]:
     """Return the serial numbers of all revocation lists in a file, DER or PEM. Raises TlsError if any is malformed."""
     if b"-----BEGIN" not in content:
         return frozenset(crl_serials(content))
+    # Unlike a CA, a list also counts if it is indented or starts within a line. Only comments are left out.
+    content = re.sub(rb"(?m)^[ \t]*+#.*+", b"", content)
+    content = re.sub(rb"-----(?:BEGIN|END) X509 CRL-----", rb"\n\g<0>\n", content)
     lists = [data for kind, _, data in pem_blocks(content) if kind == "X509 CRL"]
     # A list must never be skipped: neither a damaged block, nor DER (which always holds an OID) between the blocks.
     if content.count(b"X509 CRL-") != 2 * len(lists) or OID in content:

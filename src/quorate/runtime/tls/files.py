@@ -14,7 +14,7 @@ from quorate.errors import path_error
 from quorate.ports import Log
 from quorate.tls import TlsError
 from quorate.tls.certificate import Certificate
-from quorate.tls.pem import KeyPair, has_damaged_block, pem_blocks, read_file, system_roots
+from quorate.tls.pem import KeyPair, damaged_blocks, pem_blocks, read_file, system_roots
 from quorate.tls.verify import CertPool
 
 SETTLED_NS: Final = 2 * 10**9
@@ -88,6 +88,7 @@ class TrustedCas:
         self._log = log
         self._version = self._file.refresh() if path else 0
         self._pool = CertPool(self._parse()) if path else None
+        self._damaged = damaged_blocks(self._file.content)  # skipped at the start, so they do not prevent a reload
         self._problem = ""
 
     def _parse(self) -> list[Certificate]:
@@ -102,9 +103,10 @@ class TrustedCas:
             if path and self._file.refresh() != self._version:
                 self._version = self._file.version
                 certificates = self._parse()
-                if not certificates or has_damaged_block(self._file.content):
+                damaged = damaged_blocks(self._file.content)
+                if not certificates or damaged > self._damaged:
                     raise TlsError("the file is empty or has an incomplete certificate")
-                self._pool = CertPool(certificates)
+                self._pool, self._damaged = CertPool(certificates), damaged
                 self._log.info(CALLER, "reloaded trusted CA file", path=path, certificates=len(certificates))
             self._problem = ""
         except TlsError as error:
