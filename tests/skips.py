@@ -19,6 +19,8 @@ ALLOWED = [
     ("tests/", "which compiled classes do not permit"),
     # Upstream cannot do this over HTTP/1.1; the test still runs against Quorate.
     ("tests/gateway/test_streams.py", "real etcd answers before the body has ended over HTTP/2 alone"),
+    # The test machines have their own /tmp, so they cannot see a checkout that is there.
+    ("tests/deploy/", "the environment that would be installed is in /tmp"),
     # It tests a machine without journald, and cannot stop a running one.
     ("tests/cli/test_log_lines.py", "there is a journal here"),
 ]

@@ -243,7 +243,7 @@ STRANGERS: Final = (
         "names-checked-on-one-side",
         "A member whose certificate has no allowed name is refused when it dials, and dialed all the same.",
         Suite("tests/runtime/test_peers.py -k allowed_name"),
-        (Edit("runtime/tls/contexts.py", "if not info.allowed_cns and not info.allowed_hostnames:", "if True:"),),
+        (Edit("runtime/tls/contexts.py", "self.info.check_allowed(sent[0].identity)", "pass"),),
     ),
     Fault(
         "odd-claims-reach-the-log",
