@@ -1,16 +1,17 @@
 """HPACK: our decoder against the hpack library's, and blocks that anybody can decode."""
 
 import random
+import re
 
 import hpack
 import pytest
 from hpack.huffman_constants import REQUEST_CODES, REQUEST_CODES_LENGTH
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from quorate.wire import headers
 from quorate.wire.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, Http2Error
-from quorate.wire.headers import HeaderDecoder, encode_fields, encode_integer, valid_name, valid_value
+from quorate.wire.headers import MAX_RESIZES, HeaderDecoder, encode_fields, encode_integer, valid_name, valid_value
 
 NAMES = st.sampled_from([b":path", b":method", b"grpc-timeout", b"x-a", b"te", b"user-agent", b"authorization"])
 VALUES = st.one_of(st.sampled_from([b"POST", b"trailers", b"/a/b", b""]), st.binary(max_size=300))
@@ -43,11 +44,18 @@ def test_we_decode_what_hpack_encodes(blocks, huffman, sizes):
 
 
 @given(st.lists(st.binary(max_size=40), min_size=1, max_size=6))
+@example([b"\x20" * MAX_RESIZES])
+@example([b"\x20" * (MAX_RESIZES + 1)])
 @settings(max_examples=400, deadline=None)
 def test_any_bytes_mean_the_same_to_us_and_to_hpack(blocks):
     ours = HeaderDecoder(65536)
     theirs = hpack.Decoder()
+    too_many_resizes = re.compile(rb"(?:[\x20-\x3e]|\x3f[\x80-\xff]*[\x00-\x7f]){%d}" % (MAX_RESIZES + 1))
     for block in blocks:
+        if too_many_resizes.match(block):  # a limit that hpack does not have
+            with pytest.raises(Http2Error):
+                ours.decode(block)
+            return
         try:
             expected = pairs(theirs.decode(block, raw=True))
         except (hpack.HPACKError, IndexError):
