@@ -51,14 +51,14 @@ real: $(RELEASES)/etcd-3.7.4 $(RELEASES)/etcd-3.6.17 $(RAFT)
 $(RELEASES)/raft-of-etcd-%:
 	rm -rf $@.new
 	mkdir -p $@.new
-	go mod download -C tests/real/$* go.etcd.io/raft/v3
-	module=$$(go list -C tests/real/$* -m -f '{{.Dir}}' go.etcd.io/raft/v3) && \
+	go mod download -C tests/upstream/$* go.etcd.io/raft/v3
+	module=$$(go list -C tests/upstream/$* -m -f '{{.Dir}}' go.etcd.io/raft/v3) && \
 	for part in . quorum confchange; do mkdir -p $@.new/$$part && cp "$$module/$$part"/testdata/*.txt $@.new/$$part || exit 1; done
 	mv $@.new $@
 
 $(RELEASES)/etcd-%:
 	rm -rf $@.new
-	CGO_ENABLED=0 go build -C tests/real/$* -trimpath -o $@.new/ tool
+	CGO_ENABLED=0 go build -C tests/upstream/$* -trimpath -o $@.new/ tool
 	mv $@.new/server $@.new/etcd
 	mv $@.new $@
 
@@ -83,7 +83,7 @@ $(NEWEST_PYTHON):
 # What the JSON gateway of etcd 3.7.4 answers, for the tests of ours.
 .PHONY: gateway-answers
 gateway-answers: .venv/.dev $(RELEASES)/etcd-3.7.4
-	QUORATE_RECORD=1 $(BIN)/python -m pytest tests/gateway -k 3.7
+	QUORATE_RECORD=1 $(BIN)/python -m pytest tests/compat/gateway -k 3.7
 
 # etcd's own end-to-end tests with our commands: what fails on ours alone? A few minutes of Go first, once; RUN=regexp.
 .PHONY: etcd-suites
@@ -93,8 +93,8 @@ etcd-suites: build real $(RELEASES)/suites-3.7.4
 $(RELEASES)/suites-3.7.4:
 	rm -rf $@.new
 	for suite in e2e common; do \
-	  CGO_ENABLED=0 go test -C tests/real/suites -c -tags e2e -trimpath -o $@.new/$$suite.test go.etcd.io/etcd/tests/v3/$$suite || exit 1; done
-	cp -r --no-preserve=mode "$$(go list -C tests/real/suites -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures" $@.new
+	  CGO_ENABLED=0 go test -C tests/upstream/suites -c -tags e2e -trimpath -o $@.new/$$suite.test go.etcd.io/etcd/tests/v3/$$suite || exit 1; done
+	cp -r --no-preserve=mode "$$(go list -C tests/upstream/suites -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures" $@.new
 	mv $@.new $@
 
 # What operators do with Kubernetes, on three of our members and on etcd 3.7.4. Its commands are built first, from Go
@@ -102,16 +102,16 @@ $(RELEASES)/suites-3.7.4:
 KUBERNETES := kubernetes-1.37
 .PHONY: kubernetes kubernetes-values
 kubernetes: build .venv/.dev $(RELEASES)/etcd-3.7.4 $(RELEASES)/$(KUBERNETES)
-	QUORATE_SLOW=1 QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd $(BIN)/python -m pytest tests/kubernetes
+	QUORATE_SLOW=1 QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd $(BIN)/python -m pytest tests/compat/kubernetes
 
 # How a Kubernetes API server stores objects and kubectl shows them, for the tests of `etcdctl get -w yaml`.
 kubernetes-values: build .venv/.dev $(RELEASES)/$(KUBERNETES)
-	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.kubernetes.record
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.compat.kubernetes.record
 
 $(RELEASES)/kubernetes-%:
 	rm -rf $@.new
-	version=$$(go list -C tests/real/kubernetes-$* -m -f '{{.Version}}' k8s.io/kubernetes) && \
-	CGO_ENABLED=0 go build -C tests/real/kubernetes-$* -trimpath -o $@.new/ \
+	version=$$(go list -C tests/upstream/kubernetes-$* -m -f '{{.Version}}' k8s.io/kubernetes) && \
+	CGO_ENABLED=0 go build -C tests/upstream/kubernetes-$* -trimpath -o $@.new/ \
 	  -ldflags "-s -w -X k8s.io/component-base/version.gitVersion=$$version" tool
 	mv $@.new $@
 
@@ -142,8 +142,8 @@ agreement: build .venv/.dev
 # At least 100,000 random requests to real etcd and ours, compared, and 20,000 with users; EXAMPLES=n sets the budget.
 EXAMPLES ?= 1000
 differential: build .venv/.dev
-	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd QUORATE_DIFFERENTIAL_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest -s -o faulthandler_timeout=0 tests/differential
-	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd QUORATE_AUTH_OPERATIONS=20000 $(BIN)/python -m pytest -s tests/auth/test_differential.py
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd QUORATE_DIFFERENTIAL_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest -s -o faulthandler_timeout=0 tests/compat/differential
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd QUORATE_AUTH_OPERATIONS=20000 $(BIN)/python -m pytest -s tests/compat/auth/test_differential.py
 
 .PHONY: etcd3-suite client-wheel
 # python-etcd3's own suite against quorate.compat.etcd3: make etcd3-suite [REAL=folder of a real etcd].
@@ -156,10 +156,10 @@ docs: .venv/.base
 	$(BIN)/python tools/structure.py
 	$(BIN)/python tools/gen_config_doc.py
 
-# The listing of public names, commands and flags that tests/released compares with; it refuses incompatible changes.
+# The listing of public names, commands and flags that tests/compat/released compares with; it refuses incompatible changes.
 .PHONY: surface
 surface: $(if $(wildcard .venv/.built),,.venv/.built)
-	PYTHONPATH=src $(BIN)/python -m tests.released.surface --write
+	PYTHONPATH=src $(BIN)/python -m tests.compat.released.surface --write
 
 # Both modules of each .proto file, *_pb2.py and *_pb2.pyi; what is there already is not built again for it.
 proto: $(if $(wildcard .venv/.dev),,.venv/.dev)
@@ -168,7 +168,7 @@ proto: $(if $(wildcard .venv/.dev),,.venv/.dev)
 # The console's pictures, which README.md and docs/console.md show: needs Chromium, and some minutes.
 .PHONY: pictures
 pictures: build .venv/.dev
-	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.console.pictures
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.e2e.console.pictures
 
 # The client without the server, as a wheel in dist/ that needs protobuf only.
 client-wheel: .venv/.base
@@ -181,34 +181,34 @@ slow: build .venv/.dev
 # One member, then three, are killed, stopped, cut off, added, removed and replaced under load; STEPS=n, SEED=n.
 STEPS ?= 100
 crash: build .venv/.dev
-	for members in 1 3; do QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.crash.harness \
+	for members in 1 3; do QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.e2e.crash.harness \
 	  --members $$members --steps $(STEPS) $(if $(SEED),--seed $(SEED)) || exit 1; done
 
 # What others wait while one client asks for much or sends rubbish, real etcd beside ours.
 attacks: build .venv/.dev
-	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.attacks.table $(ROWS)
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.e2e.attacks.table $(ROWS)
 
 # How long writes stop when the leader is killed, real etcd beside ours, in election timeouts: make failover ROUNDS=n
 failover: build .venv/.dev
 	for kind in ours real; do for members in 3 5; do \
-	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.cluster.failover \
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.e2e.cluster.failover \
 	  --kind $$kind --members $$members --kills $(or $(ROUNDS),20) || exit 1; done; done
 
 # 100,000 cancellations, closings and reconnects of a client: what is left behind? CHURN=n, QUORATE_SEED=n.
 client-churn: build .venv/.dev
-	QUORATE_CHURN=$(or $(CHURN),100000) $(BIN)/python -m pytest -s -o faulthandler_timeout=0 tests/client/test_churn.py
+	QUORATE_CHURN=$(or $(CHURN),100000) $(BIN)/python -m pytest -s -o faulthandler_timeout=0 tests/e2e/client/test_churn.py
 
 # Watches, locks and reads through cuts, restarts, compaction, SIGSTOP and hung members, with each Python client of etcd.
 CLIENTS ?= .venv/clients
 client-faults: build .venv/.dev
 	for name in etcd3 aetcd etcd3gw etcd3aio etcd_client_py; do test -d $(CLIENTS)/$$name || \
 	  $(BIN)/pip install -q --target $(CLIENTS)/$$name $$name $$(test $$name != etcd3 || echo 'protobuf<3.21'); done || true
-	CLIENTS=$(CLIENTS) PYTHONPATH=src:. $(BIN)/python -m tests.client.faults $(or $(KIND),real)
+	CLIENTS=$(CLIENTS) PYTHONPATH=src:. $(BIN)/python -m tests.e2e.client.faults $(or $(KIND),real)
 
 # Damaged files of every kind, and what a member makes of them; CASES=n, SEED=n.
 CASES ?= 5000
 corruption: build .venv/.dev
-	PYTHONPATH=src:. $(BIN)/python -m tests.corruption.cases --cases $(CASES) $(if $(SEED),--seed $(SEED))
+	PYTHONPATH=src:. $(BIN)/python -m tests.e2e.corruption.cases --cases $(CASES) $(if $(SEED),--seed $(SEED))
 
 # etcd-io/raft's data-driven scripts, from its Go module or from DIR=folder.
 raft-scripts: build $(if $(DIR),,$(RAFT))
@@ -220,7 +220,7 @@ sim: build
 
 # Faults put back into copies of the source, and who finds them: make planted [NAMES="one another"].
 planted: build .venv/.dev
-	$(BIN)/python -m tests.planted $(NAMES)
+	$(BIN)/python -m tests.mutation $(NAMES)
 
 # Inputs at random to everything that parses: make fuzz MINUTES=10 [TARGETS="wal_file raft_message"].
 fuzz: build .venv/.dev

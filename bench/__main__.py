@@ -26,10 +26,10 @@ import uvloop
 
 from bench import load
 from quorate.proto import rpc_pb2 as pb
-from tests.cluster.harness import Cluster, cluster
-from tests.oracle import Member, running
-from tests.tls.certs import Authority
-from tests.tls.world import TlsMember, peer_tls_cluster, tls_member
+from tests.e2e.cluster.harness import Cluster, cluster
+from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.world import TlsMember, peer_tls_cluster, tls_member
+from tests.support.oracle import Member, running
 
 PUT = "/etcdserverpb.KV/Put"
 RANGE = "/etcdserverpb.KV/Range"

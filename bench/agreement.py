@@ -17,7 +17,7 @@ import sys
 
 from bench.__main__ import PUT, RANGE, h2load, unary
 from quorate.proto import rpc_pb2 as pb
-from tests.oracle import Member, running
+from tests.support.oracle import Member, running
 
 KEY = b"\0" * 8
 

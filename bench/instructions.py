@@ -19,7 +19,7 @@ import time
 from pathlib import Path
 
 import bench.__main__ as rows
-from tests.oracle import Member, running
+from tests.support.oracle import Member, running
 
 SLOWER = 30  # callgrind, than the processor
 KEYS = 9_000  # that are there before a row that reads

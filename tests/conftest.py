@@ -14,15 +14,16 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from quorate.client import BlockingClient
-from tests.oracle import Member, running
+from tests.support.oracle import Member, running
 
 # Whole clusters, real etcd beside ours, attacks, simulations, packages.
-LONG = {
-    "attacks", "benchmark", "cluster", "compat", "corruption", "crash", "deploy", "differential", "etcdctl", "etcdutl",
-    "gateway", "interchange", "operators", "packaging", "parity", "planted", "proxy", "sim", "tls",
-}  # fmt: skip
+LONG = (
+    "e2e/attacks/", "e2e/benchmark/", "e2e/cluster/", "e2e/corruption/", "e2e/crash/", "e2e/deploy/", "e2e/operators/",
+    "e2e/packaging/", "e2e/proxy/", "e2e/tls/", "compat/differential/", "compat/etcdctl/", "compat/etcdutl/",
+    "compat/gateway/", "compat/interchange/", "compat/parity/", "compat/python_clients/", "mutation/", "sim/",
+)  # fmt: skip
 
-pytest_plugins = ["quorate.testing.fixtures", "tests.skips"]
+pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]
 
 # No test uses grpcio in a forked child, and its fork handler can abort a child that is started with `preexec_fn`.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
@@ -56,8 +57,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     tests = Path(__file__).parent
     skip = pytest.mark.skip(reason="takes minutes; QUORATE_SLOW=1 (make slow) runs it")
     for item in items:
-        suite = item.path.relative_to(tests).parts[0] if item.path.is_relative_to(tests) else ""
-        if suite in LONG or item.get_closest_marker("oracle"):
+        path = item.path.relative_to(tests).as_posix() if item.path.is_relative_to(tests) else ""
+        if path.startswith("unit/") and (item.get_closest_marker("oracle") or item.get_closest_marker("process")):
+            raise pytest.UsageError(f"{item.nodeid} starts a server process: move it to tests/e2e or tests/compat")
+        if path.startswith(LONG) or item.get_closest_marker("oracle"):
             item.add_marker(pytest.mark.long)
         if item.get_closest_marker("slow") and os.environ.get("QUORATE_SLOW") != "1":
             item.add_marker(skip)

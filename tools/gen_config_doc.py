@@ -8,15 +8,15 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
 
-from quorate.cli.configfile import NESTED  # noqa: E402
-from quorate.cli.flags import FLAGS, GATES, IGNORED, OLD_NAMES, SECTIONS  # noqa: E402
-from quorate.flag import NONE, REFUSED, Flag  # noqa: E402
+from quorate.base.flag import NONE, REFUSED, Flag  # noqa: E402
+from quorate.cli.etcd.configfile import NESTED  # noqa: E402
+from quorate.cli.etcd.flags import FLAGS, GATES, IGNORED, OLD_NAMES, SECTIONS  # noqa: E402
 
 PAGE = ROOT / "docs" / "configuration.md"
 
 INTRO = """# Settings
 
-<!-- Made by tools/gen_config_doc.py from src/quorate/cli/flags.py; do not edit. -->
+<!-- Made by tools/gen_config_doc.py from src/quorate/cli/etcd/flags.py; do not edit. -->
 
 Every setting of etcd 3.5 to 3.7 is accepted, as a flag (`--name=value`, `-name value`), as an environment variable
 (`ETCD_NAME`), or in a YAML file (`--config-file`, or `ETCD_CONFIG_FILE`).

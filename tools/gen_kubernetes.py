@@ -6,7 +6,7 @@ Objects are stored as protobuf, and shown as JSON. What both need to know stands
 
     NodeName string `json:"nodeName,omitempty" protobuf:"bytes,10,opt,name=nodeName"`
 
-The table is described where it is read: src/quorate/insight/kubernetes.py.
+The table is described where it is read: src/quorate/ops/keys/kubernetes.py.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-TABLE = Path(__file__).resolve().parent.parent / "src/quorate/insight/kubernetes.json.gz"
+TABLE = Path(__file__).resolve().parent.parent / "src/quorate/ops/keys/kubernetes.json.gz"
 MODULES = ("k8s.io/apimachinery", "k8s.io/api", "k8s.io/apiextensions-apiserver", "k8s.io/kube-aggregator")
 
 # Types with a JSON form of their own, and the letters under which kubernetes.py knows them.

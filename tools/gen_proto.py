@@ -7,7 +7,8 @@ The generated modules register in a descriptor pool of our own (quorate.proto.po
 another etcd client's generated code, which claims the same message names, beside ours.
 
 The generator's runtime version check is removed, because it demands a protobuf as new as the generator. The remaining
-code is what the generator of protobuf 5.29 writes; tests/packaging/test_oldest_protobuf.py runs it with that version.
+code is what the generator of protobuf 5.29 writes; tests/e2e/packaging/test_oldest_protobuf.py runs it with that
+version.
 """
 
 from __future__ import annotations

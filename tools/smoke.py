@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from quorate.client import BlockingClient, TlsOptions
-from quorate.server import raft_loop
+from quorate.server.consensus import raft_loop
 
 BIN = Path(sys.executable).parent
 TIMEOUT_S = 60

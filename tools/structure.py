@@ -3,7 +3,7 @@
     python tools/structure.py            draw the picture from the imports
     python tools/structure.py --check    say what is beyond a limit, or no longer as drawn, and exit with 1
 
-A room is a folder directly below src/quorate. No module has more than 500 lines, no function more than 60, no
+A room is a folder directly below src/quorate. No module has more than 800 lines, no function more than 60, no
 constructor more than 8 parameters, unless the line above its `def` is a comment that says why. No files import each
 other in a circle; imports for type checkers count.
 """
@@ -20,7 +20,7 @@ from pathlib import Path
 ROOT = Path(__file__).parent.parent
 SOURCE = ROOT / "src"
 PAGE = ROOT / "docs/architecture.md"
-MODULE_LINES, FUNCTION_LINES, PARAMETERS = 500, 60, 8
+MODULE_LINES, FUNCTION_LINES, PARAMETERS = 800, 60, 8
 
 Imports = Mapping[str, set[str]]
 

@@ -25,8 +25,8 @@ def main() -> int:
     failed = pytest("-m", "long")
     if os.environ.get("QUORATE_PURE") != "1":
         print("The cores once more, compiled:", flush=True)
-        paths = [f"tests/{room}" for room in CORES]
-        failed |= pytest("-m", "not process and not oracle", "-o", "pythonpath=.", *paths)
+        paths = [f"tests/unit/{package}" for package in CORES]
+        failed |= pytest("-o", "pythonpath=.", *paths)
     return failed
 
 

@@ -6,7 +6,7 @@ once and handed about as values; nothing on the hot path raises them.
 
 from __future__ import annotations
 
-from quorate.hints import Final
+from quorate._typing import Final
 
 # gRPC status codes (grpc: codes/codes.go).
 OK: Final = 0

@@ -1,0 +1,1 @@
+"""Compatibility tests: comparisons with upstream etcd, its clients and earlier Quorate releases."""

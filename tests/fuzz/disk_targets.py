@@ -12,17 +12,17 @@ from functools import lru_cache
 import yaml
 from google.protobuf.message import DecodeError
 
-from quorate.cli.configfile import read_config_file
+from quorate.base.protowire import FieldScanner, varint
+from quorate.cli.etcd.configfile import read_config_file
+from quorate.cli.etcd.values import SettingError
 from quorate.cli.framework.program import ExitError
-from quorate.cli.values import SettingError
 from quorate.errors import CorruptError
+from quorate.interfaces import NullLog
 from quorate.membership.member import Member
 from quorate.membership.v2store import Membership, decode_v2store, encode_v2store
 from quorate.membership.version import Version
 from quorate.mvcc import record
-from quorate.ports import NullLog
 from quorate.proto.kv_pb2 import KeyValue
-from quorate.protowire import FieldScanner, varint
 from quorate.raft.codec import encode_snapshot
 from quorate.raft.types import ConfState, Entry, HardState, Snapshot
 from quorate.storage import wal_record
@@ -32,9 +32,9 @@ from quorate.storage.snapfile import decode_snap, encode_snap
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
-from tests.fakes.disk import SimDisk
 from tests.fuzz.target import Cutter, piece, target
-from tests.storage.bolt.memory import MemoryDisk, MemoryFile
+from tests.support.fakes.disk import SimDisk
+from tests.unit.storage.bolt.memory import MemoryDisk, MemoryFile
 
 LOG = NullLog()
 START = WalSnapshot()

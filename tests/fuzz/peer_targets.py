@@ -8,12 +8,13 @@ import contextlib
 from google.protobuf.message import DecodeError
 
 from quorate.api import decode_errors
+from quorate.base.protowire import varint
 from quorate.errors import CorruptError
+from quorate.interfaces import NullLog
 from quorate.peer.codec import LINK_HEARTBEAT, AppDecoder, AppEncoder, EntryRun, MessageDecoder, frame
 from quorate.peer.exchange import Exchange, Reply
 from quorate.peer.inbox import Inbox
 from quorate.peer.snapreceive import IncomingFile, SnapshotReceive
-from quorate.ports import NullLog
 from quorate.proto import raft_pb2
 from quorate.proto.rpc_pb2 import (
     DeleteRangeRequest,
@@ -23,15 +24,14 @@ from quorate.proto.rpc_pb2 import (
     TxnRequest,
     WatchRequest,
 )
-from quorate.protowire import varint
 from quorate.raft import codec
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, ConfState, Entry, HardState, Message, Snapshot
-from quorate.server import entry
+from quorate.server.shared import entry
 from quorate.storage.bolt.db import Db
 from quorate.wire.web import HttpReply, HttpRequest
-from tests.fakes.disk import SimDisk
 from tests.fuzz.target import cut, target
-from tests.storage.loop import FakeLoop
+from tests.support.fakes.disk import SimDisk
+from tests.unit.storage.loop import FakeLoop
 
 _SNAPSHOT = Snapshot(b"{}", 9, 3, ConfState([1, 2], [3], [], [], False))
 

@@ -9,9 +9,9 @@ import h11
 import hpack
 from google.protobuf.message import DecodeError
 
+from quorate.base.protowire import BYTES, VARINT, FieldScanner, bytes_field, signed, varint_field
 from quorate.errors import RpcError
 from quorate.proto.kv_pb2 import KeyValue
-from quorate.protowire import BYTES, VARINT, FieldScanner, bytes_field, signed, varint_field
 from quorate.sched.limits import Limits
 from quorate.wire import frames, grpc
 from quorate.wire.client import ClientConnection
@@ -21,7 +21,7 @@ from quorate.wire.headers import HeaderDecoder, encode_fields
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import STREAMED, FunctionHandler
 from tests.fuzz.target import Cutter, cut, piece, target
-from tests.wire.rig import Clock, Server, grpc_message
+from tests.unit.wire.rig import Clock, Server, grpc_message
 
 LIMITS = ("bad integer in a header block", "header list too large", "table size update out of place")
 GREETING = frames.PREFACE + frames.settings_frame([])

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.sim.node import Node
 from quorate.sim.plan import Plan
 from quorate.sim.run import Run
 from quorate.sim.world import World
-from quorate.units import MILLISECOND, SECOND
 
 
 def quiet(plan: Plan) -> World:

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
-from quorate.ports import Completion
+from quorate.interfaces import Completion
 from quorate.proto.rpc_pb2 import PutRequest
-from quorate.server.entry import PUT
+from quorate.server.shared.entry import PUT
 from quorate.sim.node import Node
 from quorate.sim.plan import Plan
 from quorate.sim.world import World
-from quorate.units import MILLISECOND, SECOND
 from tests.sim.quiet import leader_of, quiet
 
 ELECTION_NS = SECOND

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
-from quorate.ports import Completion
+from quorate.interfaces import Completion
 from quorate.proto.rpc_pb2 import PutRequest
-from quorate.server.entry import PUT
+from quorate.server.shared.entry import PUT
 from quorate.sim.network import LinkFaults
 from quorate.sim.node import Node
 from quorate.sim.plan import WRITE_PART_KEYS, Plan
 from quorate.sim.run import Run
 from quorate.sim.world import World
-from quorate.units import MILLISECOND, SECOND
 
 
 class Answers(Completion):

@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 from quorate import errors
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
+from quorate.interfaces import Completion, NullLog
 from quorate.membership.member import Member
 from quorate.mvcc.loading import Loading
 from quorate.peer.exchange import Exchange, WholeReply
-from quorate.ports import Completion, NullLog
 from quorate.proto.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, PutRequest
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_PROP, MSG_VOTE, MSG_VOTE_RESP, ConfState, Message
-from quorate.server.entry import LEASE_REVOKE, PUT
+from quorate.server.shared.entry import LEASE_REVOKE, PUT
 from quorate.sim.messages import PeerNet
 from quorate.sim.plan import Plan
 from quorate.sim.wires import End, Port
 from quorate.sim.world import World
 from quorate.storage.wal_reader import valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
-from quorate.units import MILLISECOND, SECOND
-from tests.raft.group import Member as RaftMember
-from tests.raft.group import storage_with
 from tests.sim.quiet import leader_of, quiet
+from tests.unit.raft.group import Member as RaftMember
+from tests.unit.raft.group import storage_with
 
 
 class Outcome(Completion):

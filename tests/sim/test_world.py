@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.units import SECOND
 from quorate.sim.__main__ import main
 from quorate.sim.plan import NEMESES, Plan
 from quorate.sim.run import Run
-from quorate.units import SECOND
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 

@@ -25,11 +25,11 @@ from quorate.api.check import Guard, add_raw, add_unary, answer
 from quorate.auth.access import ANONYMOUS, NEEDS_ROOT
 from quorate.auth.password import MAX_BYTES
 from quorate.errors import RpcError
-from quorate.ports import Completion
+from quorate.interfaces import Completion
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from quorate.server import entry as kinds
 from quorate.server.core import Server
+from quorate.server.shared import entry as kinds
 from quorate.wire.rpc import Router, ServerCall
 
 M = TypeVar("M", bound=Message)
@@ -76,7 +76,7 @@ class AuthService:
     # -- Tokens
 
     def authenticate(self, call: ServerCall, request: pb.AuthenticateRequest) -> None:
-        self._server.reads.linearizable(call.told(_Login(self._server, call, request).check))
+        self._server.reads.linearizable(call.guarded(_Login(self._server, call, request).check))
 
     # -- Changes with a password
 
@@ -112,7 +112,7 @@ class AuthService:
 
         password = request.password
         request.password = ""
-        self._server.passwords.hash(password, call, call.told(then))
+        self._server.passwords.hash(password, call, call.guarded(then))
 
     # -- Looks
 
@@ -173,7 +173,7 @@ class AuthService:
         server = self._server
         if not server.auth.enabled:
             return
-        who = server.access.who(call)
+        who = server.access.authenticated_user(call)
         if isinstance(who, RpcError):
             raise who
         error = server.auth.admin_error(who)
@@ -209,7 +209,7 @@ class _Login(Completion):
             return
         self._revision = auth.revision
         self._tries += 1
-        self._server.passwords.check(self._password, hashed, self._call, self._call.told(self._checked))
+        self._server.passwords.check(self._password, hashed, self._call, self._call.guarded(self._checked))
 
     def _warn(self, error: RpcError) -> None:
         fields = {"user": self._name, "error": error.text}
@@ -237,5 +237,5 @@ class _Login(Completion):
     def fail(self, error: RpcError) -> None:
         self._call.fail(error)
 
-    def broke(self, error: Exception) -> None:
-        self._call.broke(error)
+    def on_exception(self, error: Exception) -> None:
+        self._call.on_exception(error)

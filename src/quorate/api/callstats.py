@@ -13,11 +13,11 @@ from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
-from quorate.gotext import format_duration
-from quorate.ports import Log, Loop, Moment
+from quorate.base.gotext import format_duration
+from quorate.base.protowire import FieldScanner
+from quorate.interfaces import Log, Loop, Moment
 from quorate.proto import rpc_pb2 as pb
-from quorate.protowire import FieldScanner
-from quorate.server.prototext import Loggable
+from quorate.server.logs.prototext import Loggable
 from quorate.wire.rpc import CallObserver, Method, ServerCall
 
 _CALLER: Final = "v3rpc/interceptor.go"

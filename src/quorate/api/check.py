@@ -30,7 +30,7 @@ from quorate import errors
 from quorate.api.decode_errors import strict_error, unary_error
 from quorate.auth.access import ANONYMOUS, NEEDS_NOTHING
 from quorate.errors import RpcError
-from quorate.ports import Then
+from quorate.interfaces import Callback
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.server.core import Server
 from quorate.wire.rpc import Router, ServerCall
@@ -106,14 +106,14 @@ class Guard:
             elif not call.ended:
                 then()
 
-        access.wait(access.early_index(call, self.server.applier.applied_index), call.peer(), size, call.told(known))
+        access.wait(access.early_index(call, self.server.applier.applied_index), call.peer(), size, call.guarded(known))
 
     def _close_leaderless(self) -> None:
         calls = list(self._needing_leader)
         self._needing_leader = {}
         for call in calls:
             if not call.ended:
-                call.told(call.abort)(errors.NO_LEADER)
+                call.guarded(call.abort)(errors.NO_LEADER)
 
 
 def _learner_may(learner: int, raw: bytes) -> bool:
@@ -312,7 +312,7 @@ class _EarlyStream:
             call.on_half_close()
 
 
-def answer(call: ServerCall, response: Callable[[], bytes]) -> Then:
+def answer(call: ServerCall, response: Callable[[], bytes]) -> Callback:
     """Return what answers a call when something is done: with what `response` gives then, or raises, or the error."""
 
     def then(error: RpcError | None) -> None:
@@ -328,4 +328,4 @@ def answer(call: ServerCall, response: Callable[[], bytes]) -> Then:
         else:
             call.complete(made)
 
-    return call.told(then)
+    return call.guarded(then)

@@ -79,7 +79,7 @@ class ClusterService:
             response = pb.MemberAddResponse(member=new, members=self._members())
             call.complete(self._server.header(0) + response.SerializeToString())
 
-        self._server.members.add(urls, request.isLearner, call.told(then))
+        self._server.members.add(urls, request.isLearner, call.guarded(then))
 
     def remove(self, call: ServerCall, request: pb.MemberRemoveRequest) -> None:
         self._server.members.remove(request.ID, answer(call, self._list))

@@ -13,9 +13,9 @@ from collections.abc import Generator
 from typing import Final
 
 from quorate.api.check import Guard, add_server_stream, add_unary
-from quorate.api.claims import Claims
 from quorate.api.kv import KVService
-from quorate.api.steps import (
+from quorate.api.lock_queue import Claims
+from quorate.api.procedures import (
     Ask,
     Current,
     NextShown,

@@ -10,9 +10,9 @@ from typing import Final
 
 from quorate.api.check import Guard, add_server_stream, add_unary
 from quorate.auth.access import ANONYMOUS
+from quorate.base.protowire import varint_field
 from quorate.errors import NOT_FOUND, RpcError
 from quorate.proto import health_pb2
-from quorate.protowire import varint_field
 from quorate.wire.rpc import Router, ServerCall
 
 _SERVING: Final = varint_field(1, 1)

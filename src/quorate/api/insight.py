@@ -11,7 +11,7 @@ from quorate import errors
 from quorate.api.check import LEARNER_ALWAYS, Guard, add_unary
 from quorate.auth.access import NEEDS_USER
 from quorate.errors import RpcError
-from quorate.mvcc.tally import STEP, Tally
+from quorate.mvcc.prefix_usage import STEP, PrefixUsage
 from quorate.proto import TIMES_OF_MAX
 from quorate.proto.insight_pb2 import (
     Level,
@@ -36,7 +36,7 @@ class InsightService:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._tally = Tally(server.store)
+        self._usage = PrefixUsage(server.store)
 
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/quorate.Insight/"
@@ -44,9 +44,9 @@ class InsightService:
         add_unary(router, guard, prefix + "RevisionAt", RevisionAtRequest, self.revision_at, LEARNER_ALWAYS, NEEDS_USER)
         add_unary(router, guard, prefix + "TimesOf", TimesOfRequest, self.times_of, LEARNER_ALWAYS, NEEDS_USER)
 
-    def tend(self) -> None:
+    def start_background_refresh(self) -> None:
         """Keep count of what takes the space from now on, so that questions are answered at once."""
-        self._tally.tend()
+        self._usage.start_background_refresh()
 
     def space(self, call: ServerCall, request: SpaceRequest) -> None:
         prefix = request.prefix
@@ -58,8 +58,8 @@ class InsightService:
         if refused is not None:
             call.fail(refused)
         else:
-            self._tally.ask()
-            self._server.loop.scheduler.add(_Question(self._server, self._tally, call, request))
+            self._usage.ask()
+            self._server.loop.scheduler.add(_Question(self._server, self._usage, call, request))
 
     def revision_at(self, call: ServerCall, request: RevisionAtRequest) -> None:
         revision, noted_ns = self._server.times.at(request.unix_nanos)
@@ -79,20 +79,20 @@ class InsightService:
 class _Question(CallJob):
     """Brings the tally to the present, then answers."""
 
-    def __init__(self, server: Server, tally: Tally, call: ServerCall, request: SpaceRequest) -> None:
+    def __init__(self, server: Server, usage: PrefixUsage, call: ServerCall, request: SpaceRequest) -> None:
         super().__init__(call)
         self._server = server
-        self._tally = tally
+        self._usage = usage
         self._request = request
 
     def step(self) -> int:
         if self._call.ended:
             return DONE
-        if self._tally.step(STEP):
+        if self._usage.step(STEP):
             return MORE
-        levels = self._tally.levels(self._request.prefix, self._request.depth)
+        levels = self._usage.levels(self._request.prefix, self._request.depth)
         if levels is None:  # too many below: their sum tells more than nothing
-            levels = self._tally.levels(self._request.prefix, 0)
+            levels = self._usage.levels(self._request.prefix, 0)
         if levels is None:
             self._call.fail(_NOT_KNOWN)
             return DONE

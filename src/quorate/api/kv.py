@@ -16,13 +16,13 @@ from quorate.api.check import LEARNER_SERIALIZABLE, Guard, add_raw, add_server_s
 from quorate.api.decode_errors import strict_error
 from quorate.api.validation import Validator
 from quorate.auth.access import NEEDS_ROOT
-from quorate.ports import Completion
+from quorate.interfaces import Completion
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.core import Server
-from quorate.server.entry import COMPACTION, DELETE_RANGE, PUT, TXN
-from quorate.server.quota import cost_of_put
-from quorate.server.range_stream import RangeStream
-from quorate.server.txn import is_read_only
+from quorate.server.kv.quota import cost_of_put
+from quorate.server.kv.txn import is_read_only
+from quorate.server.read.range_stream import RangeStream
+from quorate.server.shared.entry import COMPACTION, DELETE_RANGE, PUT, TXN
 from quorate.wire.rpc import Router, ServerCall
 
 
@@ -58,7 +58,7 @@ class KVService:
             RangeStream(self._server.reads, request, call, self._server.config.max_request_bytes).start()
 
     def put(self, call: ServerCall, request: pb.PutRequest, raw: bytes) -> None:
-        if not self._server.proposer.has_room(cost_of_put(request)):
+        if not self._server.proposer.has_capacity(cost_of_put(request)):
             call.fail(errors.NO_SPACE)
             return
         error = self._validator.check_put(request)
@@ -76,7 +76,7 @@ class KVService:
     def txn(self, done: Completion, request: pb.TxnRequest, raw: bytes) -> None:
         """Serve Txn, for a client or for a service here that is built on transactions."""
         form = self._validator.examine_txn(request)
-        if form.left >= 0 and not self._server.proposer.has_room_for_txn(request, len(raw)):
+        if form.left >= 0 and not self._server.proposer.has_capacity_for_txn(request, len(raw)):
             done.fail(errors.NO_SPACE)
         elif form.error is not None:
             done.fail(form.error)

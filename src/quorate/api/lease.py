@@ -17,14 +17,14 @@ from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream, add_raw, add_unary
 from quorate.api.decode_errors import stream_error
 from quorate.auth.access import NEEDS_USER
+from quorate.base.protowire import varint_field
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
-from quorate.protowire import varint_field
 from quorate.sched.limits import BACKLOG_BYTES, KEEPALIVES_MAX, STEP_NS
 from quorate.sched.scheduler import CONSENSUS
 from quorate.server.core import Server
-from quorate.server.leaselists import LeaseView
-from quorate.server.quota import LEASE_COST
+from quorate.server.kv.quota import LEASE_COST
+from quorate.server.shared.lease_lists import LeaseView
 from quorate.wire.rpc import Router, ServerCall
 
 _AT_ONCE: Final = 100  # renewals of one stream, before others have their turn
@@ -49,7 +49,7 @@ class LeaseService:
         add_bidi_stream(router, guard, prefix + "LeaseKeepAlive", self.keep_alive)
 
     def grant(self, call: ServerCall, request: pb.LeaseGrantRequest, raw: bytes) -> None:
-        if not self._server.proposer.has_room(LEASE_COST):
+        if not self._server.proposer.has_capacity(LEASE_COST):
             call.fail(errors.NO_SPACE)
         else:
             self._server.leasing.grant(request, raw, call)
@@ -80,9 +80,9 @@ class LeaseService:
                 response.TTL = view.remaining_s
                 response.grantedTTL = view.ttl_s
                 keys = view.keys
-            server.reads.responses.give(call, [server.current_header(), response.SerializeToString(), *keys])
+            server.reads.responses.send(call, [server.current_header(), response.SerializeToString(), *keys])
 
-        server.leasing.time_to_live(request.ID, request.keys, call.peer(), call.told(then))
+        server.leasing.time_to_live(request.ID, request.keys, call.peer(), call.guarded(then))
 
     def leases(self, call: ServerCall, _: pb.LeaseLeasesRequest) -> None:
         self._server.leasing.all_leases(call)
@@ -140,7 +140,7 @@ class _KeepAlive:
         left, end_ns = _AT_ONCE, loop.monotonic_ns() + STEP_NS
         while self._waiting and not self._renewing and self._call.queued_bytes() < BACKLOG_BYTES:
             if left == 0 or loop.monotonic_ns() > end_ns:
-                loop.scheduler.submit(CONSENSUS, self._call.told(self._go_on))
+                loop.scheduler.submit(CONSENSUS, self._call.guarded(self._resume))
                 return
             left -= 1
             self._current = self._waiting.popleft()
@@ -150,12 +150,12 @@ class _KeepAlive:
                 self._end(error)
                 break
             self._renewing = True
-            self._server.leasing.renew(self._current, self._call.told(self._renewed))
+            self._server.leasing.renew(self._current, self._call.guarded(self._renewed))
         self._working = False
         if self._half_closed and not self._waiting and not self._renewing and not self._call.ended:
             self._call.finish()
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         self._working = False
         self._work()
 

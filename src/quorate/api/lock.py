@@ -11,14 +11,14 @@ from typing import Final
 
 from quorate import errors
 from quorate.api.check import Guard, add_unary
-from quorate.api.claims import Claims
 from quorate.api.kv import KVService
-from quorate.api.steps import Ask, Procedure, Task, counted
+from quorate.api.lock_queue import Claims
+from quorate.api.procedures import Ask, Procedure, Task, counted
 from quorate.errors import UNKNOWN, RpcError
 from quorate.proto.rpc_pb2 import DeleteRangeRequest, DeleteRangeResponse
 from quorate.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest, UnlockResponse
 from quorate.server.core import Server
-from quorate.server.entry import DELETE_RANGE
+from quorate.server.shared.entry import DELETE_RANGE
 from quorate.wire.rpc import Router, ServerCall
 
 _EXPIRED: Final = RpcError(UNKNOWN, "mutex: session is expired")

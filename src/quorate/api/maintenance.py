@@ -17,8 +17,8 @@ from quorate.errors import RpcError
 from quorate.membership.version import parse_downgrade_target
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.core import Server
-from quorate.server.entry import ALARM
-from quorate.server.prototext import loggable
+from quorate.server.logs.prototext import loggable
+from quorate.server.shared.entry import ALARM
 from quorate.storage.schema import META, STORAGE_VERSION, TERM, encode_alarm, layout_version
 from quorate.version import ETCD_VERSION
 from quorate.wire.rpc import Router, ServerCall
@@ -98,7 +98,7 @@ class MaintenanceService:
                 log.info(_CALLER, "finished defragment")
                 call.complete(b"")
 
-        self._server.backend.defragment(call.told(done))
+        self._server.backend.defragment(call.guarded(done))
 
     def hash(self, call: ServerCall, _: pb.HashRequest) -> None:
         rev = self._server.store.current_rev
@@ -106,7 +106,7 @@ class MaintenanceService:
         def done(found: int) -> None:
             call.complete(self._server.header(rev) + pb.HashResponse(hash=found).SerializeToString())
 
-        self._server.backend.hash(call.told(done))
+        self._server.backend.hash(call.guarded(done))
 
     def hash_kv(self, call: ServerCall, request: pb.HashKVRequest) -> None:
         asked = request.revision
@@ -119,7 +119,7 @@ class MaintenanceService:
             call.complete(self._server.header(rev) + response.SerializeToString())
 
         try:
-            self._server.store.hash_by_rev(asked, call.told(done))
+            self._server.store.hash_by_rev(asked, call.guarded(done))
         except RpcError as error:
             call.fail(error)
 

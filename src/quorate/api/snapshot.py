@@ -20,17 +20,17 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from quorate.base.protowire import bytes_field, message_field, varint_field
+from quorate.base.units import SECOND, human_bytes
 from quorate.errors import DEADLINE_EXCEEDED, UNKNOWN, RpcError
-from quorate.ports import Timer
-from quorate.protowire import bytes_field, message_field, varint_field
+from quorate.interfaces import Timer
 from quorate.sched.scheduler import BLOCKED, DONE
 from quorate.server.core import Server
 from quorate.storage.view import ReadView
-from quorate.units import SECOND, human_bytes
 from quorate.wire.rpc import CallJob, ServerCall
 
 BLOB_BYTES: Final = 32 * 1024
-PATIENCE_NS: Final = 600 * SECOND
+MAX_WAIT_NS: Final = 600 * SECOND
 _BLOBS_A_PIECE: Final = 8
 _WAITING_BYTES: Final = 2 * _BLOBS_A_PIECE * BLOB_BYTES
 _CALLER: Final = "v3rpc/maintenance.go"
@@ -45,14 +45,14 @@ class Pieces:
 
     def ask(self, snapshot: SnapshotCall) -> None:
         self._waiting.append(snapshot)
-        self._go_on()
+        self._resume()
 
     def have_read(self) -> None:
         """Take note that a piece has been read."""
         self._reading = False
-        self._go_on()
+        self._resume()
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         while self._waiting and not self._reading:
             self._reading = self._waiting.popleft().read()
 
@@ -77,7 +77,7 @@ class SnapshotCall(CallJob):
         self._started_ns = server.loop.monotonic_ns()
         call.on_end = self._stop
         call.on_drain = self._drained
-        server.backend.snapshot_view(call.told(self._begin))
+        server.backend.snapshot_view(call.guarded(self._begin))
 
     def _begin(self, view: ReadView) -> None:
         if self._over:
@@ -88,7 +88,7 @@ class SnapshotCall(CallJob):
         self._blobs = view.chunks(BLOB_BYTES)
         fields = {"total-bytes": self._total, "size": human_bytes(self._total)}
         self._server.log.info(_CALLER, "sending database snapshot to client", **fields)
-        self._go_on()
+        self._resume()
 
     def _stop(self) -> None:
         """Give the view back, when the worker does not read from it any more."""
@@ -99,7 +99,7 @@ class SnapshotCall(CallJob):
             self._view = None
             self._blobs = iter(())  # it knows the view, which knows us
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         """Have the next piece read if the client has room for it."""
         if self._over or self._asked or self._view is None:
             return
@@ -119,7 +119,7 @@ class SnapshotCall(CallJob):
             return False
         self._wait_no_more()
         self._reading = True
-        self._server.loop.work(self._read_piece, self._call.told(self._have_read))
+        self._server.loop.work(self._read_piece, self._call.guarded(self._have_read))
         return True
 
     def step(self) -> int:
@@ -132,12 +132,12 @@ class SnapshotCall(CallJob):
 
     def _be_patient(self) -> None:
         if self._timer is None:
-            self._timer = self._server.loop.later(PATIENCE_NS, self._call.told(self._give_up))
+            self._timer = self._server.loop.later(MAX_WAIT_NS, self._call.guarded(self._give_up))
 
     def _drained(self) -> None:
         """The client has taken all that it was sent."""
         self._wait_no_more()
-        self._go_on()
+        self._resume()
 
     def _wait_no_more(self) -> None:
         if self._timer is not None:
@@ -174,7 +174,7 @@ class SnapshotCall(CallJob):
             self._remaining -= len(blob)
             self._call.send(varint_field(2, self._remaining) + message_field(3, blob) + self._version)
         if len(piece) == _BLOBS_A_PIECE:
-            self._go_on()
+            self._resume()
             return
         assert self._remaining == 0, self._remaining
         self._finish()

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate import errors
+from quorate.base.protowire import BYTES, FieldScanner
 from quorate.errors import UNIMPLEMENTED, RpcError
 from quorate.mvcc.select import ASCEND, KEY, NONE
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest, RequestOp, TxnRequest
-from quorate.protowire import BYTES, FieldScanner
-from quorate.server.config import ServerConfig
-from quorate.server.deleted_keys import KeyRanges
-from quorate.server.entry import MAX_TXN_LEVELS
-from quorate.server.ranges import is_filtered
+from quorate.server.kv.deleted_keys import KeyRanges
+from quorate.server.kv.ranges import is_filtered
+from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.entry import MAX_TXN_LEVELS
 
 _SORT_ORDERS: Final = 3
 _SORT_TARGETS: Final = 5

@@ -29,15 +29,15 @@ from google.protobuf.message import DecodeError
 from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream
 from quorate.api.decode_errors import stream_error
+from quorate.base.protowire import bytes_field, varint_field
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
+from quorate.interfaces import Timer
 from quorate.mvcc.watch.hub import WatchError, WatchStream
 from quorate.mvcc.watch.watcher import FROM_KEY, WatchSink
-from quorate.ports import Timer
 from quorate.proto.rpc_pb2 import WatchCreateRequest, WatchRequest
-from quorate.protowire import bytes_field, varint_field
 from quorate.sched.limits import BACKLOG_BYTES, CONTROL_BACKLOG_BYTES, SHORT_KEY_BYTES
 from quorate.server.core import Server
-from quorate.units import MILLISECOND, SECOND
 from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Router, ServerCall
 
@@ -225,7 +225,7 @@ class _WatchCall(WatchSink):
                 parts = parts[-1:]
             self._call.send_pieces(head, parts)
         except Exception as error:
-            self._call.broke(error)
+            self._call.on_exception(error)
             self._on_end()
 
     def compacted(self, watch_id: int, compact_rev: int) -> None:
@@ -238,7 +238,7 @@ class _WatchCall(WatchSink):
     def _start_ticking(self) -> None:
         # The ticks are those of a clock that started with the stream, whenever the first watcher asks for them.
         since = self._server.loop.monotonic_ns() - self._started_ns
-        self._timer = self._server.loop.later(self._period_ns - since % self._period_ns, self._call.told(self._tick))
+        self._timer = self._server.loop.later(self._period_ns - since % self._period_ns, self._call.guarded(self._tick))
 
     def _tick(self) -> None:
         self._timer = None

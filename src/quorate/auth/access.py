@@ -18,7 +18,7 @@ from typing import Final
 from quorate.auth.store import NOBODY, AuthInfo, AuthStore
 from quorate.auth.tokens import Tokens
 from quorate.errors import INVALID_AUTH_TOKEN, USER_EMPTY, RpcError
-from quorate.ports import Completion
+from quorate.interfaces import Completion
 from quorate.sched.budget import Budget
 from quorate.sched.limits import TOKEN_WAIT_CALL_BYTES
 
@@ -63,7 +63,7 @@ class Access:
         self._budget = budget
         self._tick = 0
 
-    def who(self, call: Completion) -> AuthInfo | RpcError:
+    def authenticated_user(self, call: Completion) -> AuthInfo | RpcError:
         """Return the user behind a call, NOBODY, or INVALID_AUTH_TOKEN."""
         if call.as_root():
             return self._store.root()
@@ -84,7 +84,7 @@ class Access:
 
     def refusal(self, need: int, call: Completion) -> RpcError | None:
         """Return why a call must not be served that needs some user, or the root role."""
-        who = self.who(call)
+        who = self.authenticated_user(call)
         if isinstance(who, RpcError):
             return who
         if need == NEEDS_ROOT:
@@ -106,7 +106,7 @@ class Access:
         """
         budget, size = self._budget, size + TOKEN_WAIT_CALL_BYTES
         self._waiting.append(_Waiting(index, self._tick, peer, size, resume))
-        budget.give(peer, -size)
+        budget.release(peer, -size)
         while budget.used > budget.limit:
             most = max(budget.clients, key=budget.clients.__getitem__)
             at = len(self._waiting) - 1
@@ -117,7 +117,7 @@ class Access:
     def _end(self, calls: list[_Waiting], error: RpcError | None) -> None:
         """Resume calls that have been taken out of `_waiting`."""
         for one in calls:
-            self._budget.give(one.peer, one.size)
+            self._budget.release(one.peer, one.size)
         for one in calls:
             one.resume(error)
 

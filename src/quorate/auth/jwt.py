@@ -20,9 +20,9 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from quorate.auth.tokens import Claim, Tokens
+from quorate.base.units import SECOND
 from quorate.errors import UNKNOWN, RpcError
-from quorate.ports import Loop
-from quorate.units import SECOND
+from quorate.interfaces import Loop
 
 METHODS: Final = (
     "ES256", "ES384", "ES512", "EdDSA", "HS256", "HS384", "HS512", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512",

@@ -12,9 +12,9 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.auth.tokens import SimpleTokens, Tokens
-from quorate.gotext import parse_duration
-from quorate.ports import Disk, Log, Loop
-from quorate.units import SECOND
+from quorate.base.gotext import parse_duration
+from quorate.base.units import SECOND
+from quorate.interfaces import Disk, Log, Loop
 
 _CALLER: Final = "auth/store.go"
 _DEFAULT_SIMPLE_TTL_S: Final = 300

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.errors import TOO_MANY_REQUESTS, UNKNOWN, RpcError
-from quorate.ports import Loop
+from quorate.interfaces import Loop
 from quorate.wire.rpc import ServerCall
 
 MIN_COST: Final = 4

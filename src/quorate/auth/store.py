@@ -27,8 +27,9 @@ from quorate import errors
 from quorate.auth.password import MAX_BYTES, hash_password
 from quorate.auth.ranges import FROM_KEY, RangeSet, valid_grant
 from quorate.auth.tokens import Tokens
+from quorate.base.protowire import bytes_field, message_field, text_of, varint_field
 from quorate.errors import UNKNOWN, CorruptError, RpcError
-from quorate.ports import Log, Loop
+from quorate.interfaces import Log, Loop
 from quorate.proto.auth_pb2 import Permission, Role, User
 from quorate.proto.rpc_pb2 import (
     AuthRoleGrantPermissionRequest,
@@ -36,7 +37,6 @@ from quorate.proto.rpc_pb2 import (
     AuthUserAddRequest,
     AuthUserChangePasswordRequest,
 )
-from quorate.protowire import bytes_field, message_field, text_of, varint_field
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.page import MAX_KEY_SIZE
 from quorate.storage.schema import AUTH, AUTH_ROLES, AUTH_USERS, decode_u64, encode_u64

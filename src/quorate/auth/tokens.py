@@ -20,7 +20,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from quorate.errors import AUTH_FAILED
-from quorate.ports import Loop
+from quorate.interfaces import Loop
 
 PREFIX_LETTERS: Final = 16
 _LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"

@@ -10,7 +10,7 @@ Names are loaded when they are first used, for etcdctl starts from here and need
 
 from __future__ import annotations
 
-from quorate.hints import TYPE_CHECKING, import_module
+from quorate._typing import TYPE_CHECKING, import_module
 
 if TYPE_CHECKING:
     from quorate.client.aio import Client

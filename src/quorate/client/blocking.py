@@ -14,9 +14,9 @@ from quorate.client.lease import Lease
 from quorate.client.mirror import Mirror
 from quorate.client.recipes import Barrier, Election, Lock, Mutex, Transaction, Transactions
 from quorate.client.runner import Runner
+from quorate.client.sync_wrapper import Block, Twin, ends, gives, reads, same, waits
 from quorate.client.target import TlsOptions
 from quorate.client.termination import TERMINATION, unwind
-from quorate.client.twins import Block, Twin, ends, gives, reads, same, waits
 from quorate.client.watch import WatchBatch, Watcher
 
 

@@ -190,7 +190,7 @@ class Channel:
     def present(self, lasts: bool = False) -> Link | None:
         """Return the connection that is in use, if it works, and has room for a stream when that is to last."""
         link = self._link
-        return link if link is not None and link.usable and not (lasts and link.crowded) else None
+        return link if link is not None and link.usable and not (lasts and link.near_stream_limit) else None
 
     async def link(self, lasts: bool = False) -> Link:
         """Return a usable connection, trying endpoint after endpoint for as long as it takes.
@@ -339,7 +339,7 @@ class Channel:
                 await _pause(attempt)
                 attempt += 1
             else:
-                if not link.crowded:  # by others who have waited for the same login
+                if not link.near_stream_limit:  # by others who have waited for the same login
                     return link, Stream(link, method.path, headers + fields)
 
     def strayed(self, error: RpcError, link: Link) -> bool:

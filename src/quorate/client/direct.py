@@ -13,10 +13,10 @@ import _socket
 import select
 import time
 
+from quorate._typing import TYPE_CHECKING, TypeVar, deque
 from quorate.client.errors import GreetingError
 from quorate.client.target import Target, TlsOptions
 from quorate.errors import RpcError
-from quorate.hints import TYPE_CHECKING, TypeVar, deque
 from quorate.sched.limits import Limits
 from quorate.wire import grpc
 from quorate.wire.client import ClientCall, ClientConnection

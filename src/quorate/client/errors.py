@@ -13,8 +13,8 @@ EtcdError
 from __future__ import annotations
 
 from quorate import errors
+from quorate._typing import Final
 from quorate.errors import RpcError
-from quorate.hints import Final
 
 
 class EtcdError(Exception):
@@ -86,7 +86,7 @@ def deadline_error(trouble: OSError | None = None) -> EtcdError:
     """Return the error of a call whose time was over before it left; `trouble` is why the last connection failed."""
     text = "context deadline exceeded"
     if trouble is not None:
-        from quorate.tls_words import in_go_words
+        from quorate.base.tls_errors import in_go_words
 
         text += f": last connection error: {in_go_words(trouble)}"
     return DeadlineError(text, False)
@@ -99,7 +99,7 @@ class GreetingError(OSError):
     """
 
     def __init__(self, reason: BaseException | None) -> None:
-        from quorate.tls_words import in_go_words
+        from quorate.base.tls_errors import in_go_words
 
         super().__init__(f"error reading server preface: {in_go_words(reason) if reason is not None else 'EOF'}")
 

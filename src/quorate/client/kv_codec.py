@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from quorate.hints import TYPE_CHECKING, Any, Callable, Final, SimpleNamespace
-from quorate.protowire import FieldScanner, bytes_field, varint_field
+from quorate._typing import TYPE_CHECKING, Any, Callable, Final, SimpleNamespace
+from quorate.base.protowire import FieldScanner, bytes_field, varint_field
 
 if TYPE_CHECKING:
     from quorate.client.method import Method

@@ -54,7 +54,7 @@ class Link(asyncio.Protocol):
         return not self.http.closed and not self.http.draining
 
     @property
-    def crowded(self) -> bool:
+    def near_stream_limit(self) -> bool:
         """Whether lasting streams have half of what the server permits: the other half is for calls."""
         return self.lasting > 0 and self.http.max_streams <= 2 * self.lasting
 
@@ -280,8 +280,8 @@ class Stream:
                 self._waiter = None
         message = self._messages.popleft()
         self._waiting -= len(message)
-        if self._call.sated and len(self._messages) < QUEUE_HIGH // 2 and self._waiting < QUEUE_BYTES:
-            self._call.sated = False
+        if self._call.window_withheld and len(self._messages) < QUEUE_HIGH // 2 and self._waiting < QUEUE_BYTES:
+            self._call.window_withheld = False
             self._link.http.grant(self._call)
         return message
 
@@ -289,7 +289,7 @@ class Stream:
         self._messages.append(message)
         self._waiting += len(message)
         if len(self._messages) >= QUEUE_HIGH or self._waiting >= QUEUE_BYTES:
-            self._call.sated = True
+            self._call.window_withheld = True
         self._wake()
 
     def _end(self, error: RpcError | None, _: list[Field]) -> None:

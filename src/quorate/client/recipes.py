@@ -25,7 +25,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event, KeyValue
 
 
-class Place:
+class QueueEntry:
     """A place in the queue under a name: a key, and the lease that holds it. The first place holds."""
 
     def __init__(self, client: KeyClient, prefix: bytes, lease: Lease) -> None:
@@ -97,7 +97,7 @@ class Mutex:
         self._taken = asyncio.Lock()
         self._owner: Caller | None = None
         self._patience: asyncio.Timeout | None = None  # of the owner while he waits
-        self._place: Place | None = None  # the owner's, or the last one's
+        self._place: QueueEntry | None = None  # the owner's, or the last one's
         self._guard: Guard | None = None  # of the owner's `with` block
         self._stop: Stop = bool  # what stops that block
 
@@ -141,7 +141,7 @@ class Mutex:
                 # A cut connection is no reason to give up; a cluster that cannot be reached is one, without a limit.
                 codes = (errors.UNAVAILABLE,) if limit_s is None else (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
                 lease = await insist(lambda: grant(self._client.channel, self._ttl_s), codes)
-                self._place = Place(self._client, self._prefix, lease)
+                self._place = QueueEntry(self._client, self._prefix, lease)
                 await self._place.take(value)
             except BaseException:
                 await self._leave()

@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import os
 
-from quorate.hints import TYPE_CHECKING, Sequence
+from quorate._typing import TYPE_CHECKING, Sequence
 
 if TYPE_CHECKING:
     import ssl
 
-    from quorate.http_proxy import Proxy
+    from quorate.base.http_proxy import Proxy
 
 
 class TlsOptions:
@@ -89,7 +89,7 @@ class Target:
             return None
         if not (os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy")):
             return None
-        from quorate.http_proxy import grpc_proxy_for
+        from quorate.base.http_proxy import grpc_proxy_for
 
         if self.first is not None and not self.first.path and self.first.proxy() is None:
             return None

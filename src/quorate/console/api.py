@@ -33,11 +33,11 @@ from quorate.console.security import Session
 from quorate.console.space import Reports
 from quorate.console.urls import query, quote_key
 from quorate.errors import OUT_OF_RANGE
-from quorate.insight.history import DELETE, history
-from quorate.insight.kubernetes import ENCRYPTED, read_json
-from quorate.insight.linediff import changes
-from quorate.insight.rendering import HEX, JSON, TEXT, Rendered, hex_lines, in_order, render
-from quorate.insight.times import times_of
+from quorate.ops.keys.history import DELETE, history
+from quorate.ops.keys.kubernetes import ENCRYPTED, read_json
+from quorate.ops.keys.linediff import changes
+from quorate.ops.keys.rendering import HEX, JSON, TEXT, Rendered, hex_lines, in_order, render
+from quorate.ops.keys.times import times_of
 from quorate.proto.kv_pb2 import Event
 
 T = TypeVar("T")

@@ -23,8 +23,8 @@ from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedEr
 from quorate.client.ops import range_request
 from quorate.client.ranges import prefix_end, span
 from quorate.errors import NOT_SUPPORTED_FOR_LEARNER, OUT_OF_RANGE, TOO_MANY_OPS
-from quorate.insight.cluster import agrees
-from quorate.insight.space import behind
+from quorate.ops.keys.space import behind
+from quorate.ops.probe.cluster import agrees
 from quorate.proto import rpc_pb2 as pb
 
 T = TypeVar("T")

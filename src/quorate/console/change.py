@@ -14,7 +14,7 @@ from quorate.client.ops import create_revision, mod_revision, nested
 from quorate.console.browse import Ranges
 from quorate.console.past import Past
 from quorate.errors import FAILED_PRECONDITION, OUT_OF_RANGE, REQUEST_TOO_LARGE, TOO_MANY_OPS
-from quorate.insight.space import behind, next_limit
+from quorate.ops.keys.space import behind, next_limit
 from quorate.proto import rpc_pb2 as pb
 
 NAMED = 100  # keys that are shown of those that will go

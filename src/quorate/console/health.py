@@ -8,11 +8,11 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any
 
-from quorate.insight.access import Access
-from quorate.insight.checks import CHECKS, run_checks
-from quorate.insight.cluster import ClusterState, fetch_state
-from quorate.insight.recorder import Moment, Recorder
-from quorate.insight.sampler import Reading
+from quorate.ops.doctor.checks import CHECKS, run_checks
+from quorate.ops.probe.access import Access
+from quorate.ops.probe.cluster import ClusterState, fetch_state
+from quorate.ops.probe.recorder import Moment, Recorder
+from quorate.ops.probe.sampler import Reading
 
 FRESH_S = 60.0  # how long findings hold, unless they are asked for again or the members change
 UNASKED_S = 300.0  # after so long without a question, nobody looks any more

@@ -15,7 +15,7 @@ import secrets
 from contextlib import suppress
 from typing import Any, Final
 
-from quorate.insight.kubernetes import JSON_SPACES, read_json
+from quorate.ops.keys.kubernetes import JSON_SPACES, read_json
 
 TEXTS_MAX: Final = 5  # JSON texts in one another that are looked through: each doubles the backslashes of those in it
 _KEY: Final = secrets.token_bytes(16)

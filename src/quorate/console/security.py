@@ -32,8 +32,8 @@ from quorate.console.browse import Manner, Ranges
 from quorate.console.change import Deletion
 from quorate.console.health import Health
 from quorate.errors import FAILED_PRECONDITION, PERMISSION_DENIED
-from quorate.insight.access import Access
-from quorate.insight.cluster import asks_for_users
+from quorate.ops.probe.access import Access
+from quorate.ops.probe.cluster import asks_for_users
 
 HEADERS: Final = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "

@@ -13,10 +13,10 @@ from typing import Any
 
 import uvicorn
 
-from quorate.addresses import bind_tcp
+from quorate.base.addresses import bind_tcp
 from quorate.console.app import make_app
 from quorate.console.security import Sessions, Strangers
-from quorate.insight.access import Access
+from quorate.ops.probe.access import Access
 from quorate.tls import TlsError
 
 LEAVING_S = 1  # what open pages get when the console ends

@@ -10,7 +10,7 @@ from contextlib import suppress
 from urllib.parse import urlsplit
 
 from quorate.client import TlsOptions
-from quorate.insight.access import Access
+from quorate.ops.probe.access import Access
 
 
 def main() -> None:

@@ -9,7 +9,7 @@ from weakref import ref
 
 from quorate.client import Client, EtcdError
 from quorate.console.urls import quote_key
-from quorate.insight.space import Level, Usage, measure
+from quorate.ops.keys.space import Level, Usage, measure
 
 DEPTH = 3
 SHARE_MIN = 0.002  # of all bytes; smaller levels are not shown apart

@@ -12,9 +12,9 @@ from quorate.client.ranges import prefix_end
 from quorate.console.browse import Ranges, joined
 from quorate.console.urls import quote_key
 from quorate.errors import USER_NOT_FOUND
-from quorate.insight.access import Access
-from quorate.insight.cluster import asks_for_users
-from quorate.insight.scrape import Validity
+from quorate.ops.probe.access import Access
+from quorate.ops.probe.cluster import asks_for_users
+from quorate.ops.probe.scrape import Validity
 from quorate.proto.auth_pb2 import Permission
 
 T = TypeVar("T")

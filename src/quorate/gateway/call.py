@@ -14,7 +14,7 @@ from quorate.errors import RpcError
 from quorate.gateway.encode import LISTS, ListWriter, pieces, text, to_json, without_html
 from quorate.gateway.lines import LineWriter, split
 from quorate.gateway.routes import Route
-from quorate.ports import Loop, Timer
+from quorate.interfaces import Loop, Timer
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import CONTROL_BACKLOG_BYTES, QUEUED_CALL_BYTES
 from quorate.sched.scheduler import DONE, MORE, Job, Scheduler
@@ -381,9 +381,9 @@ class GatewayCall(ServerCall):
         try:
             call()
         except Exception as error:
-            self.broke(error)
+            self.on_exception(error)
 
-    def broke(self, error: Exception) -> None:
+    def on_exception(self, error: Exception) -> None:
         """End the call of a service that raised."""
         if not isinstance(error, RpcError):
             self._shared.stats.handler_errors += 1
@@ -428,5 +428,5 @@ class _Writing(Job):
         self._call.on_drain = None
         self._scheduler.add(self)
 
-    def broke(self, error: Exception) -> None:
-        self._call.broke(error)
+    def on_exception(self, error: Exception) -> None:
+        self._call.on_exception(error)

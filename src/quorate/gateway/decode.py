@@ -16,9 +16,9 @@ from typing import Any, Final, cast
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
+from quorate.base.gotext import quote
 from quorate.gateway import base64
 from quorate.gateway.gojson import NOTHING, JsonError, Value
-from quorate.gotext import quote
 from quorate.proto.fields import is_repeated
 
 MAX_DEPTH: Final = 100

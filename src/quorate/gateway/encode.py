@@ -15,10 +15,10 @@ from typing import Any, Final, cast
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
+from quorate.base.protowire import FieldScanner
 from quorate.mvcc.record import key_value_fields
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.fields import is_repeated
-from quorate.protowire import FieldScanner
 
 PIECE_BYTES: Final = 8 << 10
 _QUOTED: Final = frozenset((FieldDescriptor.TYPE_INT64, FieldDescriptor.TYPE_UINT64))

@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass
 from typing import Final, TypeAlias, cast
 
-from quorate.gotext import quote
+from quorate.base.gotext import quote
 
 MAX_DEPTH: Final = 10_000
 MAX_VALUES: Final = 250_000

@@ -21,7 +21,7 @@ from quorate.gateway.gojson import Decoder, JsonError, NeedMoreError
 from quorate.gateway.head import is_websocket, metadata_of, timeout_of
 from quorate.gateway.paths import clean, path_of, redirect
 from quorate.gateway.routes import ROUTES, Route
-from quorate.ports import Loop
+from quorate.interfaces import Loop
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import RESERVE_BYTES, STEP_NS
 from quorate.sched.scheduler import DONE, MORE, Job
@@ -116,7 +116,7 @@ class Gateway:
             return
         call = GatewayCall(route, method, reply, extra, metadata, request.peer, self._shared)
         if timeout_ns is not None:
-            call.timer = self._loop.later(timeout_ns, call.told(call.expired))
+            call.timer = self._loop.later(timeout_ns, call.guarded(call.expired))
         _Reading(self, route, call, request, streamed)
 
     def read_message(self, route: Route, decoder: Decoder) -> Generator[int, None, bytes | None]:
@@ -165,15 +165,15 @@ class _Reading(Job):
             request.on_body = self._more
             request.on_body_end = self._end
         else:
-            self._go_on()
+            self._resume()
 
     def _more(self, data: bytes) -> None:
         self._rest += data
-        self._go_on()
+        self._resume()
 
     def _end(self) -> None:
         self._whole = True
-        self._go_on()
+        self._resume()
 
     def _let_go(self) -> None:
         """Read nothing more, and let go of what refers to us in turn."""
@@ -199,7 +199,7 @@ class _Reading(Job):
             else:
                 self._request.resume_body()
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         if not self._waits and self.step() == MORE:
             self._waits = True
             self._pause(not self._whole)
@@ -285,5 +285,5 @@ class _Reading(Job):
             call.take(message)
             call.half_close()
 
-    def broke(self, error: Exception) -> None:
-        self._call.broke(error)
+    def on_exception(self, error: Exception) -> None:
+        self._call.on_exception(error)

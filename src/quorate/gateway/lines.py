@@ -15,10 +15,10 @@ from typing import Final, cast
 
 from google.protobuf.message import Message
 
+from quorate.base.protowire import FieldScanner
 from quorate.gateway.encode import to_json, without_html
 from quorate.proto.rpc_pb2 import WatchResponse
 from quorate.proto.v3election_pb2 import LeaderResponse
-from quorate.protowire import FieldScanner
 from quorate.sched.budget import Allocation, Budget
 from quorate.sched.scheduler import DONE, MORE, Scheduler
 from quorate.wire.pieces import Piece
@@ -89,9 +89,9 @@ class LineWriter(CallJob):
             piece.allocation.let_go()
         return state
 
-    def broke(self, error: Exception) -> None:
+    def on_exception(self, error: Exception) -> None:
         self.discard()
-        super().broke(error)
+        super().on_exception(error)
 
     def discard(self) -> None:
         """Drop the messages that are not written."""

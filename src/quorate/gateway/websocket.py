@@ -15,7 +15,7 @@ from wsproto.frame_protocol import CloseReason, Opcode
 from wsproto.utilities import generate_accept_token
 
 from quorate.gateway.head import tokens_of
-from quorate.ports import Loop, Timer
+from quorate.interfaces import Loop, Timer
 from quorate.sched.limits import BACKLOG_BYTES, WEBSOCKET_CLOSE_NS
 from quorate.wire.pieces import Piece
 from quorate.wire.web import STATUS_TEXTS, Field, HttpReply, HttpRequest

@@ -12,17 +12,17 @@ import platform
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 
+from quorate.base.histogram import Histogram
 from quorate.errors import CODE_NAMES
 from quorate.http import metrics
 from quorate.http.health import ALARM_NAMES, HealthStats
 from quorate.http.metrics import CONTENT_TYPE, Exposition, Labels
 from quorate.http.mux import Mux, Reply, Request, Response
-from quorate.measure import Histogram
 from quorate.membership.member import hex_id
 from quorate.sched.scheduler import DONE, MORE, Job
-from quorate.server import entry as kinds
 from quorate.server.core import Server
-from quorate.server.stats import READONLY_TXN
+from quorate.server.shared import entry as kinds
+from quorate.server.shared.stats import READONLY_TXN
 from quorate.version import ETCD_VERSION, VERSION
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.rpc import Router
@@ -219,7 +219,7 @@ class _Scrape(Job):
         self._reply(Response(200, page, (("Content-Type", CONTENT_TYPE),)))
         return DONE
 
-    def broke(self, error: Exception) -> None:
+    def on_exception(self, error: Exception) -> None:
         self._mux.failed(self._request, self._reply, error)
 
 

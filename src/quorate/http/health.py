@@ -15,15 +15,15 @@ from typing import Final
 
 from quorate.errors import RpcError
 from quorate.http.mux import Mux, Reply, Request, Response, not_allowed, text_error
-from quorate.ports import Completion, Log
+from quorate.interfaces import Completion, Log
 from quorate.proto.rpc_pb2 import RangeRequest
-from quorate.server.alarm import CORRUPT
 from quorate.server.core import Server
+from quorate.server.shared.alarm import CORRUPT
 
 ALARM_NAMES: Final = {1: "NOSPACE", 2: "CORRUPT"}
 _CALLER: Final = "etcdhttp/health.go"
 
-Then = Callable[[str], None]
+Callback = Callable[[str], None]
 """Gets the reason of a failure, or an empty text."""
 
 
@@ -57,7 +57,7 @@ class HealthStats:
 class _Read(Completion):
     """Waits for a range; what it holds does not matter."""
 
-    def __init__(self, then: Then) -> None:
+    def __init__(self, then: Callback) -> None:
         self.then = then
 
     def complete(self, response: bytes) -> None:  # noqa: ARG002
@@ -77,7 +77,7 @@ class Health:
         self.log = log
         self.server = server
         self.stats = HealthStats()
-        self.suites: dict[str, dict[str, Callable[[Then], None]]] = {
+        self.suites: dict[str, dict[str, Callable[[Callback], None]]] = {
             "livez": {"serializable_read": partial(self._read, True)},
             "readyz": {
                 "data_corruption": self._data_corruption,
@@ -112,7 +112,7 @@ class Health:
 
         self._find_reason(set(request.values("exclude")), serializable, then)
 
-    def _find_reason(self, excluded: set[str], serializable: bool, then: Then) -> None:
+    def _find_reason(self, excluded: set[str], serializable: bool, then: Callback) -> None:
         server = self.server
         for alarm, member_id in server.alarms.list():
             name = ALARM_NAMES.get(alarm, "UNKNOWN")
@@ -177,12 +177,12 @@ class Health:
             response.body = reason.encode() + response.body
         reply(response)
 
-    def _read(self, serializable: bool, then: Then) -> None:
+    def _read(self, serializable: bool, then: Callback) -> None:
         request = RangeRequest(key=b"\0", limit=1, keys_only=True, serializable=serializable)
         self.server.reads.range(request, _Read(then))
 
-    def _data_corruption(self, then: Then) -> None:
+    def _data_corruption(self, then: Callback) -> None:
         then("alarm activated: CORRUPT" if self.server.alarms.list(CORRUPT) else "")
 
-    def _non_learner(self, then: Then) -> None:
+    def _non_learner(self, then: Callback) -> None:
         then("not supported for learner" if self.server.cluster.is_local_learner() else "")

@@ -17,8 +17,8 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Final
 
+from quorate.base.histogram import Histogram
 from quorate.http.gofamilies import GO_FAMILIES
-from quorate.measure import Histogram
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
 

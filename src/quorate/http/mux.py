@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl, unquote
 
 from quorate.gateway.head import is_websocket
 from quorate.gateway.paths import clean, path_of, redirect
-from quorate.ports import Log
+from quorate.interfaces import Log
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
 
 TEXT: Final = "text/plain; charset=utf-8"

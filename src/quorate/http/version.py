@@ -8,13 +8,13 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Final
 
-from quorate.gotext import to_json
+from quorate.base.gotext import to_json
+from quorate.base.units import SECOND
 from quorate.http.mux import Mux, Reply, Request, Response
 from quorate.membership.member import hex_id
 from quorate.membership.version import NOT_DECIDED
 from quorate.server.core import Server
 from quorate.storage.schema import META, STORAGE_VERSION, TERM, layout_version
-from quorate.units import SECOND
 from quorate.version import ETCD_VERSION
 
 STORAGE_UNKNOWN: Final = "unknown"

@@ -24,14 +24,14 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
+from quorate.base.histogram import Histogram, exponential
+from quorate.base.units import SECOND
 from quorate.errors import LEASE_EXIST, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, CorruptError
 from quorate.lease.lease_queue import LeaseQueue
-from quorate.measure import Histogram, exponential
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.storage import schema
 from quorate.storage.backend import Backend
 from quorate.storage.view import ReadView
-from quorate.units import SECOND
 
 FOREVER: Final = 1 << 62
 MAX_TTL_S: Final = 9_000_000_000

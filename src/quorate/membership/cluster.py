@@ -25,8 +25,9 @@ import json
 from typing import Final
 
 from quorate import errors
+from quorate.base.gotext import to_json
 from quorate.errors import CorruptError, RpcError
-from quorate.gotext import to_json
+from quorate.interfaces import Log
 from quorate.membership.member import (
     MalformedError,
     Member,
@@ -40,7 +41,6 @@ from quorate.membership.member import (
 )
 from quorate.membership.v2store import Membership, encode_v2store
 from quorate.membership.version import Downgrade, Version, check_not_downgraded, parse_version
-from quorate.ports import Log
 from quorate.storage import schema
 from quorate.storage.backend import Backend
 

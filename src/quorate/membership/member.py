@@ -20,8 +20,8 @@ import json
 import re
 from dataclasses import dataclass, field
 
-from quorate.gotext import quote, to_json
-from quorate.urls import parse_url
+from quorate.base.gotext import quote, to_json
+from quorate.base.urls import parse_url
 
 
 class MalformedError(ValueError):

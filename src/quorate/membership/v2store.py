@@ -24,7 +24,7 @@ import json
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.gotext import to_json
+from quorate.base.gotext import to_json
 from quorate.membership.member import (
     MalformedError,
     Member,

@@ -22,20 +22,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from quorate.base.gotext import format_duration
+from quorate.base.histogram import Histogram, exponential
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import CorruptError
-from quorate.gotext import format_duration
-from quorate.measure import Histogram, exponential
+from quorate.interfaces import Log, Loop, Timer
 from quorate.mvcc.hash import HASHES_KEPT, RevisionHash, RevisionHasher
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.pins import Pins
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_key, sub_of
-from quorate.ports import Log, Loop, Timer
 from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.backend import Backend
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, META, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
-from quorate.units import MILLISECOND, SECOND
 
 
 def read_meta_revision(backend: Backend | ReadView, name: bytes) -> int:

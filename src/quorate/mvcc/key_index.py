@@ -18,9 +18,9 @@ them, so a collection does not walk the key space; only the sorted lists' pointe
 
 Live keys and deleted ones that still have history stand in two ordered sets. At the current revision a count is a
 difference of ranks and a page is a slice. At an older revision R a page walks both sets from its start and stops when
-it is full. The count there is today's count, put right by the keys that were born or died in the range since R: `flips`
-knows the latest of those, some 131,000, and it is what keeps the later pages of a list as cheap as the first. Where it
-does not reach back far enough the range is walked.
+it is full. The count there is today's count, put right by the keys that were born or died in the range since R:
+`key_count_log` knows the latest of those, some 131,000, and it is what keeps the later pages of a list as cheap as the
+first. Where it does not reach back far enough the range is walked.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.mvcc.flips import Flips
+from quorate.mvcc.key_count_log import KeyCountLog
 from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.mvcc.sorted_keys import SortedKeys
 
@@ -145,12 +145,12 @@ class KeyIndex:
     """All keys and their revisions. An `end` of b"" means: no upper bound. Revisions only ever grow."""
 
     def __init__(self, flip_blocks: int = 128, flip_block_size: int = 1024) -> None:
-        """Remember so many of the latest births and deaths: see `Flips`."""
+        """Remember so many of the latest births and deaths: see `KeyCountLog`."""
         self.entries: dict[bytes, int | History] = {}
         self.live = SortedKeys()
         self.dead = SortedKeys()
         self.looked = 0  # at how many keys, to tell what existed at older revisions
-        self.flips = Flips(flip_blocks, flip_block_size)
+        self.key_count_log = KeyCountLog(flip_blocks, flip_block_size)
 
     # Writing
 
@@ -198,7 +198,7 @@ class KeyIndex:
             history = entry
             assert not history.dead, key
         history.push(main, sub, True)
-        self.flips.add(key, main * 2)
+        self.key_count_log.add(key, main * 2)
 
     def compact(self, key: bytes, rev: int) -> None:
         """Forget the key's revisions that no read at `rev` or later needs.
@@ -336,11 +336,11 @@ class KeyIndex:
     def quick_count_at(self, start: bytes, end: bytes, rev: int) -> int:
         """Return how many keys of [start, end) exist at `rev`, -1 when only a walk could tell."""
         now = self.live.count(start, end)
-        flips = self.flips
-        looks = flips.looks(rev)
-        if rev >= flips.since and looks <= now + self.dead.count(start, end):
+        key_count_log = self.key_count_log
+        looks = key_count_log.looks(rev)
+        if rev >= key_count_log.since and looks <= now + self.dead.count(start, end):
             self.looked += looks
-            return now - flips.net_births(start, end, rev)
+            return now - key_count_log.net_births(start, end, rev)
         return -1
 
     def any_at(self, rev: int) -> bool:
@@ -401,7 +401,7 @@ class KeyIndex:
         dead.sort()
         self.live.load(live)
         self.dead.load(dead)
-        self.flips.since = rev
+        self.key_count_log.since = rev
 
     def part(self, keys: list[bytes]) -> tuple[list[bytes], list[bytes]]:
         """Return which of these keys live and which are dead."""
@@ -420,7 +420,7 @@ class KeyIndex:
         """Take the ordered sets, of all keys, as `SortedKeys.take` does; `rev` is the store's current revision."""
         self.live.take(live)
         self.dead.take(dead)
-        self.flips.since = rev
+        self.key_count_log.since = rev
 
     def shrink(self, limit: int) -> bool:
         """Drop some `limit` keys of an index that nobody needs any more; False when none are left.
@@ -436,7 +436,7 @@ class KeyIndex:
 
     def _born(self, key: bytes, main: int) -> None:
         self.live.add(key)
-        self.flips.add(key, main * 2 + 1)
+        self.key_count_log.add(key, main * 2 + 1)
 
     def walk(self, start: bytes, end: bytes, step: int) -> list[bytes]:
         """Return a run of at least `step` live and dead keys from `start` on, ascending; fewer at the range's end."""

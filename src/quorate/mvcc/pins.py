@@ -15,10 +15,10 @@ class Pin:
         self.rev = rev
         self.lost = False
 
-    def hurry(self) -> None:
+    def on_compaction_waiting(self) -> None:
         """A compaction waits, and asks again and again."""
 
-    def lose(self) -> None:
+    def on_evicted(self) -> None:
         """A compaction waits no longer."""
         self.lost = True
 
@@ -66,11 +66,11 @@ class Pins:
             return True
         asked = [pin for pin in self._pins if pin.rev < rev]
         for pin in asked:
-            pin.hurry()  # which may move or remove it
+            pin.on_compaction_waiting()  # which may move or remove it
         older = [pin for pin in asked if pin.rev < rev and pin in self._pins]
         if older and waited_ns < COMPACTION_WAIT_NS:
             return True
         for pin in older:
             self.remove(pin)
-            pin.lose()
+            pin.on_evicted()
         return False

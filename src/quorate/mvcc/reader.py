@@ -11,15 +11,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.histogram import HASH_SECONDS, Histogram
 from quorate.errors import COMPACTED, FUTURE_REV, CorruptError
-from quorate.measure import HASH_SECONDS, Histogram
+from quorate.interfaces import Loop
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.pins import Pins
 from quorate.mvcc.record import encode_key_value, without_value
 from quorate.mvcc.revision import revision_key
 from quorate.mvcc.value_cache import ValueCache
-from quorate.ports import Loop
 from quorate.storage.backend import Backend
 from quorate.storage.schema import KEY
 

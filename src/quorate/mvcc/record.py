@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.protowire import BYTES, FieldScanner, message_field, signed, varint, varint_field
+from quorate.base.protowire import BYTES, FieldScanner, message_field, signed, varint, varint_field
 
 _DELETE: Final = b"\x08\x01"
 

@@ -29,6 +29,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.errors import COMPACTED, FUTURE_REV
+from quorate.interfaces import Log, Loop
 from quorate.mvcc.compaction import Compactor
 from quorate.mvcc.hash import RevisionHash, hash_pinned
 from quorate.mvcc.key_index import KeyIndex
@@ -40,7 +41,6 @@ from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.mvcc.value_cache import ValueCache
 from quorate.mvcc.watch.hub import WatchHub
 from quorate.mvcc.watch.watcher import Watcher
-from quorate.ports import Log, Loop
 from quorate.storage.backend import Backend
 
 __all__ = ["KeyLeases", "RangeResult", "Store", "StoreCounts", "StoreOptions", "WriteTxn"]
@@ -298,7 +298,7 @@ class WriteTxn:
         return self.rev + 1 if self.changed else self.rev
 
     def walked(self) -> int:
-        """Take note of a range that a `Walk` reads, and return the same."""
+        """Take note of a range that a `IndexCursor` reads, and return the same."""
         self._operations += 1
         return self.latest()
 

@@ -12,19 +12,19 @@ from google.protobuf.message import DecodeError
 from mypy_extensions import mypyc_attr
 
 from quorate import errors
+from quorate.base.protowire import BYTES, FieldScanner, signed
+from quorate.base.units import SECOND
 from quorate.errors import NO_LEADER, RpcError
+from quorate.interfaces import Log, Loop
 from quorate.peer.exchange import TOO_LONG, Dialer, Exchange, Field, WholeReply, request_of
 from quorate.peer.peer import Peer, PeerOwner
 from quorate.peer.pool import ConnectionPool
 from quorate.peer.versions import CLUSTER_ID, Identity
-from quorate.ports import Log, Loop
 from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest
-from quorate.protowire import BYTES, FieldScanner, signed
-from quorate.server.encode import AT_ONCE_BYTES
-from quorate.server.leaselists import LeaseView
-from quorate.server.peerhash import HASH_KV_PATH, PeerHash, hash_question, read_hash
-from quorate.units import SECOND
+from quorate.server.shared.encode import AT_ONCE_BYTES
+from quorate.server.shared.lease_lists import LeaseView
+from quorate.server.shared.peer_hash import HASH_KV_PATH, PeerHash, hash_question, read_hash
 
 LIMIT_NS: Final = 5 * SECOND  # for one URL of a leader
 MAX_HASH_REPLY_BYTES: Final = 64 << 10
@@ -167,7 +167,7 @@ class Forward(PeerOwner):
             then(0, b"", _NO_URL)
             return
         all_ns = url_limit_ns * len(member.urls) if limit_ns is None else limit_ns
-        _Round(self.loop, member, all_ns, url_limit_ns, ask, is_answer, then).go_on()
+        _Round(self.loop, member, all_ns, url_limit_ns, ask, is_answer, then).resume()
 
 
 class _Round:
@@ -192,7 +192,7 @@ class _Round:
         self._then = then
         self._urls = member.urls_in_turn()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Ask at the next URL."""
         self._ask(self._urls[0], min(self._end_ns - self._loop.monotonic_ns(), self._url_limit_ns), self._ended)
 
@@ -204,7 +204,7 @@ class _Round:
         if answered or not self._urls or self._loop.monotonic_ns() >= self._end_ns:
             self._then(status, body, error)
         else:
-            self.go_on()
+            self.resume()
 
 
 def _is_answer(status: int, _body: bytes, error: str) -> bool:

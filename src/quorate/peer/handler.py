@@ -14,7 +14,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.measure import Histogram
+from quorate.base.histogram import Histogram
+from quorate.base.units import SECOND
+from quorate.interfaces import Disk, Log, Loop
 from quorate.membership.member import hex_id, parse_hex_id
 from quorate.membership.version import MIN_CLUSTER_VERSION
 from quorate.peer.inbox import Inbox
@@ -32,9 +34,7 @@ from quorate.peer.versions import (
     urls_of,
     value_of,
 )
-from quorate.ports import Disk, Log, Loop
 from quorate.raft.codec import decode_message
-from quorate.units import SECOND
 from quorate.version import ETCD_VERSION
 from quorate.wire.web import STREAMED, Field, HttpHandler, HttpReply, HttpRequest
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from mypy_extensions import mypyc_attr
 
-from quorate.gotext import to_json
+from quorate.base.gotext import to_json
+from quorate.interfaces import Log
 from quorate.membership.member import hex_id
 from quorate.peer.network import Network
 from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED
-from quorate.ports import Log
 from quorate.raft.types import Message
 from quorate.wire.web import Field, HttpReply
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.measure import Histogram
+from quorate.base.histogram import Histogram
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import hex_id
 from quorate.peer.handler import PeerHandler

@@ -18,7 +18,9 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.measure import Histogram
+from quorate.base.histogram import Histogram
+from quorate.base.units import MILLISECOND, SECOND
+from quorate.interfaces import Log, Loop, Timer
 from quorate.membership.member import hex_id
 from quorate.membership.version import Version
 from quorate.peer.exchange import Dialer
@@ -26,11 +28,9 @@ from quorate.peer.forward import Forward
 from quorate.peer.peer import Peer, PeerStats
 from quorate.peer.snapsend import REMOVED, SnapshotSend
 from quorate.peer.versions import FROM_REMOVED, Identity
-from quorate.ports import Log, Loop, Timer
 from quorate.raft.types import MSG_APP_RESP, MSG_SNAP, Message, Snapshot
 from quorate.server.core import Server
 from quorate.storage.view import ReadView
-from quorate.units import MILLISECOND, SECOND
 
 REMOTES_MAX: Final = 32
 TICK_NS: Final = 500 * MILLISECOND
@@ -199,9 +199,9 @@ class Network(Forward):
         for peer in used:
             peer.flush()
 
-    def room(self, leader_id: int, then: Callable[[], None]) -> bool:
+    def has_capacity(self, leader_id: int, then: Callable[[], None]) -> bool:
         peer = self.peers.get(leader_id)
-        return peer is None or peer.room(then)
+        return peer is None or peer.has_capacity(then)
 
     def flush(self) -> None:
         if self.flush_sockets is not None:

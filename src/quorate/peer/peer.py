@@ -18,7 +18,8 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.measure import Histogram
+from quorate.base.histogram import Histogram
+from quorate.interfaces import Log, Loop
 from quorate.membership.member import hex_id
 from quorate.membership.version import Version
 from quorate.peer.codec import EntryRun
@@ -28,10 +29,9 @@ from quorate.peer.pipeline import Pipeline
 from quorate.peer.probing import Probing
 from quorate.peer.stream import KINDS, MESSAGE, MSGAPP, StreamReader, StreamWriter
 from quorate.peer.versions import MISMATCH, Identity
-from quorate.ports import Log, Loop
 from quorate.raft.codec import encode_message
 from quorate.raft.types import MSG_APP, MSG_PROP, Message
-from quorate.server.transport import Transport
+from quorate.server.shared.transport import Transport
 from quorate.wire.web import HttpReply
 
 RTT_SECONDS: Final = tuple([0.0001 * 2**step for step in range(16)])
@@ -149,7 +149,7 @@ class Peer(Owner):
             return self.apps
         return self.messages if self.messages.attached else None
 
-    def room(self, then: Callable[[], None]) -> bool:
+    def has_capacity(self, then: Callable[[], None]) -> bool:
         """Tell whether there is room for proposals; if there is none, `then` is called as soon as there is."""
         if self._roomy():
             return True

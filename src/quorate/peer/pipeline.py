@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+from quorate.base.units import SECOND
+from quorate.interfaces import Loop
 from quorate.peer.exchange import Dialer, Exchange, Field, WholeReply, request_of
 from quorate.peer.owner import Owner
 from quorate.peer.versions import Identity, says_removed
-from quorate.ports import Loop
-from quorate.units import SECOND
 
 WORKERS: Final = 4
 QUEUE: Final = 64

@@ -18,16 +18,16 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.units import SECOND
+from quorate.interfaces import Loop
 from quorate.peer.exchange import TOO_LONG, Dialer, Dialled, Exchange, Field, WholeReply, request_of
-from quorate.ports import Loop
-from quorate.units import SECOND
 
 CONNECTIONS_MAX: Final = 256  # to one URL
 DIALLING_MAX: Final = 4
 IDLE_NS: Final = 60 * SECOND
 MAX_REPLY_BYTES: Final = 64 << 20
 
-Then = Callable[[int, bytes, str], None]
+Callback = Callable[[int, bytes, str], None]
 
 
 class ConnectionPool:
@@ -39,7 +39,7 @@ class ConnectionPool:
         self._pools: dict[str, _UrlPool] = {}
         self._stopped = False
 
-    def ask(self, url: str, path: str, headers: list[Field], body: bytes, limit_ns: int, then: Then) -> None:
+    def ask(self, url: str, path: str, headers: list[Field], body: bytes, limit_ns: int, then: Callback) -> None:
         """POST a request. `limit_ns`: how long the answer may take, with the wait for a connection."""
         if self._stopped:
             then(0, b"", "closed")
@@ -60,7 +60,7 @@ class ConnectionPool:
 class _Request:
     """One request, as it is sent."""
 
-    def __init__(self, data: bytes, deadline_ns: int, then: Then) -> None:
+    def __init__(self, data: bytes, deadline_ns: int, then: Callback) -> None:
         self.data = data
         self.deadline_ns = deadline_ns
         self.then = then
@@ -83,9 +83,9 @@ class _UrlPool:
     def ask(self, request: _Request) -> None:
         """Send a request, or let it wait."""
         self._waiting.append(request)
-        self.go_on()
+        self.resume()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Give up requests whose time is over, and send others as there are connections."""
         now_ns = self.loop.monotonic_ns()
         while self._waiting and self._waiting[0].deadline_ns <= now_ns:
@@ -107,7 +107,7 @@ class _UrlPool:
     def free(self, connection: _Connection) -> None:
         """A connection can take a request."""
         self._free.append(connection)
-        self.go_on()
+        self.resume()
 
     def refused(self, connection: _Connection, reason: str) -> None:
         """There is no new connection. What waits would fare no better: whoever asks knows when to ask again."""
@@ -122,7 +122,7 @@ class _UrlPool:
         self._all.pop(connection, None)
         if connection in self._free:
             self._free.remove(connection)
-        self.go_on()
+        self.resume()
 
     def failed(self, request: _Request, served: bool, error: str) -> None:
         """A connection has closed under a request; `served`: it had answered others before."""
@@ -137,7 +137,7 @@ class _UrlPool:
             self._waiting.appendleft(request)
         else:
             request.then(0, b"", error)
-        self.go_on()
+        self.resume()
 
     def stop(self) -> None:
         self._stopped = True
@@ -239,7 +239,7 @@ class _Connection(Dialled):
 
     def tick(self, now_ns: int) -> None:
         """Give up on silence, and on being of use."""
-        self._pool.go_on()
+        self._pool.resume()
         if self._exchange is not None:
             self._exchange.tick(now_ns)
         elif self._connected and now_ns - self._free_ns > IDLE_NS:

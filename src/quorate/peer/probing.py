@@ -11,12 +11,12 @@ import json
 from datetime import datetime
 from typing import Final
 
-from quorate.gotext import format_duration
-from quorate.measure import Histogram
+from quorate.base.gotext import format_duration
+from quorate.base.histogram import Histogram
+from quorate.base.units import SECOND
+from quorate.interfaces import Log, Loop
 from quorate.membership.member import hex_id
 from quorate.peer.exchange import Dialer, Exchange, WholeReply, request_of
-from quorate.ports import Log, Loop
-from quorate.units import SECOND
 from quorate.wire.web import STATUS_TEXTS
 
 LIMIT_NS: Final = 3 * SECOND

@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from quorate.interfaces import Disk, File, Loop, NullLog
 from quorate.peer.inbox import Inbox
-from quorate.ports import Disk, File, Loop, NullLog
 from quorate.raft.codec import decode_message
 from quorate.raft.types import MSG_SNAP, Message
 from quorate.storage.bolt.db import Db

@@ -13,14 +13,14 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Final
 
+from quorate.base.units import SECOND
+from quorate.interfaces import Loop
 from quorate.peer.codec import frame
 from quorate.peer.exchange import Dialer, Exchange, Field, Source, WholeReply, request_of
 from quorate.peer.versions import Identity, says_removed
-from quorate.ports import Loop
 from quorate.raft.codec import encode_message
 from quorate.raft.types import Message
 from quorate.storage.view import ReadView
-from quorate.units import SECOND
 
 PIECE_BYTES: Final = 256 << 10
 SILENCE_NS: Final = 30 * SECOND

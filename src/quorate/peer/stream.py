@@ -20,6 +20,8 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+from quorate.base.units import MILLISECOND
+from quorate.interfaces import Loop, Timer
 from quorate.peer.codec import (
     LINK_HEARTBEAT,
     MESSAGE_HEARTBEAT,
@@ -42,10 +44,8 @@ from quorate.peer.versions import (
     value_of,
     version_of,
 )
-from quorate.ports import Loop, Timer
 from quorate.raft.codec import encode_message
 from quorate.raft.types import MSG_APP, Message
-from quorate.units import MILLISECOND
 from quorate.wire.web import HttpReply
 
 MSGAPP: Final = 0

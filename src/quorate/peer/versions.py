@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.units import SECOND
 from quorate.membership.member import hex_id, parse_hex_id
 from quorate.membership.version import MIN_CLUSTER_VERSION, SERVER_VERSION, Version, parse_version
 from quorate.peer.exchange import Field, header_of
-from quorate.units import SECOND
 from quorate.version import ETCD_VERSION
 
 FROM: Final = b"X-Server-From"

@@ -19,17 +19,17 @@ from google.protobuf.message import DecodeError
 
 from quorate import errors
 from quorate.auth.access import NEEDS_ROOT, Asker
+from quorate.base.gotext import to_json
+from quorate.base.protowire import message_field
+from quorate.base.units import SECOND
 from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
-from quorate.gotext import to_json
+from quorate.interfaces import Loop
 from quorate.peer.versions import CLUSTER_ID, MISMATCH, Identity, value_of
-from quorate.ports import Loop
 from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader
-from quorate.protowire import message_field
+from quorate.server.cluster.members import MEMBERSHIP_TEXTS
 from quorate.server.core import Server
-from quorate.server.leaselists import LeaseView
-from quorate.server.members import MEMBERSHIP_TEXTS
-from quorate.units import SECOND
+from quorate.server.shared.lease_lists import LeaseView
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
 
 APPLY_LIMIT_NS: Final = 1 * SECOND

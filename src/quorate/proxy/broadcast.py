@@ -16,13 +16,13 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
+from quorate.base.protowire import FieldScanner
 from quorate.client import methods
 from quorate.client.channel import REQUIRE_LEADER
 from quorate.client.link import Stream
 from quorate.client.policy import may_watch_on
 from quorate.proto.kv_pb2 import Event
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse
-from quorate.protowire import FieldScanner
 from quorate.proxy.namespace import Namespace
 from quorate.proxy.upstream import Reader, Upstream
 from quorate.wire.headers import Field

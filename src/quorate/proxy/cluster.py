@@ -15,7 +15,7 @@ from typing import Final
 from quorate.client import methods
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
-from quorate.ports import Log
+from quorate.interfaces import Log
 from quorate.proto.kv_pb2 import Event
 from quorate.proto.rpc_pb2 import Member, MemberListResponse
 from quorate.proxy.upstream import Upstream

@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError, Message
 
 from quorate import errors
 from quorate.api.decode_errors import unary_error
+from quorate.base.protowire import FieldScanner
 from quorate.client import methods
 from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import (
@@ -29,7 +30,6 @@ from quorate.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from quorate.protowire import FieldScanner
 from quorate.proxy.cache import Cache, name_of
 from quorate.proxy.namespace import Namespace
 from quorate.proxy.upstream import Upstream, fields_of, once, token_of

@@ -69,7 +69,7 @@ class LeaseProxy:
         client = _Client(call, renewer)
         call.on_message = client.request
         call.on_half_close = client.half_closed
-        call.on_drain = client.go_on
+        call.on_drain = client.resume
         call.on_end = client.gone
 
     def drop(self, token: bytes, renewer: _Renewer) -> None:
@@ -109,9 +109,9 @@ class _Client:
         if self._closing and not self.waiting:
             self._finish()
         else:
-            self.go_on()
+            self.resume()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Take requests again once all were answered and the answers read."""
         if self._paused and not self.waiting and not self.call.queued_bytes():
             self._paused = False

@@ -11,6 +11,8 @@ import sys
 from typing import Final
 from urllib.parse import urlsplit
 
+from quorate.base.start_error import StartError
+from quorate.base.urls import UrlError, split_host_port
 from quorate.client.aio import Client
 from quorate.client.channel import Channel
 from quorate.client.errors import EtcdError
@@ -30,14 +32,12 @@ from quorate.proxy.upstream import CONNECT_S, ENDPOINT_S, Upstream
 from quorate.proxy.watch import serve_watches
 from quorate.proxy.web import ProxyWeb, metrics_of
 from quorate.runtime.listen import Listener
-from quorate.runtime.log import ZapLog
+from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.profile import Profiles
 from quorate.runtime.tls.contexts import ServerContext
 from quorate.runtime.tls.serve import TlsGate
 from quorate.sched.limits import Limits, streams_allowed
-from quorate.server.bootlog import StartError
-from quorate.urls import UrlError, split_host_port
 from quorate.wire.rpc import Router
 
 _CALLER: Final = "etcdmain/grpc_proxy.go"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.base.units import SECOND
 from quorate.client.target import TlsOptions
 from quorate.runtime.tls.info import TlsInfo
-from quorate.units import SECOND
 
 RECEIVE_BYTES: Final = 4 << 20
 """What grpc-go takes of a client when nothing is said."""

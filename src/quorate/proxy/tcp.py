@@ -17,11 +17,11 @@ import socket
 from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
+from quorate.base.dns import LookupFailedError, Names, dial_error, join_host_port
+from quorate.base.gotext import format_duration
 from quorate.errors import reason_of
-from quorate.gotext import format_duration
-from quorate.names import LookupFailedError, Names, dial_error, join_host_port
-from quorate.ports import Log
-from quorate.runtime.sockets import listen_at, notice_vanishing
+from quorate.interfaces import Log
+from quorate.runtime.bind import listen_at, notice_vanishing
 
 _CALLER: Final = "tcpproxy/userspace.go"
 _RARE: Final = 100  # one of so many connections goes to records without weight when others have one

@@ -19,7 +19,7 @@ from quorate.client.errors import EtcdError, Unprocessed
 from quorate.client.link import Link, Stream
 from quorate.client.policy import backoff_s, may_retry
 from quorate.errors import RpcError
-from quorate.ports import Log
+from quorate.interfaces import Log
 from quorate.wire import grpc
 from quorate.wire.client import ClientCall
 from quorate.wire.headers import Field

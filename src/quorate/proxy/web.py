@@ -23,7 +23,7 @@ from quorate.errors import CODE_NAMES
 from quorate.http.health import answer_health
 from quorate.http.metrics import CONTENT_TYPE, Exposition
 from quorate.http.mux import Mux, Reply, Request, Response, not_allowed, text_error
-from quorate.ports import Log
+from quorate.interfaces import Log
 from quorate.proxy.broadcast import WatchHub
 from quorate.proxy.cache import Cache
 from quorate.proxy.upstream import Upstream

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.protowire import FieldScanner, message_field, varint, varint_size
+from quorate.base.protowire import FieldScanner, message_field, varint, varint_size
 from quorate.raft.types import (
     ConfChange,
     ConfChangeSingle,

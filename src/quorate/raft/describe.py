@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from quorate.gotext import quote
+from quorate.base.gotext import quote
 from quorate.raft import codec
 from quorate.raft.types import (
     ADD_LEARNER_NODE,

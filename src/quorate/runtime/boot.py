@@ -7,23 +7,23 @@ import re
 from contextlib import ExitStack
 from typing import Final
 
-from quorate.gotext import format_duration, parse_duration
+from quorate.base.gotext import format_duration, parse_duration
+from quorate.base.start_error import StartError
+from quorate.base.units import HOUR
+from quorate.interfaces import Disk, Log
 from quorate.membership.member import format_initial_cluster, parse_initial_cluster
 from quorate.mvcc.store import StoreOptions
-from quorate.ports import Disk, Log
 from quorate.runtime.domain import members_of_domain
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.memory import defragment_at_start, lock_memory
 from quorate.runtime.remote_peers import RemotePeers
 from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
-from quorate.server.bootlog import StartError
-from quorate.server.bootstrap import Bootstrap, BootstrapOptions
-from quorate.server.config import COMPACTOR_REVISION
-from quorate.server.parts import ServerParts
+from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
+from quorate.server.shared.config import COMPACTOR_REVISION
+from quorate.server.shared.parts import ServerParts
 from quorate.storage.backend import BackendOptions
 from quorate.storage.wal import has_segments
-from quorate.units import HOUR
 from quorate.version import ETCD_VERSION, VERSION
 
 RECOMMENDED_REQUEST_BYTES: Final = 10 << 20

@@ -13,9 +13,9 @@ import subprocess
 import sys
 from contextlib import suppress
 
-from quorate.ports import Log, Loop, Timer
+from quorate.base.units import SECOND
+from quorate.interfaces import Log, Loop, Timer
 from quorate.runtime.settings import MemberSettings
-from quorate.units import SECOND
 
 MODULE = "quorate.console.sidecar"
 LOOK_NS = 2 * SECOND  # how often somebody looks whether the process is there

@@ -25,7 +25,7 @@ from functools import wraps
 from typing import Final, ParamSpec, TypeVar
 
 from quorate.errors import storage_error
-from quorate.ports import LOCK_FLOCK, LOCK_FLOCK_SHARED, LOCK_OFD, Disk, File
+from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, LOCK_OFD, Disk, File
 
 INHERIT_S: Final = 10.0
 _RETRY_S: Final = 0.01
@@ -260,7 +260,7 @@ class OsDisk(Disk):
         return os.stat(path).st_mode & 0o7777
 
     @_storage
-    def room(self, path: str) -> int:
+    def free_space(self, path: str) -> int:
         """Return how much space is left; a file system that does not tell its size has no limit."""
         found = os.statvfs(path)
         return found.f_bavail * found.f_frsize if found.f_blocks else sys.maxsize

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.dns import MEMBERS, LookupFailedError, Names, initial_members, service_of
+from quorate.base.start_error import StartError
+from quorate.interfaces import Log
 from quorate.membership.member import parse_initial_cluster
-from quorate.names import MEMBERS, LookupFailedError, Names, initial_members, service_of
-from quorate.ports import Log
 from quorate.runtime.settings import MemberSettings
-from quorate.server.bootlog import StartError
 
 _CALLER: Final = "embed/config.go"
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.fatal import MemberLoop
-from quorate.runtime.log import ZapLog
+from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 

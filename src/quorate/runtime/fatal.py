@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.errors import CorruptError, reason_of
-from quorate.runtime.log import ZapLog, stack_of
+from quorate.runtime.log.zap import ZapLog, stack_of
 from quorate.runtime.loop import UvLoop
 
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.urls import Url
 from quorate.gateway.handler import Gateway
 from quorate.http.collect import Metrics
 from quorate.http.debug import add_log_level, add_vars
@@ -13,20 +14,19 @@ from quorate.http.front import ClientFront
 from quorate.http.health import Health
 from quorate.http.mux import AccessController, Mux
 from quorate.http.version import Versions
+from quorate.interfaces import Disk
 from quorate.peer.handler import PeerHandler
 from quorate.peer.metrics import samples
 from quorate.peer.network import Network
 from quorate.peer.web import PeerWeb
-from quorate.ports import Disk
 from quorate.runtime.listeners import Listeners
-from quorate.runtime.log import ZapLog
+from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.profile import Profiles
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.usage import PAUSES, descriptor_limit, go_memory_stats, process_usage
 from quorate.sched.limits import REQUEST_OVERHEAD_BYTES
 from quorate.server.core import Server
-from quorate.urls import Url
 from quorate.wire.rpc import Router
 from quorate.wire.web import HttpHandler
 

@@ -14,15 +14,15 @@ from collections.abc import Callable
 from email.utils import formatdate
 from typing import Final, cast
 
+from quorate.base.units import SECOND
 from quorate.errors import STOPPED
-from quorate.ports import Log, NullLog
-from quorate.runtime.links import Hub, Link
+from quorate.interfaces import Log, NullLog
+from quorate.runtime.bind import BACKLOG, address_text
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.sockets import BACKLOG, address_text
+from quorate.runtime.sockets import Socket, SocketGroup
 from quorate.runtime.tls.serve import ServerPipe, TlsGate
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import Limits
-from quorate.units import SECOND
 from quorate.wire.endpoint import BUSY, IDLE, UNUSED
 from quorate.wire.frames import PREFACE
 from quorate.wire.http1 import Http1Connection
@@ -51,7 +51,7 @@ class Listener:
         self.router = router
         self.handler = handler if handler is not None else FunctionHandler(_not_found)
         self.limits = limits if limits is not None else Limits()
-        self.hub = Hub(loop, self.limits, log if log is not None else NullLog(), budgets)
+        self.hub = SocketGroup(loop, self.limits, log if log is not None else NullLog(), budgets)
         self.gate: TlsGate | None = None
         self.max_connections = 0  # 0 = as many as come
         self._server: asyncio.Server | None = None
@@ -71,8 +71,8 @@ class Listener:
         if self.max_connections and self._count() >= self.max_connections and not self._make_room():
             return Refusal()
         if self.gate is None:
-            return ServerLink(self)
-        return ServerPipe(self.gate, lambda: ServerLink(self), self.hub.eager)
+            return ServerSocket(self)
+        return ServerPipe(self.gate, lambda: ServerSocket(self), self.hub.eager)
 
     def _count(self) -> int:
         return len(self.hub.links) + (len(self.gate.waiting) if self.gate is not None else 0)
@@ -89,20 +89,20 @@ class Listener:
             return True
         return False
 
-    def _spare(self) -> Link | None:
+    def _spare(self) -> Socket | None:
         """Return a link that may go to make room for another: one that was never used, else an idle one.
 
         Looks at the oldest LOOKED_AT, and puts those that are busy behind the others for the next time.
         """
         links = self.hub.links
-        idle: Link | None = None
+        idle: Socket | None = None
         for link in list(itertools.islice(links, LOOKED_AT)):
-            worth = link.endpoint.worth() if link.endpoint is not None else UNUSED
-            if worth == UNUSED:
+            eviction_priority = link.endpoint.eviction_priority() if link.endpoint is not None else UNUSED
+            if eviction_priority == UNUSED:
                 return link
-            if worth == IDLE and idle is None:
+            if eviction_priority == IDLE and idle is None:
                 idle = link
-            elif worth == BUSY:
+            elif eviction_priority == BUSY:
                 del links[link]
                 links[link] = None
         return idle
@@ -159,7 +159,7 @@ class Listener:
         self.hub.abort_all()
 
 
-class ServerLink(Link):
+class ServerSocket(Socket):
     """A link whose endpoint is chosen by the client's first bytes."""
 
     def __init__(self, listener: Listener) -> None:

@@ -16,19 +16,19 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.start_error import StartError
+from quorate.base.urls import Url
 from quorate.peer.stream import OUTPUT_BYTES
+from quorate.runtime.bind import address_of, listen
 from quorate.runtime.listen import Listener
-from quorate.runtime.log import ZapLog
+from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
-from quorate.runtime.sockets import address_of, listen
 from quorate.runtime.tls.serve import TlsGate
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, Limits, streams_allowed
 from quorate.sched.scheduler import CONSENSUS
-from quorate.server.bootlog import StartError
-from quorate.urls import Url
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.rpc import Router
 from quorate.wire.web import HttpHandler

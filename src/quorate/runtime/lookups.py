@@ -16,8 +16,8 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Final
 
-from quorate.addresses import parse_address
-from quorate.names import LookupFailedError, Names, lookup_failed
+from quorate.base.addresses import parse_address
+from quorate.base.dns import LookupFailedError, Names, lookup_failed
 
 Outcome = list[str] | Exception
 _HOST_NOT_FOUND: Final = 1  # values of h_errno

@@ -22,8 +22,8 @@ from collections.abc import Callable
 import uvloop
 
 from quorate.errors import is_fatal
-from quorate.ports import Log, Loop, NullLog, Timer
-from quorate.runtime.log import stack_of
+from quorate.interfaces import Log, Loop, NullLog, Timer
+from quorate.runtime.log.zap import stack_of
 from quorate.runtime.steps import NOTABLE_NS, Steps
 from quorate.sched.scheduler import CLIENT
 

@@ -20,15 +20,16 @@ from typing import Final
 
 from quorate.api.callstats import CallStats
 from quorate.api.services import Services
-from quorate.measure import RPC_SECONDS, Histogram
+from quorate.base.histogram import RPC_SECONDS, Histogram
+from quorate.base.units import MILLISECOND, MINUTE, SECOND
+from quorate.interfaces import Disk
 from quorate.membership.member import hex_id
 from quorate.peer.network import Network
 from quorate.peer.versions import Identity
-from quorate.ports import Disk
 from quorate.runtime.boot import boot
 from quorate.runtime.handlers import Handlers
 from quorate.runtime.listeners import Listeners
-from quorate.runtime.log import ZapLog
+from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.peers import PeerDialer
 from quorate.runtime.security import Security
@@ -36,8 +37,7 @@ from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tracing import Tracing, start_tracing
 from quorate.runtime.usage import PAUSES
 from quorate.server.core import Server
-from quorate.server.parts import ServerParts
-from quorate.units import MILLISECOND, MINUTE, SECOND
+from quorate.server.shared.parts import ServerParts
 from quorate.wire.rpc import Router
 
 PROGRESS_NS: Final = 10 * MINUTE
@@ -101,7 +101,7 @@ class Member:
         self._time_calls()
         network.start(server)
         server.start()
-        services.insight.tend()
+        services.insight.start_background_refresh()
         self.listeners.serve_peers(handlers.for_peers(network, self._disk))
         self.listeners.serve_metrics(handlers.for_metrics())
         text = "now serving peer/client/metrics"

@@ -6,10 +6,10 @@ import ctypes
 import os
 from typing import Final
 
-from quorate.ports import Log
-from quorate.server.bootlog import StartError
+from quorate.base.start_error import StartError
+from quorate.base.units import db_sizes, human_bytes
+from quorate.interfaces import Log
 from quorate.storage.backend import Backend
-from quorate.units import db_sizes, human_bytes
 
 _MCL_CURRENT: Final = 1
 _MCL_FUTURE: Final = 2

@@ -1,6 +1,7 @@
 """Connections to other members: the sockets under `peer`.
 
-`PeerDialer` connects and hands each socket to its exchange; a `Hub` carries the bytes, as it does for a listener.
+`PeerDialer` connects and hands each socket to its exchange; a `SocketGroup` carries the bytes, as it does for a
+listener.
 """
 
 from __future__ import annotations
@@ -10,19 +11,19 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from quorate.base.dns import LookupFailedError, dial_error, join_host_port
+from quorate.base.http_proxy import Proxy, proxy_for
+from quorate.base.units import SECOND
+from quorate.base.urls import Url, parse_url
 from quorate.errors import reason_of
-from quorate.http_proxy import Proxy, proxy_for
-from quorate.names import LookupFailedError, dial_error, join_host_port
+from quorate.interfaces import Log
 from quorate.peer.exchange import Dialer, Dialled
-from quorate.ports import Log
-from quorate.runtime.links import Hub, Link
 from quorate.runtime.lookups import Lookups
 from quorate.runtime.loop import UvLoop
+from quorate.runtime.sockets import Socket, SocketGroup
 from quorate.runtime.tls.pipe import ClientPipe
 from quorate.sched.limits import Limits
 from quorate.sched.scheduler import CONSENSUS
-from quorate.units import SECOND
-from quorate.urls import Url, parse_url
 
 if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import ClientContext
@@ -41,7 +42,7 @@ class PeerDialer(Dialer):
         self._tls = tls
         self._from = (local_address, 0) if local_address else None
         self._limit_s = DIAL_S + election_ns / SECOND
-        self._hub = Hub(loop, Limits(), log)
+        self._hub = SocketGroup(loop, Limits(), log)
         self._hub.priority = CONSENSUS
         self._lookups = Lookups(loop.aio)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -70,8 +71,8 @@ class PeerDialer(Dialer):
             if dialled.closed:
                 link.abort()
 
-    async def _connect(self, url: Url, dialled: Dialled) -> Link:
-        link = Link(self._hub, dialled)
+    async def _connect(self, url: Url, dialled: Dialled) -> Socket:
+        link = Socket(self._hub, dialled)
         host, port = (url.host, "0") if url.is_unix else url.host_port()
         pipe: ClientPipe | None = None
         if url.is_secure:

@@ -16,17 +16,17 @@ import socket
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.start_error import StartError
 from quorate.errors import CorruptError, path_error
+from quorate.runtime.bind import ListenError
 from quorate.runtime.console import Console
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.fatal import MemberLoop, log_fatal
-from quorate.runtime.log import ZapLog, stack_of
+from quorate.runtime.log.zap import ZapLog, stack_of
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.signals import exit_on_signals
-from quorate.runtime.sockets import ListenError
-from quorate.server.bootlog import StartError
-from quorate.server.join import DiscoveryFailedError
+from quorate.server.boot.join import DiscoveryFailedError
 
 _MAIN: Final = "etcdmain/etcd.go"
 _SIGNAL_NAMES: Final = {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"}

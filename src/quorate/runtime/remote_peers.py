@@ -10,15 +10,15 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
-from quorate.http_proxy import proxy_for
-from quorate.names import LookupFailedError, Names, dial_error, lookup_failed
-from quorate.ports import Log
-from quorate.server.join import Answer, PeerProbe
-from quorate.server.sameurls import Resolve, ResolveError
+from quorate.base.dns import LookupFailedError, Names, dial_error, lookup_failed
+from quorate.base.http_proxy import proxy_for
+from quorate.base.tls_errors import in_go_words
+from quorate.base.units import SECOND
+from quorate.base.urls import UrlError, parse_url, split_host_port
+from quorate.interfaces import Log
+from quorate.server.boot.join import Answer, PeerProbe
+from quorate.server.boot.url_compare import Resolve, ResolveError
 from quorate.tls import TlsError
-from quorate.tls_words import in_go_words
-from quorate.units import SECOND
-from quorate.urls import UrlError, parse_url, split_host_port
 
 if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import ClientContext

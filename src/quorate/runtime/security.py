@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from quorate.ports import Disk, Log
+from quorate.base.start_error import StartError
+from quorate.base.urls import Url
+from quorate.interfaces import Disk, Log
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.ciphers import check_http2, check_names
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.serve import ON_CLIENTS, ON_PEERS, TlsGate
-from quorate.server.bootlog import StartError
 from quorate.tls import TlsError
-from quorate.urls import Url
 
 if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import ClientContext, ServerContext

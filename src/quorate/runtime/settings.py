@@ -13,15 +13,15 @@ import ipaddress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from quorate.flag import flag
-from quorate.server.config import ServerConfig
-from quorate.units import HOUR, SECOND
-from quorate.urls import Url, parse_urls
+from quorate.base.flag import flag
+from quorate.base.units import HOUR, SECOND
+from quorate.base.urls import Url, parse_urls
+from quorate.server.shared.config import ServerConfig
 
 if TYPE_CHECKING:
     from quorate.runtime.tls.info import TlsInfo
     from quorate.runtime.tracing import TracingSettings
-    from quorate.server.join import Registry
+    from quorate.server.boot.join import Registry
 
 
 def _no_tls() -> TlsInfo:

@@ -1,96 +1,353 @@
-"""Listening sockets made before anybody serves on them.
+"""Connections: bytes between one socket and one `Endpoint` of `wire` (`Socket`), and links that belong together
+(`SocketGroup`).
 
-A member binds its ports first of all, so that a port in use is found before anything is written, and so that clients
-who come early wait in the kernel's queue instead of being turned away. A `Listener` accepts later, when there is an
-answer.
+A hub writes what its links have queued at the end of each turn, one write a link, and calls `tick`. It charges their
+time to the scheduler; after the iteration's deadline, further input waits in the endpoints for the next iteration.
+
+Backpressure: while the socket is full, nothing is taken from the endpoint, whose queues are bounded. Requests are still
+read then, because a client may wait for a reply before it reads a stream's backlog. A server stops reading only if
+headers and trailers, which no window limits, pile up.
+
+A link that closes first says what it still has to say, for as long as the client goes on taking it, then ends its
+sending side and drops what comes in for a moment: closing a socket with unread data makes the kernel reset it, and the
+client would lose our GOAWAY or reply.
 """
 
 from __future__ import annotations
 
-import os
+import asyncio
 import socket
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final, cast
 
-from quorate.addresses import bind_tcp, unmapped
-from quorate.errors import reason_of
-from quorate.names import join_host_port
-from quorate.urls import Url
+from quorate.base.units import SECOND
+from quorate.interfaces import Log
+from quorate.runtime.loop import UvLoop
+from quorate.runtime.steps import NOTABLE_NS
+from quorate.runtime.tls.pipe import write_now
+from quorate.sched.budget import Budgets
+from quorate.sched.limits import BULK_WRITE_BYTES, ITERATION_NS, Limits
+from quorate.sched.scheduler import CLIENT
+from quorate.wire.endpoint import Endpoint, TransportStats
+from quorate.wire.http1 import Http1Connection
+from quorate.wire.server import ServerConnection
 
-BACKLOG: Final = 1024
-KEEPALIVE_S: Final = 30
-"""After so long in silence, and then as often, the kernel asks whether the other machine is still there."""
-
-_NUMERIC: Final = socket.AI_NUMERICSERV
-
-
-class ListenError(Exception):
-    """A port cannot be had; the text is that of Go's net package."""
-
-
-def listen(url: Url, reuse_port: bool = False) -> socket.socket:
-    """Return a socket that listens at a URL. Raises ListenError."""
-    if url.is_unix:
-        return _listen_unix(url.host)
-    host, port = url.host_port()
-    try:
-        found = socket.getaddrinfo(host or "0.0.0.0", port or "0", 0, socket.SOCK_STREAM, 0, _NUMERIC)
-    except OSError as error:
-        raise ListenError(f"listen tcp: lookup {host}: {error.strerror or error}") from None
-    # As Go: of a name's addresses one, preferably of IPv4.
-    family, _, _, _, address = min(found, key=lambda each: each[0] != socket.AF_INET)
-    shown = join_host_port(str(address[0]), int(address[1]))
-    try:
-        return listen_at(family, address, reuse_port)
-    except OSError as error:
-        raise ListenError(f"listen tcp {shown}: bind: {reason_of(error)}") from None
+FINE_TICK_NS: Final = 10_000_000
+LINGER_NS: Final = SECOND
+LINGER_BYTES: Final = 16 << 20
+WRITE_HIGH_BYTES: Final = 256 << 10
 
 
-def listen_at(family: int, address: tuple[Any, ...], reuse_port: bool = False) -> socket.socket:
-    """Return a TCP socket that listens at an address that was looked up. Raises OSError."""
-    sock = bind_tcp(family, address, reuse_port)
-    try:
-        notice_vanishing(sock)  # accepted sockets inherit it
-        sock.listen(BACKLOG)
-    except OSError:
-        sock.close()
-        raise
-    sock.setblocking(False)
-    return sock
+class Socket(asyncio.Protocol):
+    """One socket and its endpoint."""
+
+    def __init__(self, hub: SocketGroup, endpoint: Endpoint | None) -> None:
+        self.hub = hub
+        self.endpoint = endpoint
+        self.transport: asyncio.Transport | None = None
+        self.began_ns = hub.loop.monotonic_ns()
+        self.dirty = False
+        self.write_paused = False
+        self.read_paused = False
+        self.eof = False
+        self.secure = False  # the transport encrypts, and then is eager itself
+        self.finished = False  # the endpoint has closed, and the transport has all that it had to say
+        self.dropped_bytes = 0  # since then
+        # Of what a closed endpoint has said: how much the socket had not taken when we last looked, and since when.
+        self.left_bytes = -1
+        self.left_ns = 0
+        if endpoint is not None:
+            self.adopt(endpoint)
+
+    def adopt(self, endpoint: Endpoint) -> None:
+        """Carry bytes for this endpoint from now on."""
+        self.endpoint = endpoint
+        endpoint.wants_write = self._wants_write
+        endpoint.reading_changed = self._reading_changed
+        endpoint.handler_failed = self.hub.handler_failed
+        if self.transport is not None:
+            self.hub.mark(self)  # an HTTP/2 connection greets at once
+
+    # What asyncio calls
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+        self.transport.set_write_buffer_limits(high=WRITE_HIGH_BYTES)
+        self.secure = transport.get_extra_info("ssl_object") is not None
+        plain = transport.get_extra_info("socket")
+        if plain is not None and plain.family != socket.AF_UNIX:
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.hub.add(self)
+        if self.endpoint is not None:
+            self.hub.mark(self)
+
+    def data_received(self, data: bytes) -> None:
+        endpoint = self.endpoint
+        if endpoint is None:
+            return
+        if self.finished:
+            self.dropped_bytes += len(data)
+            if self.dropped_bytes > LINGER_BYTES:
+                self.abort()
+            return
+        hub = self.hub
+        loop = hub.loop
+        began_ns = loop.monotonic_ns()
+        try:
+            endpoint.receive(data)
+        except Exception as error:
+            hub.on_exception(self, error)
+            return
+        took_ns = loop.monotonic_ns() - began_ns
+        if loop.scheduler.charge(hub.priority, took_ns):
+            hub.stats.late = True
+        if took_ns > NOTABLE_NS:
+            loop.steps.took("requests from a connection", took_ns)
+        if endpoint.deadline_ns:
+            hub.arm(self)
+        if self.write_paused:
+            self._update_reading()
+
+    def eof_received(self) -> bool:
+        """The peer has ended its sending side. True keeps ours open."""
+        self.eof = True
+        if self.endpoint is None or self.finished:
+            return False
+        self.endpoint.receive_eof()
+        return self.transport is not None and self.transport.can_write_eof()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
+        self.transport = None
+        if self.endpoint is not None:
+            self.endpoint.lost()  # what its calls leave is cleaned up before a member that stops may end
+        self.hub.remove(self)
+
+    def pause_writing(self) -> None:
+        self.write_paused = True
+
+    def resume_writing(self) -> None:
+        self.write_paused = False
+        self.hub.mark(self)
+        self._update_reading()
+
+    # What the endpoint and the hub call
+
+    def _wants_write(self, _: Endpoint) -> None:
+        self.hub.mark(self)
+
+    def _reading_changed(self, endpoint: Endpoint) -> None:
+        self._update_reading()
+        if endpoint.deadline_ns:
+            self.hub.arm(self)  # for calls that it took up since its last bytes came
+
+    def _update_reading(self) -> None:
+        endpoint = self.endpoint
+        if endpoint is None or self.transport is None:
+            return
+        pause = endpoint.reading_paused
+        if self.write_paused and not pause:
+            pause = (
+                isinstance(endpoint, ServerConnection) and endpoint.out_bytes > 2 * endpoint.limits.output_high_bytes
+            )
+        if pause != self.read_paused:
+            self.read_paused = pause
+            if pause:
+                self.transport.pause_reading()
+            else:
+                self.transport.resume_reading()
+
+    def flush(self) -> int:
+        """Write what the endpoint has queued, and close after it when it is done. Return the number of bytes."""
+        endpoint = self.endpoint
+        transport = self.transport
+        if endpoint is None or transport is None or self.write_paused or self.finished:
+            return 0
+        data = endpoint.take_output()
+        size = len(data)
+        if data and self.hub.eager and not self.secure and transport.get_write_buffer_size() == 0:
+            data = write_now(transport, data)
+        if data:
+            transport.write(data)
+        if endpoint.closed and not endpoint.has_output():
+            self._finish(transport)
+        return size
+
+    def _finish(self, transport: asyncio.Transport) -> None:
+        self.finished = True
+        if self.eof or not transport.can_write_eof():
+            transport.close()
+            return
+        transport.write_eof()
+        if self.read_paused:
+            self.read_paused = False
+            transport.resume_reading()  # to see the peer's end, and to empty what it still sends
+
+    def tick(self, now_ns: int) -> None:
+        endpoint = self.endpoint
+        if endpoint is None:
+            if now_ns - self.began_ns > self.hub.limits.handshake_ns:
+                self.abort()
+            return
+        endpoint.tick(now_ns)
+        if endpoint.closed and self.transport is not None:
+            self._part(self.transport.get_write_buffer_size() + endpoint.backlog(), endpoint, now_ns)
+
+    def _part(self, left_bytes: int, endpoint: Endpoint, now_ns: int) -> None:
+        """Wait for the peer's end; after a clean end of ours also until it has taken the rest, if it goes on taking."""
+        if left_bytes != self.left_bytes:
+            self.left_bytes = left_bytes
+            self.left_ns = now_ns
+            return
+        patience_ns = self.hub.limits.partial_ns if left_bytes and not endpoint.close_text else LINGER_NS
+        if now_ns - self.left_ns >= patience_ns:
+            self.abort()
+
+    def drain(self) -> None:
+        if self.endpoint is not None:
+            self.endpoint.drain()
+        else:
+            self.abort()
+
+    def abort(self) -> None:
+        if self.transport is not None:
+            self.transport.abort()
 
 
-def notice_vanishing(sock: socket.socket) -> None:
-    """Have the kernel end a connection whose other machine is gone without a word."""
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    idle = getattr(socket, "TCP_KEEPIDLE", None) or getattr(socket, "TCP_KEEPALIVE", None)  # the second is macOS's
-    for option in (idle, getattr(socket, "TCP_KEEPINTVL", None)):
-        if option is not None:
-            sock.setsockopt(socket.IPPROTO_TCP, option, KEEPALIVE_S)
+class SocketGroup:
+    """The links of one listener or connector."""
 
+    def __init__(self, loop: UvLoop, limits: Limits, log: Log, budgets: Budgets | None = None) -> None:
+        self.loop = loop
+        self.limits = limits
+        self.log = log
+        self.stats = TransportStats(budgets)
+        self.links: dict[Socket, None] = {}
+        self.emptied: Callable[[], None] | None = None
+        self.eager = False
+        """Write within `flush` as far as sockets take it. (uvloop gathers writes for the end of its round.)"""
+        self.priority = CLIENT
 
-def _listen_unix(path: str) -> socket.socket:
-    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    try:
-        if os.path.exists(path):
-            os.remove(path)  # left behind by an earlier run; etcd does the same
-        sock.bind(path)
-        sock.listen(BACKLOG)
-    except OSError as error:
-        sock.close()
-        raise ListenError(f"listen unix {path}: bind: {reason_of(error)}") from None
-    sock.setblocking(False)
-    return sock
+        self._dirty: list[Socket] = []
+        self._armed: dict[Socket, None] = {}
+        self._fine: asyncio.TimerHandle | None = None
+        self._fine_ns = 0  # when it rings
+        self._coarse: asyncio.TimerHandle | None = None
 
+    def add(self, link: Socket) -> None:
+        self.links[link] = None
+        self.stats.connections += 1
+        if self._coarse is None:
+            self._coarse = self.loop.aio.call_later(1.0, self._tick_all)
 
-def address_of(sock: socket.socket) -> str:
-    """Return where a socket listens: "host:port", or the path."""
-    return address_text(sock.getsockname())
+    def remove(self, link: Socket) -> None:
+        if link in self.links:
+            del self.links[link]
+            self.stats.connections -= 1
+        self._armed.pop(link, None)
+        if not self.links:
+            if self._coarse is not None:
+                self._coarse.cancel()
+                self._coarse = None
+            if self.emptied is not None:
+                self.emptied()
 
+    def mark(self, link: Socket) -> None:
+        """Flush the link at the end of the turn."""
+        if not link.dirty:
+            link.dirty = True
+            if not self._dirty:
+                self.loop.at_turn_end(self._flush)
+            self._dirty.append(link)
 
-def address_text(name: object) -> str:
-    """Return what the system calls an end of a connection as text; empty for a socket of the machine without a path."""
-    return join_host_port(host_text(name), name[1]) if isinstance(name, tuple) else str(name or "")
+    def flush(self) -> None:
+        """Write what the links have queued, before the end of the turn."""
+        if self._dirty:
+            self._flush()
 
+    def _flush(self) -> None:
+        """Write, and let endpoints take up what has waited for this iteration, for as long as there is time.
 
-def host_text(name: object) -> str:
-    """Return `address_text` without the port. An IPv4 client of a dual-stack listener gets its IPv4 address."""
-    return unmapped(str(name[0])) if isinstance(name, tuple) else str(name or "")
+        Connections with a backlog share BULK_WRITE_BYTES. Those that miss out on either come first next time.
+        """
+        dirty = self._dirty
+        self._dirty = []
+        self.stats.late = False
+        end_ns = self.loop.scheduler.slice_end(self.priority, ITERATION_NS)
+        served, bulk, high = 0, 0, self.limits.output_high_bytes
+        skipped: list[Socket] = []
+        for link in dirty:
+            if bulk >= BULK_WRITE_BYTES and link.endpoint is not None and link.endpoint.backlog() >= high:
+                skipped.append(link)
+                continue
+            link.dirty = False
+            try:
+                bulk += link.flush()
+            except Exception as error:
+                self.on_exception(link, error)
+            if not self.stats.late and self.loop.monotonic_ns() > end_ns:
+                self.stats.late = True
+                served = len(self._dirty)
+        if skipped and not self._dirty:
+            self.loop.at_turn_end(self._flush)
+        if served or skipped:
+            self._dirty = skipped + self._dirty[served:] + self._dirty[:served]
+        self.stats.late = False
+
+    def arm(self, link: Socket) -> None:
+        """Tick the link when its endpoint's deadline has come."""
+        self._armed[link] = None
+        if link.endpoint is not None and (self._fine is None or link.endpoint.deadline_ns < self._fine_ns):
+            self._ring_at(link.endpoint.deadline_ns)
+
+    def _ring_at(self, deadline_ns: int) -> None:
+        if self._fine is not None:
+            self._fine.cancel()
+        self._fine_ns = deadline_ns
+        delay_ns = max(deadline_ns - self.loop.monotonic_ns(), FINE_TICK_NS)
+        self._fine = self.loop.aio.call_later(delay_ns / SECOND, self._tick_armed)
+
+    def _tick_armed(self) -> None:
+        self._fine = None
+        now_ns = self.loop.monotonic_ns()
+        next_ns = 0
+        for link in list(self._armed):
+            endpoint = link.endpoint
+            if endpoint is not None and 0 < endpoint.deadline_ns <= now_ns:
+                self._tick(link, now_ns)
+            if endpoint is None or endpoint.closed or endpoint.deadline_ns == 0:
+                self._armed.pop(link, None)
+            elif next_ns == 0 or endpoint.deadline_ns < next_ns:
+                next_ns = endpoint.deadline_ns
+        if next_ns:
+            self._ring_at(next_ns)
+
+    def _tick_all(self) -> None:
+        self._coarse = self.loop.aio.call_later(1.0, self._tick_all)
+        now_ns = self.loop.monotonic_ns()
+        for link in list(self.links):
+            self._tick(link, now_ns)
+
+    def _tick(self, link: Socket, now_ns: int) -> None:
+        try:
+            link.tick(now_ns)
+        except Exception as error:
+            self.on_exception(link, error)
+
+    def on_exception(self, link: Socket, error: Exception) -> None:
+        """Our own code failed on a link: that connection ends, the others go on."""
+        self.log.error(
+            "runtime/listen.go", "connection handler failed", error=repr(error), remote_addr=self._peer_of(link)
+        )
+        link.abort()
+
+    def _peer_of(self, link: Socket) -> str:
+        endpoint = link.endpoint
+        return endpoint.peer if isinstance(endpoint, (ServerConnection, Http1Connection)) else ""
+
+    def handler_failed(self, path: bytes, error: Exception) -> None:
+        text = path.decode("utf-8", "replace")
+        self.log.error("runtime/listen.go", "handler failed", path=text, error=repr(error))
+
+    def abort_all(self) -> None:
+        for link in list(self.links):
+            link.abort()

@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from quorate.gotext import format_duration
-from quorate.measure import Histogram
-from quorate.ports import Log
+from quorate.base.gotext import format_duration
+from quorate.base.histogram import Histogram
+from quorate.interfaces import Log
 
 NOTABLE_NS: Final = 1_000_000
 LONG_NS: Final = 50_000_000

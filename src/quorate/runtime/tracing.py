@@ -14,8 +14,8 @@ import threading
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.base.start_error import StartError
 from quorate.errors import CODE_NAMES
-from quorate.server.bootlog import StartError
 from quorate.wire.rpc import CallObserver, Method, ServerCall
 
 if TYPE_CHECKING:

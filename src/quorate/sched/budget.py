@@ -6,8 +6,8 @@ limit and rejections.
 
 from __future__ import annotations
 
+from quorate._typing import Callable
 from quorate.errors import RESOURCE_EXHAUSTED, RpcError
-from quorate.hints import Callable
 from quorate.sched import limits
 
 
@@ -29,10 +29,10 @@ class Budget:
         """Charge a client `size` bytes, unless that exceeds the limit or the client's `share` of it."""
         if size > 0 and (self.used + size > self.limit or self.clients.get(client, 0) + size > share):
             return False
-        self.give(client, -size)
+        self.release(client, -size)
         return True
 
-    def give(self, client: str, size: int) -> None:
+    def release(self, client: str, size: int) -> None:
         """Return bytes that a client has taken."""
         self.used -= size
         left = self.clients.pop(client, 0) - size

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from quorate.hints import Final
-from quorate.units import MILLISECOND, SECOND
+from quorate._typing import Final
+from quorate.base.units import MILLISECOND, SECOND
 
 KIB: Final = 1 << 10
 MIB: Final = 1 << 20

@@ -40,7 +40,7 @@ class Job:
         """Do a bounded part of the work; return DONE, MORE or BLOCKED."""
         raise NotImplementedError
 
-    def broke(self, error: Exception) -> None:
+    def on_exception(self, error: Exception) -> None:
         """Handle an exception from `step`. Errors of the disk or the state do not come here: they stop the member."""
         raise error
 
@@ -181,7 +181,7 @@ class Scheduler:
             if is_fatal(error):
                 self._fatal(error)
             else:
-                job.broke(error)
+                job.on_exception(error)
             return
         self._requeue(client, queue, job, state)
 

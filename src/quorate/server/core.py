@@ -22,35 +22,35 @@ from quorate.auth.options import TokenOptionError, make_tokens
 from quorate.auth.password import Passwords
 from quorate.auth.store import AuthStore
 from quorate.auth.tokens import Tokens
+from quorate.base.gotext import format_duration
+from quorate.base.start_error import StartError
 from quorate.errors import RpcError
-from quorate.gotext import format_duration
 from quorate.membership.member import hex_id
-from quorate.server.apply import Applier
-from quorate.server.apply_auth import AuthApplier
-from quorate.server.authorizer import Authorizer
-from quorate.server.bootlog import StartError
-from quorate.server.compactor import AutoCompaction
-from quorate.server.corruption import Corruption
-from quorate.server.durable_log import DurableLog
-from quorate.server.encode import Headers
-from quorate.server.entry import RequestIds
-from quorate.server.leader_requests import LeaderRequests
-from quorate.server.leasing import Leasing
-from quorate.server.members import Members
-from quorate.server.parts import ServerParts
-from quorate.server.proposals import Proposals
-from quorate.server.proposer import Proposer
-from quorate.server.quota import Quota
-from quorate.server.raft_loop import RaftEvents, RaftLoop
-from quorate.server.read_index import Read, ReadIndex
-from quorate.server.reads import Reads
-from quorate.server.responses import Responses
-from quorate.server.revision_times import RevisionNotes
-from quorate.server.slow import SlowLog
-from quorate.server.snapshots import Snapshots
-from quorate.server.state_machine import StateMachine
-from quorate.server.transfer import Transfers
-from quorate.server.versions import MONITOR_NS, Versions
+from quorate.server.apply.applier import Applier
+from quorate.server.apply.auth import AuthApplier
+from quorate.server.apply.proposals import Proposals
+from quorate.server.apply.state_machine import StateMachine
+from quorate.server.cluster.leasing import Leasing
+from quorate.server.cluster.members import Members
+from quorate.server.cluster.versions import MONITOR_NS, Versions
+from quorate.server.consensus.durable_log import DurableLog
+from quorate.server.consensus.leader_requests import LeaderRequests
+from quorate.server.consensus.proposer import Proposer
+from quorate.server.consensus.raft_loop import RaftEvents, RaftLoop
+from quorate.server.consensus.read_index import Read, ReadIndex
+from quorate.server.consensus.snapshots import Snapshots
+from quorate.server.consensus.transfer import Transfers
+from quorate.server.kv.authorizer import Authorizer
+from quorate.server.kv.quota import Quota
+from quorate.server.logs.slow_log import SlowLog
+from quorate.server.maintenance.auto_compaction import AutoCompaction
+from quorate.server.maintenance.corruption import Corruption
+from quorate.server.maintenance.revision_times import RevisionNotes
+from quorate.server.read.reads import Reads
+from quorate.server.read.responses import Responses
+from quorate.server.shared.encode import Headers
+from quorate.server.shared.entry import RequestIds
+from quorate.server.shared.parts import ServerParts
 
 NO_LEADER_ELECTIONS: Final = 3
 ADVANCE_POLL_NS: Final = 50_000_000

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto.rpc_pb2 import (
     AlarmRequest,
     AlarmType,
@@ -16,7 +17,6 @@ from quorate.proto.rpc_pb2 import (
 )
 from quorate.sim.calls import Rpc
 from quorate.sim.clients import Client, Script
-from quorate.units import MILLISECOND, SECOND
 
 _SNAPSHOT_NS = 10 * SECOND
 

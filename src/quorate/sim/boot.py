@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.api.services import Services
+from quorate.base.start_error import StartError
 from quorate.membership.member import hex_id, member_json
-from quorate.server.bootlog import StartError
-from quorate.server.bootstrap import Bootstrap, BootstrapOptions
+from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
+from quorate.server.boot.join import Answer, PeerProbe
 from quorate.server.core import Server
-from quorate.server.join import Answer, PeerProbe
 from quorate.sim.messages import PeerNet
 from quorate.sim.node import Node
 from quorate.sim.wires import PeerRoom

@@ -14,11 +14,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.units import MILLISECOND
 from quorate.errors import DEADLINE_EXCEEDED, UNAVAILABLE, RpcError
 from quorate.sim.clock import Event
 from quorate.sim.environment import Environment
 from quorate.sim.node import Node
-from quorate.units import MILLISECOND
 from quorate.wire.rpc import ServerCall
 
 BROKEN: Final = RpcError(UNAVAILABLE, "connection lost")

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
+from quorate.base.units import SECOND
+from quorate.interfaces import NullLog
 from quorate.mvcc.watch.watcher import FROM_KEY
-from quorate.ports import NullLog
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.server.core import Server
@@ -13,7 +14,6 @@ from quorate.sim.disk import SimDisk
 from quorate.sim.node import Node
 from quorate.sim.world import World
 from quorate.storage.bolt.db import Db
-from quorate.units import SECOND
 
 
 def check_end(world: World) -> list[str]:

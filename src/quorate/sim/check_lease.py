@@ -7,6 +7,7 @@ not before the TTL had passed since the grant was applied, and since each renewa
 
 from __future__ import annotations
 
+from quorate.base.units import SECOND
 from quorate.proto.rpc_pb2 import (
     LeaseGrantRequest,
     LeaseGrantResponse,
@@ -17,7 +18,6 @@ from quorate.proto.rpc_pb2 import (
 from quorate.sim.history import Op
 from quorate.sim.model import Applied
 from quorate.sim.world import World
-from quorate.units import SECOND
 
 Renewal = tuple[Op, int]
 """A keep-alive that was answered, and the TTL that it promised."""

@@ -15,6 +15,7 @@ from collections.abc import Callable, Generator
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto import rpc_pb2
 from quorate.proto.rpc_pb2 import (
     CompactionRequest,
@@ -34,7 +35,6 @@ from quorate.sim.calls import Rpc
 from quorate.sim.history import Op
 from quorate.sim.node import Node
 from quorate.sim.world import World
-from quorate.units import MILLISECOND, SECOND
 
 Script = Generator["int | Op", None, None]
 

@@ -19,9 +19,9 @@ from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Final
 
-from quorate.ports import Loop, Timer
+from quorate.base.units import MICROSECOND, SECOND
+from quorate.interfaces import Loop, Timer
 from quorate.sim.disk import PowerCut
-from quorate.units import MICROSECOND, SECOND
 
 EPOCH_NS: Final = 1_700_000_000 * SECOND
 

@@ -13,10 +13,10 @@ from collections.abc import Generator
 from functools import partial
 from typing import Final
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.sim.environment import Violation
 from quorate.sim.node import Node
 from quorate.sim.world import World
-from quorate.units import MILLISECOND, SECOND
 
 _CONVERGE_NS: Final = 60 * SECOND
 _HASH_NS: Final = 5 * SECOND

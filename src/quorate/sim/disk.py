@@ -27,8 +27,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from quorate.errors import storage_error
-from quorate.ports import LOCK_FLOCK_SHARED, Disk, File
-from quorate.sim.platter import SECTOR, FileImage
+from quorate.interfaces import LOCK_FLOCK_SHARED, Disk, File
+from quorate.sim.durable_image import SECTOR, FileImage
 
 
 class PowerCut(BaseException):
@@ -352,7 +352,7 @@ class SimDisk(Disk):
         node = folder.names[name]
         return node.mode if isinstance(node, _Inode) else 0o700
 
-    def room(self, path: str) -> int:  # noqa: ARG002
+    def free_space(self, path: str) -> int:  # noqa: ARG002
         return 1 << 60 if self.capacity is None else self.capacity - self.used()
 
     def rename(self, old: str, new: str) -> None:

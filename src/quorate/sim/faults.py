@@ -9,13 +9,13 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto.rpc_pb2 import MoveLeaderRequest
 from quorate.sim.clients import Client, Script, Task
 from quorate.sim.convergence import become_equal
 from quorate.sim.node import Node
 from quorate.sim.operators import Operators
 from quorate.sim.world import World
-from quorate.units import MILLISECOND, SECOND
 
 _DOWN_NS = 2 * SECOND
 

@@ -13,14 +13,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from quorate.ports import Timer
+from quorate.base.units import MICROSECOND
+from quorate.interfaces import Timer
 from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP, MSG_PROP, MSG_SNAP, Message
-from quorate.server.parts import ServerParts
+from quorate.server.shared.parts import ServerParts
 from quorate.sim.node import Node
 from quorate.sim.wires import PeerRoom
 from quorate.sim.world import World
-from quorate.units import MICROSECOND
 
 _BYTE_NS: Final = 10 * MICROSECOND  # until a byte that waits has left
 _ROOMY: Final = 8  # a proposal finds room while no more than this part of the buffer is full
@@ -74,7 +74,7 @@ class PeerNet(PeerRoom):
     def _waiting_bytes(self, member_id: int) -> int:
         return max(0, self._empty_ns.get(member_id, 0) - self.node.loop.monotonic_ns()) // _BYTE_NS
 
-    def room(self, leader_id: int, then: Callable[[], None]) -> bool:
+    def has_capacity(self, leader_id: int, then: Callable[[], None]) -> bool:
         """Tell whether there is room for proposals to the leader; if not, call `then` when there is."""
         limit = self.world.network.faults.buffer_bytes
         too_many = self._waiting_bytes(leader_id) - limit // _ROOMY

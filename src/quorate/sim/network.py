@@ -13,8 +13,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.units import MILLISECOND
 from quorate.sim.clock import Clock
-from quorate.units import MILLISECOND
 
 _REORDER_NS: Final = 50 * MILLISECOND
 

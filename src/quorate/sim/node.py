@@ -11,13 +11,13 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from quorate.ports import Log
+from quorate.base.units import MICROSECOND, MILLISECOND
+from quorate.interfaces import Log
 from quorate.server.core import Server
-from quorate.server.parts import ServerParts
+from quorate.server.shared.parts import ServerParts
 from quorate.sim.clock import NodeLoop
 from quorate.sim.disk import PowerCut, SimDisk
 from quorate.sim.environment import Environment, Violation
-from quorate.units import MICROSECOND, MILLISECOND
 from quorate.wire.rpc import Router
 
 _STOP_NS: Final = 20_000 * MILLISECOND  # a stop that takes longer has failed

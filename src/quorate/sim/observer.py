@@ -18,7 +18,8 @@ import zlib
 from collections import defaultdict
 from typing import Final
 
-from quorate.ports import NullLog
+from quorate.base.units import SECOND
+from quorate.interfaces import NullLog
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP_RESP, MSG_VOTE, MSG_VOTE_RESP, NO_LIMIT, Entry, Message
 from quorate.sim.disk import SimDisk
 from quorate.sim.environment import Environment, Violation
@@ -27,7 +28,6 @@ from quorate.sim.node import Node
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
-from quorate.units import SECOND
 
 _DURABLE_GAP_NS: Final = 2 * SECOND
 _WAL_DIR: Final = "d/member/wal"

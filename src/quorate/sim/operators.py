@@ -9,11 +9,11 @@ from __future__ import annotations
 import random
 from typing import Final
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto.rpc_pb2 import MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest
 from quorate.sim.clients import Client, Script
 from quorate.sim.node import Node
 from quorate.sim.world import World
-from quorate.units import MILLISECOND, SECOND
 
 _MAX_MEMBERS: Final = 6
 _LIMIT_NS: Final = 8 * SECOND

@@ -9,11 +9,11 @@ from __future__ import annotations
 import random
 from typing import Final
 
+from quorate.base.units import MICROSECOND, MILLISECOND, SECOND
 from quorate.mvcc.store import StoreOptions
-from quorate.server.config import ServerConfig
+from quorate.server.shared.config import ServerConfig
 from quorate.sim.network import LinkFaults
 from quorate.storage.backend import BackendOptions
-from quorate.units import MICROSECOND, MILLISECOND, SECOND
 
 NEMESES: Final = (
     "crash", "crash-inside", "kill", "pause", "partition", "one-way", "isolate-leader", "slow-disk", "bad-disk",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.membership.cluster import Cluster
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, LeaseKeepAliveRequest, PutRequest
 from quorate.sim.admin import admin_script, hash_script
@@ -21,7 +22,6 @@ from quorate.sim.node import Node
 from quorate.sim.plan import Plan
 from quorate.sim.watchers import Stream, watch_script
 from quorate.sim.world import World
-from quorate.units import MILLISECOND, SECOND
 
 _CONVERGE_NS: Final = 60 * SECOND
 _DRAIN_NS: Final = 2 * SECOND  # until what is under way has arrived

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto.rpc_pb2 import (
     WatchCancelRequest,
     WatchCreateRequest,
@@ -13,7 +14,6 @@ from quorate.sim.calls import Rpc
 from quorate.sim.clients import LEASED, PREFIX, PREFIX_END, Client, Script
 from quorate.sim.history import Received, Watched
 from quorate.sim.node import Node
-from quorate.units import MILLISECOND, SECOND
 
 
 class Stream:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.peer.exchange import Dialer, Dialled
 from quorate.peer.handler import PeerHandler
 from quorate.peer.network import Network
@@ -20,10 +21,9 @@ from quorate.peer.web import PeerWeb
 from quorate.raft.types import Message
 from quorate.sched.limits import Limits
 from quorate.server.core import Server
-from quorate.server.parts import ServerParts
+from quorate.server.shared.parts import ServerParts
 from quorate.sim.node import Node
 from quorate.sim.world import World
-from quorate.units import MILLISECOND, SECOND
 from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import FunctionHandler, HttpReply, HttpRequest

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from quorate.base.units import MILLISECOND
 from quorate.sim.environment import Environment
 from quorate.sim.node import Node
 from quorate.sim.observer import Observer
 from quorate.sim.plan import Plan
-from quorate.units import MILLISECOND
 
 
 class World(Environment):

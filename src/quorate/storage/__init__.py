@@ -5,5 +5,5 @@ Reading order: `wal_record` (the format of the write-ahead log), `wal_reader` (r
 file format, a room of its own), `batched_db` (an open batch over a database file: writing, reading, committing) with
 `batch` and `commit_builder`, `view` (a pinned state), `backend` (what the server writes to) with `defrag`.
 
-All of it reaches the disk through `quorate.ports.Disk`, and blocks while it does.
+All of it reaches the disk through `quorate.interfaces.Disk`, and blocks while it does.
 """

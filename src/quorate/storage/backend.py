@@ -13,9 +13,9 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
+from quorate.base.histogram import DEFRAG_SECONDS, HASH_SECONDS, SNAPSHOT_SECONDS, Histogram
 from quorate.errors import CorruptError
-from quorate.measure import DEFRAG_SECONDS, HASH_SECONDS, SNAPSHOT_SECONDS, Histogram
-from quorate.ports import Disk, Log, Loop
+from quorate.interfaces import Disk, Log, Loop
 from quorate.sched.scheduler import CLIENT
 from quorate.storage.batch import Batch
 from quorate.storage.batched_db import BackendOptions, BatchedDb, open_db
@@ -45,7 +45,7 @@ class Backend(BatchedDb):
 
     def snapshot_view(self, done: Callable[[ReadView], None]) -> None:
         """Give a view as `read_view` does, to send the whole database: how long it stays open is measured."""
-        self.read_view(_SnapshotView(self._loop, self.snapshot_seconds, done).give)
+        self.read_view(_SnapshotView(self._loop, self.snapshot_seconds, done).deliver)
 
     def hash(self, done: Callable[[int], None]) -> None:
         """Commit, then hash all buckets in slices, and call `done` (Maintenance.Hash)."""
@@ -194,7 +194,7 @@ class _SnapshotView:
         self._done: Callable[[ReadView], None] = done
         self._began_ns: int = 0
 
-    def give(self, view: ReadView) -> None:
+    def deliver(self, view: ReadView) -> None:
         self._began_ns = self._loop.monotonic_ns()
         view.on_close = self._closed
         self._done(view)

@@ -20,9 +20,9 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
+from quorate.base.histogram import DISK_SECONDS, Histogram
 from quorate.errors import CorruptError
-from quorate.measure import DISK_SECONDS, Histogram
-from quorate.ports import Disk, Log, Loop, Timer
+from quorate.interfaces import Disk, Log, Loop, Timer
 from quorate.sched.limits import JOB_SLICE_NS
 from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.batch import Batch, first_beyond, merge, overlay

@@ -31,8 +31,9 @@ from collections.abc import Callable, Iterator
 from heapq import merge
 from typing import Final
 
+from quorate.base.units import db_sizes, human_bytes
 from quorate.errors import CorruptError
-from quorate.ports import LOCK_FLOCK, Disk, File, Log, Loop
+from quorate.interfaces import LOCK_FLOCK, Disk, File, Log, Loop
 from quorate.sched.limits import STEP_NS
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
 from quorate.storage.batch import Batch
@@ -47,7 +48,6 @@ from quorate.storage.nosync import NoSyncDisk
 from quorate.storage.purge import Eraser, take_away
 from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
-from quorate.units import db_sizes, human_bytes
 
 SLICE_PAIRS_MIN: Final = 16
 SLICE_BYTES: Final = 512 * 1024
@@ -165,7 +165,7 @@ class Defragmentation:
     def _begin_copy(self) -> None:
         view = self._view
         assert view is not None
-        self._room = min(ROOM_BYTES, self._disk.room(self._backend.path) // 2)
+        self._room = min(ROOM_BYTES, self._disk.free_space(self._backend.path) // 2)
         self._dense_copy = view.dense_copy(self._copy_disk, self._path)
 
     def _copy_begun(self, _result: object) -> None:
@@ -247,7 +247,7 @@ class Defragmentation:
         self._commit.write()
 
     def _require_room(self) -> None:
-        if self._disk.room(self._path) < self._room:
+        if self._disk.free_space(self._path) < self._room:
             text = (
                 f"no space left on device but {human_bytes(self._room)} for the member itself; "
                 "etcdutl defrag may use them while it is stopped"

@@ -7,7 +7,7 @@ part at a time all the same: the disk makes others wait behind a long sync.
 
 from __future__ import annotations
 
-from quorate.ports import Disk, File
+from quorate.interfaces import Disk, File
 
 
 class NoSyncFile(File):

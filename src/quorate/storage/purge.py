@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from quorate.ports import LOCK_OFD, Disk, File, Log, Loop
+from quorate.interfaces import LOCK_OFD, Disk, File, Log, Loop
 from quorate.storage.wal_record import parse_wal_name
 
 STEP_BYTES: Final = 4 << 20

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.ports import Disk, Log
+from quorate.interfaces import Disk, Log
 from quorate.storage.bolt.db import Db
 from quorate.storage.view import ReadView
 

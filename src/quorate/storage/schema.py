@@ -21,7 +21,7 @@ from __future__ import annotations
 import json
 from typing import Final
 
-from quorate.protowire import FieldScanner, signed, varint_field
+from quorate.base.protowire import FieldScanner, signed, varint_field
 from quorate.raft.types import ConfState
 
 ALARM: Final = b"alarm"

@@ -17,9 +17,9 @@ from typing import Final
 
 import google_crc32c
 
-from quorate.measure import DISK_SECONDS, Histogram
-from quorate.ports import Disk, Log
-from quorate.protowire import FieldScanner, message_field, varint
+from quorate.base.histogram import DISK_SECONDS, Histogram
+from quorate.base.protowire import FieldScanner, message_field, varint
+from quorate.interfaces import Disk, Log
 from quorate.raft.codec import decode_snapshot, encode_snapshot
 from quorate.raft.types import Snapshot
 from quorate.storage.wal_record import WalSnapshot

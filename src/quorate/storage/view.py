@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from google_crc32c import extend
 from mypy_extensions import mypyc_attr
 
-from quorate.ports import Disk
+from quorate.interfaces import Disk
 from quorate.storage.bolt.compact import DenseCopy
 from quorate.storage.bolt.tree import Scan
 from quorate.storage.bolt.tx import ReadTx

@@ -23,9 +23,10 @@ import errno
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.histogram import DISK_SECONDS, Histogram
+from quorate.base.units import SECOND
 from quorate.errors import CorruptError, storage_error
-from quorate.measure import DISK_SECONDS, Histogram
-from quorate.ports import LOCK_OFD, Disk, File, Log
+from quorate.interfaces import LOCK_OFD, Disk, File, Log
 from quorate.raft.types import Entry, HardState
 from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, read_log, select_segments
 from quorate.storage.wal_record import (
@@ -38,7 +39,6 @@ from quorate.storage.wal_record import (
     parse_wal_name,
     wal_name,
 )
-from quorate.units import SECOND
 
 _HELD_BYTES_MAX: Final = 64 * 1024
 _COPY_BYTES: Final = 1 << 20
@@ -157,14 +157,14 @@ class Wal:
             contents, last_index, torn = read_log(reader, path, start)
             if torn:
                 wal._repair(reader.valid)
-            wal._go_on(reader, contents, last_index)
+            wal._resume(reader, contents, last_index)
         except BaseException:
             wal._close_files()
             raise
         wal._prepare_spare()
         return wal, contents
 
-    def _go_on(self, reader: RecordReader, contents: WalContents, last_index: int) -> None:
+    def _resume(self, reader: RecordReader, contents: WalContents, last_index: int) -> None:
         tail = self._segments[-1]
         number = parse_wal_name(tail.path.rpartition("/")[2])
         if number is None:

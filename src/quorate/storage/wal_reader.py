@@ -25,12 +25,11 @@ from typing import Final
 
 import google_crc32c
 
+from quorate.base.protowire import FieldScanner, read_varint
 from quorate.errors import CorruptError
-from quorate.ports import Disk, File, Log
-from quorate.protowire import FieldScanner, read_varint
+from quorate.interfaces import Disk, File, Log
 from quorate.raft.codec import decode_entry
 from quorate.raft.types import ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL, Entry, HardState
-from quorate.storage.wal_behind import WINDOW_BYTES, proves_damage
 from quorate.storage.wal_record import (
     CRC,
     ENTRY,
@@ -43,6 +42,7 @@ from quorate.storage.wal_record import (
     decode_wal_snapshot,
     parse_wal_name,
 )
+from quorate.storage.wal_tail import WINDOW_BYTES, proves_damage
 
 END: Final = 0
 TORN: Final = -1

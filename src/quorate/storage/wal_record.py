@@ -23,7 +23,7 @@ from typing import Final
 
 import google_crc32c
 
-from quorate.protowire import FieldScanner, message_field, varint
+from quorate.base.protowire import FieldScanner, message_field, varint
 from quorate.raft.codec import decode_conf_state, encode_conf_state, encode_entry, encode_hard_state
 from quorate.raft.types import ConfState, Entry, HardState
 

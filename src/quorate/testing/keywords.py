@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from dataclasses import fields
 from typing import Any, Final
 
-from quorate.cli.flags import FLAGS, OLD_NAMES, PARSERS
-from quorate.gotext import FlagValueError, quote
+from quorate.base.gotext import FlagValueError, quote
+from quorate.base.units import MILLISECOND
+from quorate.cli.etcd.flags import FLAGS, OLD_NAMES, PARSERS
 from quorate.runtime.settings import MemberSettings
-from quorate.server.config import ServerConfig
-from quorate.units import MILLISECOND
+from quorate.server.shared.config import ServerConfig
 
 _FIELDS: Final = {field.name for settings in (MemberSettings, ServerConfig) for field in fields(settings)}
 _ALIASES: Final = {

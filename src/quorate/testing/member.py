@@ -11,17 +11,17 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from quorate.cli.logger import build_log
-from quorate.cli.settings import resolve
-from quorate.cli.values import Values, check_spellings, effective_gates, warn_deprecated
+from quorate.base.urls import parse_urls
+from quorate.cli.etcd.logger import build_log
+from quorate.cli.etcd.settings import resolve
+from quorate.cli.etcd.values import Values, check_spellings, effective_gates, warn_deprecated
 from quorate.client import BlockingClient, Client, CompactedError, EtcdError, PermissionDeniedError, TlsOptions
+from quorate.runtime.bind import ListenError
 from quorate.runtime.embedded import MemberThread
-from quorate.runtime.log import ZapLog
+from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.settings import MemberSettings
-from quorate.runtime.sockets import ListenError
 from quorate.runtime.tls.info import TlsInfo
 from quorate.testing.keywords import read_keywords
-from quorate.urls import parse_urls
 
 HOST = "127.0.0.1"
 BIND_ATTEMPTS = 5
@@ -140,8 +140,8 @@ class EmbeddedMember:
     def start(self, timeout_s: float = 30.0) -> EmbeddedMember:
         """Start, and return once clients are served.
 
-        Raises what hinders it: quorate.cli.values.SettingError, quorate.runtime.sockets.ListenError,
-        quorate.server.bootlog.StartError, quorate.errors.CorruptError, OSError, TimeoutError.
+        Raises what hinders it: quorate.cli.etcd.values.SettingError, quorate.runtime.bind.ListenError,
+        quorate.server.boot.initial_entries.StartError, quorate.errors.CorruptError, OSError, TimeoutError.
         """
         if self._thread is None:
             until_s = time.monotonic() + timeout_s

@@ -5,7 +5,7 @@ chain, and `pem` reads files. `client` puts the verifier behind an `ssl.SSLConte
 `runtime.tls`.
 
 Libraries do the TLS protocol and all cryptography. Parsing and path building are written here, because each library
-refuses chains that etcd accepts (`tests/tls/matrix.py` has the cases):
+refuses chains that etcd accepts (`tests/e2e/tls/matrix.py` has the cases):
 
 - OpenSSL tries one issuer for each certificate, and a verification callback cannot make it try another. It fails with
   two CAs of one name, a renewed CA, and a leaf that has its CA's subject.

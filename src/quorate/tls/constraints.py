@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from ipaddress import ip_address
 
-from quorate.addresses import parse_address
-from quorate.gotext import quote
+from quorate.base.addresses import parse_address
+from quorate.base.gotext import quote
 from quorate.tls.certificate import DNS, EMAIL, IP, URI, Certificate, is_domain
 
 _KINDS = {IP: "IP address", DNS: "DNS name", URI: "URI", EMAIL: "email address"}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from quorate.addresses import Address, parse_address
+from quorate.base.addresses import Address, parse_address
 
 _LABEL = re.compile(r"[a-z0-9_][a-z0-9_-]*")
 _NAMES_SHOWN_MAX = 100

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 
-from quorate.gotext import quote
+from quorate.base.gotext import quote
 from quorate.tls import (
     BAD_CERTIFICATE,
     CERTIFICATE_EXPIRED,

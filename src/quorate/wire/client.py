@@ -13,8 +13,8 @@ connection.
 from __future__ import annotations
 
 from quorate import errors
+from quorate._typing import Callable, deque
 from quorate.errors import RpcError
-from quorate.hints import Callable, deque
 from quorate.sched.limits import Limits
 from quorate.wire import frames, grpc
 from quorate.wire.deframe import GrpcStream

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from quorate._typing import Final
 from quorate.errors import RpcError
-from quorate.hints import Final
 from quorate.wire import grpc
 from quorate.wire.flow import Stream
 from quorate.wire.grpc import PREFIX_BYTES
@@ -82,7 +82,7 @@ class GrpcStream(Stream):
             self.paused = False
             self._deliver()
 
-    def go_on(self) -> None:
+    def on_next_iteration(self) -> None:
         """A new turn has begun: deliver more of what has gathered."""
         self.behind = False
         self._deliver()

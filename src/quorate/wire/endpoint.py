@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.hints import Callable, Final
+from quorate._typing import Callable, Final
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import Limits
 from quorate.wire.pieces import PieceQueue
@@ -98,7 +98,7 @@ class Endpoint:
         """Do what is due. Called every second, and every few milliseconds while `deadline_ns` is set."""
         raise NotImplementedError
 
-    def worth(self) -> int:
+    def eviction_priority(self) -> int:
         """Return what closing would cost the peer: UNUSED, IDLE or BUSY."""
         return BUSY
 

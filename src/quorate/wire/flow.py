@@ -15,7 +15,7 @@ The windows that we grant are opened again when half of them is used, unless the
 
 from __future__ import annotations
 
-from quorate.hints import Final, deque
+from quorate._typing import Final, deque
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.endpoint import Sender, TransportStats
@@ -40,7 +40,7 @@ class Stream:
         self.recv_window = recv_window
         self.send_window = send_window  # may become negative (RFC 9113, 6.9.2)
         self.paused = False  # the receiver wants no more window granted, and no messages
-        self.sated = False  # it wants no more window granted, and takes what still comes
+        self.window_withheld = False  # it wants no more window granted, and takes what still comes
         self.bidi = 0  # 1 for a bidirectional call, such as a watch
         self.behind = False  # it has received messages that wait for the next iteration
         self.held = 0  # received bytes that the stream keeps; counted against Limits.max_assembly_bytes
@@ -75,7 +75,7 @@ class Stream:
         """Serve a whole request; see Connection.when_free."""
         raise NotImplementedError
 
-    def unaffordable(self) -> None:
+    def reject_over_budget(self) -> None:
         """End it: a whole request cannot be served now, and cannot wait either."""
         raise NotImplementedError
 
@@ -333,7 +333,7 @@ class FlowControl(Sender):
 
     def grant(self, stream: Stream) -> None:
         """Open a stream's receive window again, unless its receiver has enough."""
-        if stream.paused or stream.sated:
+        if stream.paused or stream.window_withheld:
             return
         if stream.recv_open and not stream.done and stream.recv_window < self._stream_low:
             self.put(frames.window_update(stream.id, self.limits.stream_window - stream.recv_window))

@@ -8,7 +8,7 @@ Parsing stands in `http2`, where it is done in place.
 
 from __future__ import annotations
 
-from quorate.hints import Final
+from quorate._typing import Final
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 

@@ -9,10 +9,10 @@ etcd 3.7.4 uses.
 from __future__ import annotations
 
 from quorate import errors
+from quorate._typing import Final
+from quorate.base.gotext import quote
+from quorate.base.units import HOUR, MICROSECOND, MILLISECOND, MINUTE, SECOND
 from quorate.errors import RpcError
-from quorate.gotext import quote
-from quorate.hints import Final
-from quorate.units import HOUR, MICROSECOND, MILLISECOND, MINUTE, SECOND
 from quorate.wire import frames
 from quorate.wire.headers import Field, encode_fields
 

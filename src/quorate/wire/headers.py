@@ -19,8 +19,8 @@ it saves.
 
 from __future__ import annotations
 
-from quorate.hints import Final, TypeVar
-from quorate.protowire import varint
+from quorate._typing import Final, TypeVar
+from quorate.base.protowire import varint
 from quorate.wire.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, Http2Error
 from quorate.wire.hpack_tables import STATIC_TABLE, huffman_states
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.hints import Final
+from quorate._typing import Final
 
 STATIC_TABLE: Final[list[tuple[bytes, bytes]]] = [
     (b":authority", b""), (b":method", b"GET"), (b":method", b"POST"), (b":path", b"/"), (b":path", b"/index.html"),

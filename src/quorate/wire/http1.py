@@ -110,7 +110,7 @@ class Http1Connection(Http1Output):
                 self.signal()
             else:
                 self._behind = False
-                self._go_on()
+                self._resume()
         return data
 
     def tick(self, now_ns: int) -> None:
@@ -139,7 +139,7 @@ class Http1Connection(Http1Output):
         elif waited_ns > limits.partial_ns and not self.reading_paused:
             self._refuse(408, "body not complete in time")
 
-    def worth(self) -> int:
+    def eviction_priority(self) -> int:
         """Return what closing would cost the client."""
         if self._state == ANSWERING or self._behind or (self._reply is not None and self._reply.started):
             return endpoint.BUSY
@@ -357,9 +357,9 @@ class Http1Connection(Http1Output):
         if self._state == ANSWERING and not self._parsing and not self.closed:
             self._next()
             if not self._behind and not self.closed:
-                self._go_on()
+                self._resume()
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         """Take up what was kept back: it may be the next request already."""
         self._parse()
         self.pause_reading(self._body_paused or (self._behind and len(self._in) > 0))

@@ -13,17 +13,17 @@ A connection is one object made of four layers, for each hop from object to obje
     Connection    frames, and the life of streams
 
 The two roles, `server` and `client`, stand on it. The largest things that it keeps of a peer's are one partial frame
-and one header block (`max_header_block_bytes`); the rest is counted by `Defence` and bounded by `FlowControl`.
+and one header block (`max_header_block_bytes`); the rest is counted by `AbuseLimits` and bounded by `FlowControl`.
 
 Left out: priorities (read and ignored), server push (refused), a dynamic table for what we send.
 """
 
 from __future__ import annotations
 
-from quorate.hints import Callable, Final
+from quorate._typing import Callable, Final
 from quorate.sched.limits import Limits
 from quorate.wire import frames
-from quorate.wire.defence import Defence
+from quorate.wire.abuse_limits import AbuseLimits
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.flow import Stream
 from quorate.wire.frames import (
@@ -49,7 +49,7 @@ MAX_SETTINGS: Final = 64
 DRAIN_PING: Final = b"draining"
 
 
-class Connection(Defence):
+class Connection(AbuseLimits):
     """One HTTP/2 connection, of either role."""
 
     def __init__(self, limits: Limits, clock: Callable[[], int], stats: TransportStats, is_server: bool) -> None:
@@ -119,7 +119,7 @@ class Connection(Defence):
                 self.pause_reading(True)
                 self.signal()
 
-    def go_on(self) -> None:
+    def on_next_iteration(self) -> None:
         """A new turn has begun: parse what has waited for it."""
         if self._behind:
             self._behind = False

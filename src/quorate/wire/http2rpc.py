@@ -102,7 +102,7 @@ class RpcStream(GrpcStream):
     def serve(self, message: bytes) -> None:
         """Call the unary method, or deliver more of what has gathered for a streaming one."""
         if self.behind:
-            self.go_on()
+            self.on_next_iteration()
             return
         unary = self.method.unary
         call = self.call
@@ -119,10 +119,10 @@ class RpcStream(GrpcStream):
         """Count the one request of a call until the stream is over; end the call when that is too much."""
         if self.conn.hold(self, size):
             return True
-        self.unaffordable()
+        self.reject_over_budget()
         return False
 
-    def unaffordable(self) -> None:
+    def reject_over_budget(self) -> None:
         """End the call, for too much waits already."""
         self.broken(self.conn.stats.requests.reject())
 
@@ -383,7 +383,7 @@ class Http2Call(ServerCall):
         stream.end(None)
         self.clear()
 
-    def broke(self, error: Exception) -> None:
+    def on_exception(self, error: Exception) -> None:
         """End the call of a service that raised."""
         self._stream.failed(error)
 

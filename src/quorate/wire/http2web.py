@@ -46,7 +46,7 @@ class WebStream(Stream):
         self.request.body = message
         self._handle()
 
-    def unaffordable(self) -> None:
+    def reject_over_budget(self) -> None:
         """Refuse the request."""
         if self.reply is not None:
             self.reply.error(503, self.conn.stats.requests.reject().text)
@@ -99,7 +99,7 @@ class WebStream(Stream):
                     self.reply.respond(413, [], b"")
                 return
             if not self.conn.hold(self, end - start):
-                self.unaffordable()
+                self.reject_over_budget()
                 return
         if ended:
             message = bytes(self._body)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.hints import deque
+from quorate._typing import deque
 from quorate.sched.budget import Allocation, Budget
 from quorate.sched.limits import Limits
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from quorate import errors
+from quorate.base.gotext import quote
 from quorate.errors import RpcError
-from quorate.gotext import quote
 from quorate.wire import frames, grpc
 from quorate.wire.headers import Field, encode_fields, valid_name, valid_value
 from quorate.wire.rpc import Method, Router

@@ -11,9 +11,9 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
+from quorate.base.histogram import Histogram
 from quorate.errors import RpcError
-from quorate.measure import Histogram
-from quorate.ports import Completion
+from quorate.interfaces import Completion
 from quorate.sched.scheduler import Job
 from quorate.wire.pieces import Piece
 
@@ -131,9 +131,9 @@ class CallJob(Job):
         self.client = call.peer()
         self._call = call
 
-    def broke(self, error: Exception) -> None:
+    def on_exception(self, error: Exception) -> None:
         """End the call."""
-        self._call.broke(error)
+        self._call.on_exception(error)
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

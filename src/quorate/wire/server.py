@@ -13,11 +13,11 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate import errors
+from quorate.base.gotext import quote
 from quorate.errors import RpcError
-from quorate.gotext import quote
 from quorate.sched.limits import DECOMPRESSED_BYTES, QUEUED_CALL_BYTES, Limits
 from quorate.wire import frames
-from quorate.wire.defence import PingPolicy
+from quorate.wire.abuse_limits import PingPolicy
 from quorate.wire.endpoint import BUSY, IDLE, UNUSED, TransportStats
 from quorate.wire.flow import Stream
 from quorate.wire.frames import Http2Error
@@ -180,7 +180,7 @@ class ServerConnection(Connection):
         if self.hold(stream, len(message) + QUEUED_CALL_BYTES):
             self._waiting[stream.id] = (stream, message)
         else:
-            stream.unaffordable()
+            stream.reject_over_budget()
 
     def take_output(self) -> bytes:
         """Return everything queued; then serve what has waited."""
@@ -196,7 +196,7 @@ class ServerConnection(Connection):
         if self._waiting:
             self._serve_waiting()
         if not self._late:
-            self.go_on()
+            self.on_next_iteration()
         return output
 
     def _serve_waiting(self) -> None:
@@ -228,7 +228,7 @@ class ServerConnection(Connection):
             self.reset(stream.id, frames.NO_ERROR)
         self.forget(stream)
 
-    def worth(self) -> int:
+    def eviction_priority(self) -> int:
         """Return what closing would cost the client."""
         if self.streams:
             return BUSY

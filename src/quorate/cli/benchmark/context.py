@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sys
 
+from quorate.base.protowire import varint
 from quorate.cli.benchmark.pool import Pool
 from quorate.cli.benchmark.report import Report
 from quorate.cli.framework.program import Context as BaseContext
-from quorate.protowire import varint
 
 DIAL_TIMEOUT_S = 5.0
 

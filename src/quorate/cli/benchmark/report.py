@@ -9,7 +9,7 @@ from array import array
 from bisect import bisect_right
 from collections import Counter
 
-from quorate.gotext import format_duration
+from quorate.base.gotext import format_duration
 
 PERCENTILES = (10.0, 25.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9)
 BAR = "∎"

@@ -9,15 +9,15 @@ from collections.abc import Iterator
 from itertools import repeat
 from typing import Final
 
+from quorate.base.gotext import encode, format_duration
+from quorate.base.units import human_bytes
 from quorate.cli.benchmark.context import Context, RefusedError, ShowUsageError, numbered_key
 from quorate.cli.benchmark.load import Call, Follow, Run
 from quorate.cli.benchmark.report import Report
 from quorate.client import methods
 from quorate.client.ranges import prefix_end
 from quorate.errors import RpcError
-from quorate.gotext import encode, format_duration
 from quorate.proto import rpc_pb2 as pb
-from quorate.units import human_bytes
 
 PAGE: Final = 10_000
 KEPT: Final = 1000  # requests that are made once: making one costs as much as sending it

@@ -12,7 +12,7 @@ from quorate.cli.framework.program import BAD_CONNECTION, BAD_FEATURE, ERROR, Ex
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.client.target import parse_targets, uses_tls
-from quorate.insight.access import Access
+from quorate.ops.probe.access import Access
 
 Answer = TypeVar("Answer")
 

@@ -6,13 +6,13 @@ import sys
 from itertools import takewhile
 
 from quorate import errors
+from quorate.base.gotext import SPACES, encode
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.session import CallError
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import ask
 from quorate.client import methods
 from quorate.client.ranges import prefix_end
-from quorate.gotext import SPACES, encode
 from quorate.proto import auth_pb2
 from quorate.proto import rpc_pb2 as pb
 

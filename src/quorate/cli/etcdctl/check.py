@@ -7,16 +7,16 @@ import os
 import sys
 import time
 
+from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.access import access_of, with_clients
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, INVALID_INPUT, ExitError
 from quorate.cli.framework.terminal import Bar
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
-from quorate.gotext import encode, quote
-from quorate.insight.access import Access
-from quorate.insight.metrics import Metrics
-from quorate.insight.scrape import scrape
+from quorate.ops.probe.access import Access
+from quorate.ops.probe.metrics import Metrics
+from quorate.ops.probe.scrape import scrape
 
 ALIASES = {"small": "s", "medium": "m", "large": "l", "xLarge": "xl"}
 PERF = {"s": (150, 50), "m": (1000, 200), "l": (8000, 500), "xl": (15000, 1000)}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate._typing import Sequence
 from quorate.cli.etcdctl.flags import (
     AT_FLAG,
     CLUSTER_FLAG,
@@ -15,7 +16,6 @@ from quorate.cli.etcdctl.flags import (
 )
 from quorate.cli.framework.command import COMPLETION, Command
 from quorate.cli.framework.flags import Flag, number, seconds, switch, text
-from quorate.hints import Sequence
 
 
 def group(use: str, short: str, commands: Sequence[Command], flags: Sequence[Flag] = ()) -> Command:
@@ -355,7 +355,7 @@ ROOT = Command(
         Command(
             "console",
             "Shows the cluster in a browser",
-            "console:run",
+            ".quorate.console:run",
             [
                 text("listen", "host:port to serve it on; port 0 takes any that is free", "127.0.0.1:0"),
                 switch("no-browser", "only print the address"),
@@ -381,15 +381,18 @@ ROOT = Command(
         Command(
             "doctor",
             "Looks for what is wrong with the cluster, and says what mends it",
-            "doctor:run",
-            [text("bundle", "write all that was seen, but no keys and values, to this file for a bug report")],
+            ".quorate.doctor:run",
+            [
+                text("bundle", "write the collected status and metrics (no keys or values) to this file"),
+                text("explain", "print the runbook for this check, without contacting a cluster"),
+            ],
             hidden=True,
         ),
         _DOWNGRADE,
         Command(
             "du [options] [prefix]",
             "Shows which prefixes of keys take how much space",
-            "du:run",
+            ".quorate.du:run",
             [number("depth", "levels to show below the prefix, as slashes part the keys", 1)],
             hidden=True,
         ),
@@ -405,7 +408,7 @@ ROOT = Command(
         Command(
             "history [options] <key>",
             "Shows what a key was before: its revisions that are not compacted, newest first",
-            "history:run",
+            ".quorate.history:run",
             [
                 text("diff", "show what has changed between two revisions (8..12), or with one"),
                 number("limit", "revisions to show", 100),
@@ -445,7 +448,7 @@ ROOT = Command(
         Command(
             "top [options]",
             "Shows what the cluster does, live; in a pipe a line of JSON an interval",
-            "top.command:run",
+            ".quorate.top.command:run",
             [seconds("interval", "time between two looks at the members", 2)],
             hidden=True,
         ),

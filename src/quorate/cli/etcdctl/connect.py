@@ -39,8 +39,8 @@ def discovered(domain: str, service_name: str, insecure: bool) -> list[str]:
 
     Raises ExitError.
     """
-    from quorate.cli.proxies.discover import look_up
-    from quorate.names import LookupFailedError
+    from quorate.base.dns import LookupFailedError
+    from quorate.cli.srv import look_up
 
     try:
         urls = [each.url for each in look_up(domain, service_name)]

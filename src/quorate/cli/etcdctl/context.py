@@ -6,10 +6,10 @@ for the cluster, which is after it has checked its arguments: so the errors come
 
 from __future__ import annotations
 
+from quorate._typing import TYPE_CHECKING, Sequence, TypeVar, import_module
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError
 from quorate.cli.framework.program import Context as BaseContext
-from quorate.hints import TYPE_CHECKING, Sequence, TypeVar, import_module
 
 if TYPE_CHECKING:
     from quorate.cli.etcdctl.printers import Printer

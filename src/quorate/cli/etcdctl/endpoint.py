@@ -7,13 +7,13 @@ import time
 from typing import Any, NamedTuple
 
 from quorate import errors
+from quorate.base.gotext import format_duration
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.printers import ALARMS
 from quorate.cli.etcdctl.session import CallError
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.client import methods
 from quorate.client.method import Message, Method
-from quorate.gotext import format_duration
 from quorate.proto import rpc_pb2 as pb
 
 

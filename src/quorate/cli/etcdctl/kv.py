@@ -5,14 +5,14 @@ from __future__ import annotations
 import sys
 import time
 
+from quorate._typing import TYPE_CHECKING, Any
+from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.flags import FlagSet, parse_int64
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_args
 from quorate.client import kv_codec
 from quorate.client.kv_codec import DELETE_RANGE_FIELDS, PUT_FIELDS, RANGE_FIELDS, Request
 from quorate.client.ranges import span
-from quorate.gotext import encode, quote
-from quorate.hints import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from quorate.client.method import Method

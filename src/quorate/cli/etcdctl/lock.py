@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from types import FrameType
 
+from quorate.base.gotext import encode
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.lease import Renewal
 from quorate.cli.etcdctl.session import CallError, Session
@@ -21,7 +22,6 @@ from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods, ops
 from quorate.client.queueing import before_request, join_request, joined_at
 from quorate.client.ranges import prefix_end
-from quorate.gotext import encode
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event
 
@@ -44,7 +44,7 @@ def _on_signals(handler: object) -> None:
         signal.signal(number, handler)  # type: ignore[arg-type]
 
 
-class Place:
+class QueueEntry:
     """Our place in the queue. `expired` is what we say when the lease ends while we wait."""
 
     def __init__(self, session: Session, name: str, ttl_s: int, expired: str) -> None:
@@ -106,19 +106,19 @@ def lock(context: Context) -> None:
     if not args:
         raise bad_args("lock takes a lock name argument and an optional command to execute")
 
-    def work(place: Place) -> None:
+    def work(place: QueueEntry) -> None:
         place.take(b"")
         if args[1:]:
             _locked_command(place, args[1:])
         else:
             _hold(context, place, "session expired")
 
-    _in_place(lambda: Place(context.session, args[0], context.number("ttl"), "mutex: session is expired"), work)
+    _in_place(lambda: QueueEntry(context.session, args[0], context.number("ttl"), "mutex: session is expired"), work)
 
 
-def _in_place(make: Callable[[], Place], work: Callable[[Place], None]) -> None:
+def _in_place(make: Callable[[], QueueEntry], work: Callable[[QueueEntry], None]) -> None:
     """Do some work with a place in a queue. A signal until the work says otherwise gives it back."""
-    place: Place | None = None
+    place: QueueEntry | None = None
     try:
         _on_signals(_interrupt)
         hold_signals(False)
@@ -130,7 +130,7 @@ def _in_place(make: Callable[[], Place], work: Callable[[Place], None]) -> None:
         raise ExitError(ERROR, "context canceled") from None
 
 
-def _hold(context: Context, place: Place, expired: str) -> None:
+def _hold(context: Context, place: QueueEntry, expired: str) -> None:
     """Show our key, and keep it until a signal comes."""
     found = place.session.call(methods.RANGE, pb.RangeRequest(key=place.key))
     if not found.kvs:
@@ -146,7 +146,7 @@ def _hold(context: Context, place: Place, expired: str) -> None:
         raise ExitError(ERROR, expired)
 
 
-def _locked_command(place: Place, command: list[str]) -> None:
+def _locked_command(place: QueueEntry, command: list[str]) -> None:
     _on_signals(lambda *_: None)  # the command gets them too, and its end ends the lock
     env = {**os.environ, "ETCD_LOCK_REV": str(place.header_revision)}
     env["ETCD_LOCK_KEY"] = place.key.decode("utf-8", "surrogateescape")
@@ -178,17 +178,17 @@ def elect(context: Context) -> None:
     if len(args) == 2 and context.on("listen"):
         raise bad_args("proposal given but -l is set")
 
-    def work(place: Place) -> None:
+    def work(place: QueueEntry) -> None:
         if len(args) == 1:
             _observe(context, place)
         else:
             place.take(encode(args[1]))
             _hold(context, place, "elect: session expired")
 
-    _in_place(lambda: Place(context.session, args[0], ELECT_TTL_S, "elect: session expired"), work)
+    _in_place(lambda: QueueEntry(context.session, args[0], ELECT_TTL_S, "elect: session expired"), work)
 
 
-def _observe(context: Context, place: Place) -> None:
+def _observe(context: Context, place: QueueEntry) -> None:
     end = prefix_end(place.prefix)
     oldest = ops.range_request(place.prefix, prefix=True, order="ascend", sort_by="create", limit=1)
     try:
@@ -214,7 +214,7 @@ def _observe(context: Context, place: Place) -> None:
         return
 
 
-def _follow(context: Context, place: Place, watch: Watch) -> None:
+def _follow(context: Context, place: QueueEntry, watch: Watch) -> None:
     """Print what the leader says until it leads no more."""
     while not watch.ended:
         place.renewal.step()

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 import sys
 
+from quorate._typing import Final, NoReturn, Sequence
 from quorate.cli.etcdctl.commands import ROOT
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.command import Command, word_index
 from quorate.cli.framework.process import hold_signals, run_process
 from quorate.cli.framework.program import Program
-from quorate.hints import Final, NoReturn, Sequence
 
 HOLDERS: Final = ("lock", "elect")  # they say themselves what a signal ends, once they are loaded
 V2_FLAGS: Final = ("ca-file", "cert-file", "key-file")

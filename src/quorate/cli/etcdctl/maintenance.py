@@ -5,12 +5,12 @@ from __future__ import annotations
 import sys
 import time
 
+from quorate.base.gotext import format_duration
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.endpoint import chosen
 from quorate.cli.etcdctl.session import CallError
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
-from quorate.gotext import format_duration
 from quorate.proto import rpc_pb2 as pb
 
 

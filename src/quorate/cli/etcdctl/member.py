@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from quorate.base.gotext import quote
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.kv import serializable
 from quorate.cli.framework.flags import parse_uint64
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
-from quorate.gotext import quote
 from quorate.proto import rpc_pb2 as pb
 
 
@@ -40,7 +40,7 @@ def initial_cluster(answer: pb.MemberAddResponse, name: str) -> str:
 
 def check_urls(urls: list[str]) -> None:
     """Refuse what etcd's client refuses before it asks the server."""
-    from quorate.urls import UrlError, parse_urls
+    from quorate.base.urls import UrlError, parse_urls
 
     try:
         parse_urls(urls)

@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 
 from quorate import errors
+from quorate.base.gotext import encode
 from quorate.cli.etcdctl.connect import open_session
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.session import Session
@@ -13,7 +14,6 @@ from quorate.cli.etcdctl.session_watch import Watch, cancel_text
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
 from quorate.client.ranges import prefix_end
-from quorate.gotext import encode
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event
 

@@ -11,6 +11,8 @@ import sys
 import time
 
 from quorate import errors
+from quorate._typing import TYPE_CHECKING, Any, TypeVar
+from quorate.base.gotext import encode
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.client import kv_codec
 from quorate.client.direct import DirectCall, DirectConnection
@@ -27,15 +29,13 @@ from quorate.client.policy import (
 )
 from quorate.client.target import TlsOptions, parse_target, uses_tls
 from quorate.errors import RpcError
-from quorate.gotext import encode
-from quorate.hints import TYPE_CHECKING, Any, TypeVar
 from quorate.sched.limits import Limits
 from quorate.wire import grpc
 from quorate.wire.headers import Field
 
 if TYPE_CHECKING:
     from quorate.client.method import Message, Method
-    from quorate.runtime.log import ZapLog
+    from quorate.runtime.log.zap import ZapLog
 
 Answer = TypeVar("Answer")
 
@@ -61,7 +61,7 @@ def public_text(error: RpcError) -> str:
 
 def client_log() -> ZapLog:
     """Return the log of etcd's client library: lines on stderr. Most commands need none."""
-    from quorate.runtime.log import ZapLog
+    from quorate.runtime.log.zap import ZapLog
 
     return ZapLog()
 
@@ -74,7 +74,7 @@ def handshake_text(error: Exception) -> str:
 
     if not isinstance(error, ssl.SSLError):
         return ""
-    from quorate.tls_words import in_go_words
+    from quorate.base.tls_errors import in_go_words
 
     return in_go_words(error)
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 import time
 
+from quorate.base.gotext import format_duration
+from quorate.base.units import human_bytes
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.session import CallError, client_log, public_text
 from quorate.cli.framework.program import INTERRUPTED, ExitError
@@ -13,9 +15,7 @@ from quorate.client import methods
 from quorate.client.errors import SnapshotError
 from quorate.client.snapshot import SnapshotFile
 from quorate.errors import RpcError, path_error, reason_of
-from quorate.gotext import format_duration
 from quorate.proto import rpc_pb2 as pb
-from quorate.units import human_bytes
 from quorate.version import ETCD_VERSION
 
 CALLER = "snapshot/v3_snapshot.go"

@@ -9,7 +9,7 @@ from datetime import datetime, time, timedelta
 from quorate.cli.etcdctl.access import ask
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
-from quorate.insight.times import UnknownTimeError, revision_at
+from quorate.ops.keys.times import UnknownTimeError, revision_at
 
 FORMS = '"10 minutes ago", 90m, 14:05, "2026-12-21 14:05" or 2026-12-21T14:05:00Z'
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from quorate.base.gotext import SPACES, quote, scan_quoted
 from quorate.cli.etcdctl.commands import ROOT
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.flags import DEL_FLAGS, GET_FLAGS, PUT_FLAGS
@@ -16,7 +17,6 @@ from quorate.cli.framework.flags import FlagSet, UsageError, parse_int64
 from quorate.cli.framework.program import BAD_CONNECTION, INVALID_INPUT, ExitError
 from quorate.cli.framework.usage import usage
 from quorate.client import methods, ops
-from quorate.gotext import SPACES, quote, scan_quoted
 from quorate.proto import rpc_pb2 as pb
 
 # etcdctl's Argify. In Go's regular expressions, \s is only these five ASCII characters.

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 
+from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.flags import WATCH_FLAGS
 from quorate.cli.etcdctl.session import CallError
@@ -15,7 +16,6 @@ from quorate.cli.framework.flags import FlagSet, UsageError
 from quorate.cli.framework.process import end_text, start_text
 from quorate.cli.framework.program import BAD_ARGS, ERROR, INTERRUPTED, INVALID_INPUT, ExitError, bad_args
 from quorate.client.ranges import prefix_end
-from quorate.gotext import encode, quote
 from quorate.proto import rpc_pb2 as pb
 
 POLL_S = 0.05

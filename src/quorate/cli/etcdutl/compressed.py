@@ -16,9 +16,9 @@ import zlib
 from types import ModuleType
 from typing import IO, Final
 
-from quorate.backup.offline import COPY_BYTES, BackupError
 from quorate.errors import CorruptError, reason_of
-from quorate.ports import File
+from quorate.interfaces import File
+from quorate.ops.offline.files import COPY_BYTES, BackupError
 from quorate.runtime.disk import OsDisk, OsFile
 
 _GZIP: Final = b"\x1f\x8b"

@@ -9,7 +9,7 @@ from json import dumps
 
 from quorate.cli.etcdutl.commands import LOCK_TIMEOUT_S
 from quorate.cli.framework.program import Context as BaseContext
-from quorate.ports import Log
+from quorate.interfaces import Log
 from quorate.runtime.disk import OsDisk
 
 

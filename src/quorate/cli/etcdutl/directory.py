@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import time
 
-from quorate.backup.offline import BackupError, Paths, explain
 from quorate.cli.etcdutl.context import Context
 from quorate.cli.framework.program import BAD_ARGS, ERROR, ExitError
 from quorate.errors import CorruptError
+from quorate.ops.offline.files import BackupError, Paths, explain
 
 
 def defrag(context: Context) -> None:
-    from quorate.backup.defrag import defragment
+    from quorate.ops.offline.defrag import defragment
 
     data_dir = context.text("data-dir")
     try:
@@ -21,8 +21,8 @@ def defrag(context: Context) -> None:
 
 
 def migrate(context: Context) -> None:
-    from quorate.backup.migrate import migrate as run
-    from quorate.backup.migrate import parse_target
+    from quorate.ops.offline.migrate import migrate as run
+    from quorate.ops.offline.migrate import parse_target
 
     try:
         target = parse_target(context.text("target-version"))
@@ -33,7 +33,7 @@ def migrate(context: Context) -> None:
 
 def backup(context: Context) -> None:
     """Copy a directory as a cluster of its own."""
-    from quorate.backup.legacy import backup as run
+    from quorate.ops.offline.legacy import backup as run
 
     source = Paths(context.text("data-dir"), context.text("wal-dir"))
     target = Paths(context.text("backup-dir"), context.text("backup-wal-dir"))
@@ -42,7 +42,7 @@ def backup(context: Context) -> None:
 
 
 def check_v2store(context: Context) -> None:
-    from quorate.backup.v2content import check_v2_content
+    from quorate.ops.offline.v2content import check_v2_content
 
     check_v2_content(context.disk, Paths(context.text("data-dir"), context.text("wal-dir")), context.log)
     context.print("No custom content found in both v2store and WAL records.\n")

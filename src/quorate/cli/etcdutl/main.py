@@ -27,7 +27,7 @@ class Etcdutl(Program):
 
 def with_errors_explained(function: Callable[[Context], None], context: Context) -> None:
     """Run a command's function; what is wrong with files becomes an ExitError."""
-    from quorate.backup.offline import BackupError, explain
+    from quorate.ops.offline.files import BackupError, explain
 
     try:
         function(context)

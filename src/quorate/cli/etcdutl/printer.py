@@ -5,11 +5,11 @@ from __future__ import annotations
 from json import dumps
 from typing import NamedTuple
 
-from quorate.backup.status import Status
+from quorate.base.units import human_bytes
 from quorate.cli.framework.program import BAD_FEATURE, ExitError
 from quorate.cli.framework.terminal import grid
 from quorate.mvcc.hash import RevisionHash
-from quorate.units import human_bytes
+from quorate.ops.offline.status import Status
 
 FORMATS = ("simple", "fields", "json", "protobuf", "table")
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
+from quorate.base.units import human_bytes
 from quorate.cli.etcdutl.context import Context
 from quorate.cli.etcdutl.printer import check_format, hash_row, render, status_row
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import Bar
-from quorate.units import human_bytes
 
 
 def status(context: Context) -> None:
-    from quorate.backup.offline import require_file
-    from quorate.backup.status import snapshot_status
+    from quorate.ops.offline.files import require_file
+    from quorate.ops.offline.status import snapshot_status
 
     context.expect(1, "snapshot status requires exactly one argument")
     path, form = context.args[0], context.text("write-out")
@@ -24,8 +24,8 @@ def status(context: Context) -> None:
 
 
 def restore(context: Context) -> None:
-    from quorate.backup.restore import RestoreOptions
-    from quorate.backup.restore import restore as run
+    from quorate.ops.offline.restore import RestoreOptions
+    from quorate.ops.offline.restore import restore as run
 
     context.expect(1, "snapshot restore requires exactly one argument")
     bump, mark = context.number("bump-revision"), context.on("mark-compacted")
@@ -50,8 +50,8 @@ def restore(context: Context) -> None:
 
 
 def _resolve(host_port: str) -> str:
-    from quorate.names import LookupFailedError, Names
-    from quorate.server.sameurls import ResolveError
+    from quorate.base.dns import LookupFailedError, Names
+    from quorate.server.boot.url_compare import ResolveError
 
     try:
         return Names().tcp_address(host_port)
@@ -80,7 +80,7 @@ def save(context: Context) -> None:
 
 
 def hashkv(context: Context) -> None:
-    from quorate.backup.hashkv import hash_kv
+    from quorate.ops.offline.hashkv import hash_kv
 
     form = context.text("write-out")
     check_format(form)

@@ -8,13 +8,13 @@ from __future__ import annotations
 import sys
 from dataclasses import asdict
 
-from quorate.backup.findings import Report
-from quorate.backup.offline import Paths, require_file
+from quorate.base.gotext import to_json
 from quorate.cli.etcdutl.context import Context
 from quorate.cli.etcdutl.printer import check_format
 from quorate.cli.framework.program import BAD_FEATURE, ExitError, bad_args
 from quorate.cli.framework.terminal import GREEN, RED, YELLOW, paint
-from quorate.gotext import to_json
+from quorate.ops.offline.files import Paths, require_file
+from quorate.ops.offline.findings import Report
 
 DAMAGED = 2
 _COLOURS = {"bad": RED, "note": YELLOW, "fine": GREEN}
@@ -22,7 +22,7 @@ _COLOURS = {"bad": RED, "note": YELLOW, "fine": GREEN}
 
 def verify(context: Context) -> None:
     """Check, and say what was found, where, and what can be done."""
-    from quorate.backup.verify import verify_directory, verify_file
+    from quorate.ops.offline.verify import verify_directory, verify_file
 
     data_dir, form = context.text("data-dir"), context.text("write-out")
     if len(context.args) > 1 or bool(context.args) == bool(data_dir):

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from quorate._typing import Any, Callable, Mapping, Sequence, import_module
 from quorate.cli.framework.flags import Flag, switch
-from quorate.hints import Any, Callable, Mapping, Sequence, import_module
 
 
 class Command:

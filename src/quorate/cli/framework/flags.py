@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import os
 
-from quorate.gotext import FlagValueError, format_duration, parse_duration, quote
-from quorate.hints import Callable, Iterable, Iterator, Sequence
-from quorate.units import SECOND
+from quorate._typing import Callable, Iterable, Iterator, Sequence
+from quorate.base.gotext import FlagValueError, format_duration, parse_duration, quote
+from quorate.base.units import SECOND
 
 TRUE = frozenset(("1", "t", "T", "true", "TRUE", "True"))
 FALSE = frozenset(("0", "f", "F", "false", "FALSE", "False"))

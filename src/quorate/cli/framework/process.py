@@ -13,9 +13,9 @@ import io
 import os
 import sys
 
+from quorate._typing import TYPE_CHECKING, Callable, Final, NoReturn, Sequence, TextIO
+from quorate.base.gotext import quote
 from quorate.errors import reason_of
-from quorate.gotext import quote
-from quorate.hints import TYPE_CHECKING, Callable, Final, NoReturn, Sequence, TextIO
 
 if TYPE_CHECKING:
     import signal

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import sys
 
+from quorate._typing import Any, Sequence
+from quorate.base.gotext import encode
 from quorate.cli.framework.command import Command, find, flags_of, word_index
 from quorate.cli.framework.flags import FlagSet, UsageError
-from quorate.gotext import encode
-from quorate.hints import Any, Sequence
 
 ERROR, BAD_CONNECTION, INVALID_INPUT, BAD_FEATURE, INTERRUPTED, BAD_ARGS = 1, 2, 3, 4, 5, 128
 

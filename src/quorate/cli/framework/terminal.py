@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TextIO
 
-from quorate.gotext import format_duration
+from quorate.base.gotext import format_duration
 
 PLAIN, BOLD, DIM, REVERSE, RED, GREEN, YELLOW, CYAN = "", "1", "2", "7", "31", "32", "33", "36"
 PERIOD_S = 0.2

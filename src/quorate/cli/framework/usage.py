@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from textwrap import indent
 
+from quorate._typing import Sequence
+from quorate.base.gotext import quote
 from quorate.cli.framework.command import Command, flags_of
 from quorate.cli.framework.flags import Flag
-from quorate.gotext import quote
-from quorate.hints import Sequence
 
 _NAME_WIDTH = 11
 

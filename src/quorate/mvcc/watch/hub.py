@@ -27,7 +27,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final
 
-from quorate.measure import DISK_SECONDS, Histogram
+from quorate.base.histogram import DISK_SECONDS, Histogram
 from quorate.mvcc.pins import Pin
 from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.watch.catch_up import Batch, Batches
@@ -395,7 +395,7 @@ class _StreamPin(Pin):
         self.rev = _STALE
         self._hub.history.pins.put(self)
 
-    def hurry(self) -> None:
+    def on_compaction_waiting(self) -> None:
         history = self._hub.history
         if self.rev == _STALE:
             needed = [each.min_rev for each in self._unsynced.values() if each.min_rev >= history.pins.deleted_rev]

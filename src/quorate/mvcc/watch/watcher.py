@@ -7,8 +7,8 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
+from quorate.base.protowire import field_length, message_fields
 from quorate.mvcc.record import encode_delete_event, encode_deleted, encode_put_event
-from quorate.protowire import field_length, message_fields
 from quorate.sched.budget import Allocation
 from quorate.wire.pieces import Piece
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from quorate.gotext import quote
-from quorate.server.bootlog import StartError
+from quorate.base.gotext import quote
+from quorate.base.start_error import StartError
 
 TLS13: Final = ("TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256")
 

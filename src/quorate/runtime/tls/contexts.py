@@ -13,7 +13,7 @@ import ssl
 from datetime import UTC, datetime
 from typing import Final
 
-from quorate.ports import Log
+from quorate.interfaces import Log
 from quorate.runtime.tls.ciphers import openssl_list
 from quorate.runtime.tls.engine import Engine, Session
 from quorate.runtime.tls.files import CALLER, TrustedCas, WatchedFile, WatchedPair

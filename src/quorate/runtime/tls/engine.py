@@ -21,8 +21,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 from OpenSSL import SSL, crypto
 
-from quorate import tls_words
-from quorate.addresses import parse_address
+from quorate.base import tls_errors
+from quorate.base.addresses import parse_address
 from quorate.runtime.tls.ciphers import openssl_list
 from quorate.runtime.tls.info import TlsInfo
 from quorate.tls import TlsError
@@ -82,7 +82,7 @@ def _set_groups(context: SSL.Context) -> None:
 def _problem(error: SSL.Error) -> str:
     """Return an error of OpenSSL in Go's words."""
     stack = error.args[0] if error.args else None
-    return tls_words.of_reason(stack[-1][2]) if stack and isinstance(stack, list) else tls_words.EOF
+    return tls_errors.of_reason(stack[-1][2]) if stack and isinstance(stack, list) else tls_errors.EOF
 
 
 class Engine:

@@ -11,7 +11,7 @@ import time
 from typing import Final
 
 from quorate.errors import path_error
-from quorate.ports import Log
+from quorate.interfaces import Log
 from quorate.tls import TlsError
 from quorate.tls.certificate import Certificate
 from quorate.tls.pem import KeyPair, damaged_blocks, pem_blocks, read_file, system_roots

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from quorate.gotext import quote_all
-from quorate.server.bootlog import StartError
+from quorate.base.gotext import quote_all
+from quorate.base.start_error import StartError
 from quorate.tls import VerificationError
 
 if TYPE_CHECKING:

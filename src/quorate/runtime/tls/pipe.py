@@ -17,7 +17,7 @@ import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
-from quorate import tls_words
+from quorate.base import tls_errors
 from quorate.runtime.loop import UvLoop
 from quorate.tls import TlsError, VerificationError
 
@@ -77,7 +77,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
 
     def not_tls(self, first: bytes) -> None:  # noqa: ARG002
         """The other side has begun with something else."""
-        self.refuse(tls_words.NOT_TLS)
+        self.refuse(tls_errors.NOT_TLS)
 
     def failed(self, problem: str) -> None:
         """The connection ends before it was open."""
@@ -114,12 +114,12 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         if self._state == _OPEN and self._inner is not None:
             return bool(self._inner.eof_received())
         if self._state in (_SHAKING, _CHECKING):
-            self.refuse(tls_words.EOF)
+            self.refuse(tls_errors.EOF)
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._state in (_SHAKING, _CHECKING):
-            self._end(tls_words.EOF if exc is None else f"read: {str(exc).lower()}")
+            self._end(tls_errors.EOF if exc is None else f"read: {str(exc).lower()}")
         self._raw = None
         inner, self._inner = self._inner, None
         if inner is not None:
@@ -315,11 +315,11 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
     def resume_reading(self) -> None:
         self._paused = False
         if self._rest:
-            self._aio.call_soon(self._go_on)
+            self._aio.call_soon(self._resume)
         elif self._raw is not None:
             self._raw.resume_reading()
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         """Take what has waited before the socket is read again: its end must not come first."""
         self._take(b"")
         if not self._paused and self._raw is not None:

@@ -15,13 +15,13 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from quorate.addresses import parse_address
-from quorate.ports import Disk, Log
+from quorate.base.addresses import parse_address
+from quorate.base.start_error import StartError
+from quorate.base.urls import Url, UrlError, split_host_port
+from quorate.interfaces import Disk, Log
 from quorate.runtime.tls.info import TlsInfo
-from quorate.server.bootfiles import touch_directory
-from quorate.server.bootlog import StartError
+from quorate.server.boot.dirs import touch_directory
 from quorate.tls.pem import KeyPair, PrivateKey
-from quorate.urls import Url, UrlError, split_host_port
 
 _CALLER: Final = "transport/listener.go"
 NO_VALIDITY: Final = "selfSignedCertValidity is invalid,it should be greater than 0"

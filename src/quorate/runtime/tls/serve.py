@@ -13,12 +13,12 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from quorate import tls_words
-from quorate.gotext import quote, quote_all
-from quorate.ports import Log
+from quorate.base import tls_errors
+from quorate.base.gotext import quote, quote_all
+from quorate.interfaces import Log
+from quorate.runtime.bind import address_text, host_text
 from quorate.runtime.lookups import leads_to
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.sockets import address_text, host_text
 from quorate.runtime.tls.hello import KEPT_BYTES, asked_name
 from quorate.runtime.tls.pipe import TlsPipe
 from quorate.sched.limits import CLIENT_SLICE_NS
@@ -85,7 +85,7 @@ class TlsGate:
         until_ns = self.loop.scheduler.slice_end(CLIENT, CLIENT_SLICE_NS)
         try:
             while self._shaking:
-                self._shaking.popleft().go_on()
+                self._shaking.popleft().resume()
                 if self.loop.monotonic_ns() >= until_ns:
                     break
         finally:
@@ -132,7 +132,7 @@ class TlsGate:
             identity = pipe.certificates[0].identity
             fields["ip-addresses"] = [str(each) for each in identity.addresses]
             fields["dns-names"] = identity.dns_names
-        write = self._log.debug if problem == tls_words.EOF else self._log.warn
+        write = self._log.debug if problem == tls_errors.EOF else self._log.warn
         write(_CALLER, self._rejected, **fields, error=problem)
 
 
@@ -178,7 +178,7 @@ class ServerPipe(TlsPipe):
             self._queued = True
             self.gate.shake(self)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         self._queued = False
         super().shake()
 

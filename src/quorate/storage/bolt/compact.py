@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.ports import LOCK_FLOCK, Disk, File
+from quorate.interfaces import LOCK_FLOCK, Disk, File
 from quorate.storage.bolt.edit import Editor, Node, complete, inline_page
 from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.page import BUCKET, BUCKET_FLAG, NO_FREELIST, Meta

@@ -26,7 +26,7 @@ import errno
 from collections.abc import Iterator
 
 from quorate.errors import CorruptError
-from quorate.ports import LOCK_FLOCK, LOCK_FLOCK_SHARED, Disk, File, Log
+from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, Disk, File, Log
 from quorate.storage.bolt.check import check_state
 from quorate.storage.bolt.freelist import USED, Freelist
 from quorate.storage.bolt.page import (

@@ -15,7 +15,7 @@ from bisect import bisect_left
 from collections.abc import Generator, Iterator
 from typing import Final
 
-from quorate.ports import File
+from quorate.interfaces import File
 from quorate.storage.bolt.edit import DEFAULT_FILL, Editor, Node, complete, inline_page
 from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.page import (

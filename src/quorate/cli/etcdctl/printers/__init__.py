@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import sys
 
+from quorate._typing import Any
 from quorate.cli.framework.program import BAD_FEATURE, ExitError
-from quorate.hints import Any
 
 ALARMS = {0: "NONE", 1: "NOSPACE", 2: "CORRUPT"}
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.printers import ALARMS, Printer, lease_id, write
-from quorate.gotext import encode, quote
 
 PERMISSIONS = ("READ", "WRITE", "READWRITE")
 KEY_VALUE = "Key CreateRevision ModRevision Version Value Lease"

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from binascii import b2a_base64
 
+from quorate._typing import Any, Callable, SimpleNamespace
+from quorate.base.gotext import to_json
 from quorate.cli.etcdctl.printers import Printer, write
-from quorate.gotext import to_json
-from quorate.hints import Any, Callable, SimpleNamespace
 from quorate.proto.fields import is_repeated
 
 

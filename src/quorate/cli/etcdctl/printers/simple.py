@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sys
 
+from quorate._typing import Any, Callable
+from quorate.base.gotext import encode
 from quorate.cli.etcdctl.printers import ALARMS, Printer, lease_id, write
 from quorate.client.ranges import prefix_end
-from quorate.gotext import encode
-from quorate.hints import Any, Callable
 
 OPEN_END = b"\0"
 

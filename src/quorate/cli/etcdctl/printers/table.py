@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from quorate.base.units import human_bytes
 from quorate.cli.etcdctl.printers import Printer, write
 from quorate.cli.framework.terminal import grid
-from quorate.units import human_bytes
 
 Rows = tuple[list[str], list[list[str]]]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.cli.etcdctl.printers import Printer, write
-from quorate.insight.rendering import comment, document
+from quorate.ops.keys.rendering import comment, document
 
 
 class YamlPrinter(Printer):

@@ -13,6 +13,8 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 from quorate import errors
+from quorate.base.dns import join_host_port
+from quorate.base.http_proxy import grpc_proxy_for
 from quorate.cli.etcdctl.connect import PREFIX, discovered
 from quorate.cli.etcdctl.session import CallError, Session, connect_text, handshake_text
 from quorate.cli.framework.flags import GoFlagSet, half_pair, variable_of
@@ -22,8 +24,6 @@ from quorate.client import methods
 from quorate.client.method import Message, Method
 from quorate.client.policy import client_limits
 from quorate.client.target import TlsOptions
-from quorate.http_proxy import grpc_proxy_for
-from quorate.names import join_host_port
 from quorate.proto import rpc_pb2 as pb
 
 DEFAULT = "http://127.0.0.1:2379,http://127.0.0.1:4001"

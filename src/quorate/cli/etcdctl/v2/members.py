@@ -10,12 +10,12 @@ import time
 from functools import partial
 
 from quorate import errors
+from quorate.base.gotext import quote
 from quorate.cli.etcdctl.member import check_urls, initial_cluster
 from quorate.cli.etcdctl.v2.cluster import Cluster, FailedError, UnavailableError, dial_text, host_port, open_socket
 from quorate.cli.framework.flags import GoFlagSet
 from quorate.cli.framework.program import BAD_CONNECTION, ERROR, ExitError
 from quorate.client import methods
-from quorate.gotext import quote
 from quorate.proto import rpc_pb2 as pb
 
 SERVER_ERROR, NOT_HEALTHY = 4, 5

@@ -1,0 +1,366 @@
+"""Procedures of several requests, which the Lock and Election services run on behalf of a client.
+
+A procedure is a generator that yields what it waits for, a `Step`, and goes on when that has come about:
+
+    lease = grant_lease(server)
+    yield lease                     # raises RpcError here if the lease cannot be granted
+    put = run_txn(kv, request)
+    yield put
+    if put.response.succeeded: ...
+
+A `Task` runs it on the loop and answers the call when it fails. When the client goes away, the procedure gets
+`Abandoned` raised at its present step: soon if it waits for a key to change, else when the request under way has been
+answered, so that it knows what to clean up. Nobody waits for that: it is done `Behind` the call.
+
+Contract: errors reach the client with code Unknown and their text, as from the etcd client that real etcd runs here;
+cancellation and deadline keep their codes.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Generator, Sequence
+from typing import Final, Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from quorate import errors
+from quorate.api.kv import KVService
+from quorate.base.protowire import FieldScanner
+from quorate.errors import RpcError
+from quorate.interfaces import Completion
+from quorate.mvcc.watch.hub import WatchStream
+from quorate.mvcc.watch.watcher import WatchSink
+from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limits import BACKLOG_BYTES, SHORT_KEY_BYTES
+from quorate.sched.scheduler import BLOCKED, DONE
+from quorate.server.core import Server
+from quorate.server.kv.quota import LEASE_COST
+from quorate.wire.pieces import Piece
+from quorate.wire.rpc import CallJob, ServerCall
+
+M = TypeVar("M", bound=Message)
+
+_SESSION_TTL_S: Final = 60
+_QUEUED_MAX: Final = 4  # responses of the hub that a procedure has not taken
+
+
+class Abandoned(Exception):  # noqa: N818 (no error: the client has gone)
+    """The client has gone; clean up."""
+
+
+class Step:
+    """Something that a procedure waits for."""
+
+    def start(self, task: Task) -> None:
+        """Begin; `task.resume` is to be called once, now or later."""
+        raise NotImplementedError
+
+    def stop(self) -> None:
+        """The client has gone: have the task resumed soon, if what it waits for may never come."""
+
+
+Procedure = Generator[Step, None, None]
+
+
+class Task:
+    """A procedure that runs for a call."""
+
+    def __init__(self, call: ServerCall, procedure: Procedure) -> None:
+        self._call = call
+        self._procedure = procedure
+        self._waiting: Step | None = None
+        self._running = False
+        self._resumed = False
+        self._error: Exception | None = None
+        self._abandoned = False
+        call.on_end = self._abandon
+        self._run()
+
+    @property
+    def call(self) -> ServerCall:
+        """The call, in whose name requests are made."""
+        return self._call
+
+    def resume(self, error: RpcError | None = None) -> None:
+        """Go on with the procedure; with an error, raise it there."""
+        self._waiting = None
+        self._resumed = True
+        self._error = error
+        if self._abandoned:
+            self._abandoned = False
+            self._error = Abandoned()
+        if not self._running:
+            self._run()
+
+    def _abandon(self) -> None:
+        self._abandoned = True
+        if self._waiting is not None:
+            self._waiting.stop()
+
+    def _run(self) -> None:
+        self._running = True
+        try:
+            self._go()
+        except StopIteration:
+            pass
+        except Abandoned:
+            pass
+        except RpcError as error:
+            error.__traceback__ = None
+            self._call.fail(as_client_error(error))
+        finally:
+            self._running = False
+
+    def _go(self) -> None:
+        while True:
+            self._resumed = False
+            error = self._error
+            self._error = None
+            if error is None:
+                step = next(self._procedure)
+            else:
+                # Most errors are constants: what they have passed before would be held for ever, and grow each time.
+                error.__traceback__ = None
+                try:
+                    step = self._procedure.throw(error)
+                finally:
+                    del error  # which refers to this frame once it was raised
+            self._waiting = step
+            step.start(self)
+            if not self._resumed:
+                return
+
+
+def counted(server: Server, call: ServerCall, request: Message, procedure: Procedure) -> Procedure:
+    """Run a procedure that may have to wait for long, with its request counted as a long key meanwhile."""
+    budget, held = server.budgets.long_keys, max(0, request.ByteSize() - SHORT_KEY_BYTES)
+    if not budget.take(call.peer(), held, budget.limit // 4):
+        raise budget.reject()
+    try:
+        yield from procedure
+    finally:
+        budget.release(call.peer(), held)
+
+
+def as_client_error(error: RpcError) -> RpcError:
+    """Return the error as the client of a Lock or Election call sees it."""
+    if error.code in (errors.CANCELED, errors.DEADLINE_EXCEEDED, errors.UNKNOWN):
+        return error
+    return RpcError(errors.UNKNOWN, error.text)
+
+
+class Behind(Completion):
+    """The answer to a request in the name of a call that does not wait for it; `then` is called when it has come."""
+
+    def __init__(self, call: ServerCall, then: Callable[[], None]) -> None:
+        self._call = call
+        self._then = then
+
+    def complete(self, response: bytes) -> None:  # noqa: ARG002
+        self._then()
+
+    def fail(self, error: RpcError) -> None:  # noqa: ARG002
+        self._then()
+
+    def on_exception(self, error: Exception) -> None:
+        self._call.on_exception(error)
+
+    def metadata(self, name: bytes) -> bytes | None:
+        return self._call.metadata(name)
+
+    def common_name(self) -> str | None:
+        return self._call.common_name()
+
+
+class Ask(Step, Generic[M]):
+    """Makes a request: `begin` is given who takes the answer. That is `response` when it has come: `done`."""
+
+    def __init__(self, message: type[M], begin: Callable[[Completion], None]) -> None:
+        self.response = message()
+        self.done = False
+        self._message = message
+        self._begin = begin
+
+    def start(self, task: Task) -> None:
+        self._begin(_Answer(task, self._take))
+
+    def _take(self, response: bytes) -> None:
+        self.response = self._message.FromString(response)
+        self.done = True
+
+
+class _Answer(Behind):
+    """The answer to a request that a task waits for."""
+
+    def __init__(self, task: Task, take: Callable[[bytes], None]) -> None:
+        super().__init__(task.call, task.resume)
+        self._take = take
+        self._task = task
+
+    def complete(self, response: bytes) -> None:
+        self._take(response)
+        self._task.resume()
+
+    def fail(self, error: RpcError) -> None:
+        self._task.resume(error)
+
+
+def grant_lease(server: Server) -> Ask[pb.LeaseGrantResponse]:
+    """Grant a lease to a caller who has none."""
+
+    def begin(done: Completion) -> None:
+        request = pb.LeaseGrantRequest(TTL=_SESSION_TTL_S)
+        if not server.proposer.has_capacity(LEASE_COST):
+            done.fail(errors.NO_SPACE)
+        else:
+            server.leasing.grant(request, request.SerializeToString(), done)
+
+    return Ask(pb.LeaseGrantResponse, begin)
+
+
+def run_txn(kv: KVService, request: pb.TxnRequest) -> Ask[pb.TxnResponse]:
+    """Run a transaction."""
+    return Ask(pb.TxnResponse, lambda done: kv.txn(done, request, request.SerializeToString()))
+
+
+def read_range(server: Server, request: pb.RangeRequest) -> Ask[pb.RangeResponse]:
+    """Read a range."""
+    return Ask(pb.RangeResponse, lambda done: server.reads.range(request, done))
+
+
+class Current(Step):
+    """Waits until a serializable read here sees everything that was acknowledged before."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+
+    def start(self, task: Task) -> None:
+        self._server.reads.linearizable(task.call.guarded(task.resume))
+
+
+class NextEvent(Step, WatchSink):
+    """Watches a key, or a range; each time it is yielded, the procedure goes on with the next event.
+
+    `event` and `rev` are the encoded event and its response's revision. `close` must be called in the end. The hub must
+    not be called back, so the procedure goes on in another turn.
+    """
+
+    def __init__(
+        self, server: Server, call: ServerCall, key: bytes, end: bytes, start_rev: int, filters: Sequence[int]
+    ) -> None:
+        self.event = b""
+        self.rev = 0
+        self._server = server
+        self._call = call
+        self._queue: deque[tuple[int, FieldScanner]] = deque()  # each scanner is at its next event
+        self._error: RpcError | None = server.authorizer.read_error(call, key, end)
+        self._task: Task | None = None
+        self._woken = False
+        self._stream = WatchStream(server.watch_hub, self, call.peer())
+        if self._error is None:
+            self._stream.watch(key, end, start_rev, 0, filters, False)
+
+    def start(self, task: Task) -> None:
+        self.event = b""
+        self._task = task
+        self._wake()
+
+    def stop(self) -> None:
+        """Give up waiting, when the client's turn comes: thousands of its calls may end together."""
+        task, self._task = self._task, None
+        if task is not None:
+            self._server.loop.scheduler.add(_Place(self._call, task.resume))
+
+    def close(self) -> None:
+        self._task = None
+        self._stream.close()
+
+    def ready(self) -> bool:
+        """Tell whether the procedure, and the client behind it, keep up."""
+        call = self._call
+        return len(self._queue) < _QUEUED_MAX and call.queued_bytes() < BACKLOG_BYTES and not call.backpressured()
+
+    def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:  # noqa: ARG002
+        for part in parts:
+            events = FieldScanner(part.data)
+            events.next()
+            self._queue.append((rev, events))  # the bytes stay shared with other watchers until they are needed
+        self._wake()
+
+    def compacted(self, watch_id: int, compact_rev: int) -> None:  # noqa: ARG002
+        self._error = errors.COMPACTED
+        self._wake()
+
+    def _wake(self) -> None:
+        """Have the procedure go on, if it waits and there is something."""
+        if self._task is not None and not self._woken and (self._queue or self._error is not None):
+            self._woken = True
+            self._soon()
+
+    def _soon(self) -> None:
+        """Have `_next` called."""
+        self._server.loop.soon(self._call.guarded(self._next))
+
+    def _next(self) -> None:
+        self._woken = False
+        task, self._task = self._task, None
+        if task is None:
+            return
+        if not self._queue:
+            task.resume(self._error)
+            return
+        self.rev, events = self._queue[0]
+        self.event = events.content()
+        if not events.next():
+            self._queue.popleft()
+        task.resume()
+
+
+class _Place(CallJob):
+    """A procedure's place among what its client has asked for."""
+
+    def __init__(self, call: ServerCall, then: Callable[[], None]) -> None:
+        super().__init__(call)
+        self._then = then
+
+    def step(self) -> int:
+        if not self._call.ended and self._call.backpressured():
+            return BLOCKED
+        self._then()
+        return DONE
+
+
+class Turn(Step):
+    """Waits for the client's turn, and until it reads. Comes before what may be much to read or to send."""
+
+    def __init__(self, server: Server, call: ServerCall) -> None:
+        self._server = server
+        self._call = call
+
+    def start(self, task: Task) -> None:
+        self._server.loop.scheduler.add(_Place(self._call, task.resume))
+
+
+class NextShown(NextEvent):
+    """The same for events that are sent to the client: each waits for a `Turn`."""
+
+    def _soon(self) -> None:
+        self._server.loop.scheduler.add(_Place(self._call, self._next))
+
+
+def prefix_end(prefix: bytes) -> bytes:
+    """Return the end of the range of all keys with this prefix, b"\\0" (no end) when there is none."""
+    rest = prefix.rstrip(b"\xff")
+    return rest[:-1] + bytes([rest[-1] + 1]) if rest else b"\0"
+
+
+def first_created(prefix: bytes) -> pb.RangeRequest:
+    """Return the request for the key under a prefix that was created first: the owner, or the leader."""
+    return pb.RangeRequest(
+        key=prefix,
+        range_end=prefix_end(prefix),
+        sort_target=pb.RangeRequest.SortTarget.CREATE,
+        sort_order=pb.RangeRequest.SortOrder.ASCEND,
+        limit=1,
+    )

@@ -1,0 +1,161 @@
+"""URLs as etcd takes them: http, https, unix and unixs, with a port and without a path.
+
+Source: etcd's client/pkg/types/urls.go and server/embed/config.go. The texts of `UrlError` are etcd's, or Go's net/url
+and net packages' where etcd passes theirs on.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from quorate.base.gotext import quote
+
+_SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
+_ESCAPED = re.compile(r"%[89A-Fa-f][0-9A-Fa-f]")  # in a host only what is not ASCII may be
+_NOT_IN_HOST = re.compile(r"[^A-Za-z0-9._~!$&'()*+,;=:\[\]<>\"\x80-\U0010ffff-]")
+_USER = re.compile(r"[A-Za-z0-9._:~!$&'()*+,;=%@-]*")
+
+
+class UrlError(ValueError):
+    """A URL that etcd would refuse."""
+
+
+@dataclass(frozen=True)
+class Url:
+    """A checked URL: `text` as given, `scheme`, and `host` (the "host:port" part, or the socket's path for unix)."""
+
+    text: str
+    scheme: str
+    host: str
+
+    @property
+    def is_unix(self) -> bool:
+        """Tell whether this names a socket in the file system."""
+        return self.scheme in ("unix", "unixs")
+
+    @property
+    def is_secure(self) -> bool:
+        """Tell whether the scheme asks for TLS."""
+        return self.scheme in ("https", "unixs")
+
+    def host_port(self) -> tuple[str, str]:
+        """Return host and port; raises UrlError as Go's net.SplitHostPort does."""
+        return split_host_port(self.host)
+
+
+def split_host_port(address: str) -> tuple[str, str]:
+    """Return the two parts of "host:port" or "[host]:port"; the error texts are those of Go's net package."""
+    colon = address.rfind(":")
+    if colon < 0:
+        raise UrlError(f"address {address}: missing port in address")
+    if address[:1] == "[":
+        end = address.find("]")
+        if end < 0:
+            raise UrlError(f"address {address}: missing ']' in address")
+        if end + 1 == len(address):
+            raise UrlError(f"address {address}: missing port in address")
+        if end + 1 != colon:
+            text = "too many colons in address" if address[end + 1] == ":" else "missing port in address"
+            raise UrlError(f"address {address}: {text}")
+        return address[1:end], address[colon + 1 :]
+    host = address[:colon]
+    if ":" in host:
+        raise UrlError(f"address {address}: too many colons in address")
+    return host, address[colon + 1 :]
+
+
+def _host_trouble(host: str) -> str:
+    """Return what Go says of "user@host:port" in a URL, "" when nothing is wrong with it."""
+    user, _, host = host.rpartition("@")
+    if not _USER.fullmatch(user):
+        return "net/url: invalid userinfo"
+    if host[:1] == "[" and "]" not in host:
+        return "missing ']' in host"
+    port = host.rpartition(":")[2] if ":" in host.rpartition("]")[2] else ""
+    if port and not (port.isascii() and port.isdigit()):
+        return f"invalid port {quote(':' + port)} after host"
+    address, _, zone = host.partition("%25") if host[:1] == "[" else (host, "", "")
+    rest = _ESCAPED.sub("", address) + zone
+    wrong = _NOT_IN_HOST.search(rest)
+    if wrong is None:
+        return ""
+    if wrong[0] == "%":
+        return f"invalid URL escape {quote(rest[wrong.start() : wrong.start() + 3])}"
+    return f"invalid character {quote(wrong[0])} in host name"
+
+
+def parse_url(text: str) -> Url:
+    """Return the URL; raises UrlError with etcd's text."""
+    text = text.strip()
+    quoted = quote(text)
+    if any(ord(char) < 32 or ord(char) == 127 for char in text):
+        raise UrlError(f"parse {quoted}: net/url: invalid control character in URL")
+    scheme = ""
+    rest = text.partition("#")[0]
+    match = _SCHEME.match(text)
+    if match:
+        scheme = match.group()[:-1].lower()
+        rest = rest[match.end() :]
+    elif text.startswith(":"):
+        raise UrlError(f"parse {quoted}: missing protocol scheme")
+    elif ":" in text.partition("/")[0]:
+        raise UrlError(f"parse {quoted}: first path segment in URL cannot contain colon")
+    if scheme not in ("http", "https", "unix", "unixs"):
+        raise UrlError(f"URL scheme must be http, https, unix, or unixs: {text}")
+    rest = rest.partition("?")[0]
+    host = path = ""
+    if rest.startswith("//"):
+        host, slash, path = rest[2:].partition("/")
+        path = slash + path
+        trouble = _host_trouble(host)
+        if trouble:
+            raise UrlError(f"parse {quoted}: {trouble}")
+        host = host.rpartition("@")[2]
+    else:
+        path = rest
+    if scheme in ("unix", "unixs"):
+        return Url(text, scheme, host + path)
+    try:
+        split_host_port(host)
+    except UrlError:
+        raise UrlError(f'URL address does not have the form "host:port": {text}') from None
+    if path:
+        raise UrlError(f"URL must not contain a path: {text}")
+    return Url(f"{scheme}://{host}", scheme, host)
+
+
+def parse_urls(texts: Sequence[str]) -> list[Url]:
+    """Return the URLs sorted by their text."""
+    return sorted((parse_url(text) for text in texts), key=lambda url: url.text)
+
+
+def unique_urls(texts: Sequence[str]) -> list[Url]:
+    """Return the distinct URLs sorted by their text."""
+    return list(dict.fromkeys(parse_urls(texts)))
+
+
+def check_bind(urls: Sequence[Url]) -> None:
+    """Refuse URLs to listen on that carry a name instead of an address."""
+    for url in urls:
+        if url.is_unix:
+            continue
+        host, _ = url.host_port()
+        if host == "localhost":
+            continue
+        try:
+            ipaddress.ip_address(host.partition("%")[0])
+        except ValueError:
+            raise UrlError(f"expected IP in URL for binding ({url.text})") from None
+
+
+def check_advertised(urls: Sequence[Url]) -> None:
+    """Refuse URLs to advertise without a host; sockets of the machine have none."""
+    for url in urls:
+        if url.is_unix:
+            continue
+        host, _ = url.host_port()
+        if not host:
+            raise UrlError(f"unexpected empty host ({url.text})")

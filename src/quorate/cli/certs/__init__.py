@@ -1,0 +1,8 @@
+"""The `quorate-certs` command. It starts in `command`."""
+
+
+def main() -> int:
+    """Run the command. The import is late so that other commands can use this package's modules without loading it."""
+    from quorate.cli.certs import command
+
+    return command.main()

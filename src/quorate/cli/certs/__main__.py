@@ -1,0 +1,5 @@
+"""`python -m quorate.cli.certs`."""
+
+from quorate.cli.certs import main
+
+raise SystemExit(main())

@@ -1,0 +1,396 @@
+"""`quorate-certs`: certificate authorities, and the certificates of all members.
+
+    quorate-certs etcd1=192.0.2.1 etcd2=192.0.2.2 etcd3=192.0.2.3
+
+Each word is a member: its name, and other names and addresses by which it is reached. Below `--dir` (pki) it gets a
+folder of its name, with its keys, its certificates, those of the authorities, and a client's pair for etcdctl. The
+authorities' keys stay in the folder `ca`. Those that are there sign again; everything else is made anew, so that the
+same command renews. A renewal keeps the member's names and addresses unless the word has `=`, and the client's common
+name unless `--client-cn` is given; whatever it drops is reported. Keys have mode 0600.
+
+Without a member word, the files of one member (`--name`, `--hosts`) and the authority's key go directly into `--dir`,
+which then defaults to the current directory, with the layout cfssl. Layouts:
+
+    separate  ca.pem, server.pem server-key.pem, client.pem client-key.pem, peer-ca.pem, peer.pem peer-key.pem
+    cfssl     the same with one authority for all, as etcd's notes make them with cfssl
+    kubeadm   ca.crt, server.crt server.key, peer.crt peer.key, healthcheck-client.crt healthcheck-client.key
+
+Who has a certificate that the peer port trusts can do anything, whatever users there are. Where one authority signs for
+members and clients, --peer-cert-allowed-cn or --peer-cert-allowed-hostname must tell them apart.
+
+As in cfssl's profiles of those notes, server and peer may act as either side of a connection, the client only as a
+client.
+"""
+
+from __future__ import annotations
+
+import argparse
+import datetime
+import ipaddress
+import os
+import re
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from quorate.cli.framework.terminal import columns
+from quorate.tls.pem import readable_certificates
+
+PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
+
+_CURVES: Final[dict[str, type[ec.EllipticCurve]]] = {"256": ec.SECP256R1, "384": ec.SECP384R1, "521": ec.SECP521R1}
+_SKEW: Final = datetime.timedelta(minutes=5)  # for machines whose clocks are behind, as in cfssl
+_AUTHORITY_LIFE: Final = datetime.timedelta(days=3650)
+_LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
+_CLIENT_CN: Final = "client"
+
+
+@dataclass(frozen=True)
+class Layout:
+    """Where certificates and keys go: `{}` stands for what they are for."""
+
+    cert: str
+    key: str
+    client: str
+    client_organization: str
+    peer_authority: str
+
+
+LAYOUTS: Final = {
+    "separate": Layout("{}.pem", "{}-key.pem", "client", "", "peer-ca"),
+    "cfssl": Layout("{}.pem", "{}-key.pem", "client", "", "ca"),
+    "kubeadm": Layout("{}.crt", "{}.key", "healthcheck-client", "system:masters", "ca"),
+}
+
+
+class CertsError(Exception):
+    """What was asked for cannot be done."""
+
+
+@dataclass(frozen=True)
+class Authority:
+    """A certificate authority."""
+
+    cert: x509.Certificate
+    key: PrivateKey
+
+
+@dataclass(frozen=True)
+class Made:
+    """What the command has made or kept: an authority, or a member's folder."""
+
+    what: str
+    path: Path
+    cert: x509.Certificate
+    changes: Sequence[str] = ()
+    """What the earlier certificates had and the renewed ones lack."""
+
+
+@dataclass(frozen=True)
+class Request:
+    """What a member's certificates are to say."""
+
+    name: str
+    folder: Path
+    hosts: Mapping[str, Sequence[x509.GeneralName]]
+    """The subject alternative names of the certificates "server" and "peer"."""
+
+    client_cn: str
+
+
+def main() -> int:
+    try:
+        wanted = parse(sys.argv[1:])
+        print(told(wanted, make(wanted)), end="")
+    except (CertsError, OSError, ValueError) as error:
+        print(f"Error: {error}", file=sys.stderr)
+        return 1
+    return 0
+
+
+def parse(words: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="quorate-certs",
+        description="Make certificate authorities and the certificates of a cluster's members, or renew them.",
+        epilog="example: quorate-certs etcd1=192.0.2.1 etcd2=192.0.2.2 etcd3=192.0.2.3",
+    )
+    parser.add_argument(
+        "members",
+        nargs="*",
+        metavar="NAME[=HOST,...]",
+        help="a member, and its further names and addresses; NAME alone keeps those of its earlier certificates",
+    )
+    parser.add_argument("--dir", help="where the folders go: ca, and one for each member (default: pki)")
+    parser.add_argument(
+        "--layout", choices=sorted(LAYOUTS), help="file names and authorities (default: the earlier one, or separate)"
+    )
+    parser.add_argument(
+        "--client-cn", help="common name (user) of the client's certificate (default: the earlier one, or client)"
+    )
+    parser.add_argument("--ca-cn", default="etcd", help="common name of a new authority (default: etcd)")
+    parser.add_argument("--key-type", default="ecdsa:256", help="ecdsa:256, ecdsa:384, ecdsa:521, rsa:2048, rsa:4096")
+    parser.add_argument(
+        "--expiry", default="43800h", help="how long certificates are valid, in hours (default: 43800h)"
+    )
+    single = parser.add_argument_group(
+        "one member, without NAME",
+        "All files, including the authority's key, go directly into --dir (default: .) with --layout (default: cfssl).",
+    )
+    single.add_argument("--name", help="common name of the server and peer certificates (default: etcd)")
+    single.add_argument("--hosts", help=f"names and addresses of the member (default: {','.join(_LOOPBACK)})")
+    wanted = parser.parse_args(words)
+    single_given = wanted.name is not None or wanted.hosts is not None
+    if wanted.members and single_given:
+        parser.error("--name and --hosts cannot be combined with NAME: write NAME=HOST,...")
+    if not wanted.members and not single_given and (Path(wanted.dir or "pki") / "ca").is_dir():
+        parser.error(f"name the members to add or renew in {wanted.dir or 'pki'}")
+    wanted.dir = wanted.dir or ("pki" if wanted.members else ".")
+    wanted.layout = wanted.layout or _layout_of(Path(wanted.dir), bool(wanted.members))
+    return wanted
+
+
+def _layout_of(home: Path, with_members: bool) -> str:
+    """Return the layout of an earlier run, so that a renewal uses the same CAs and files. Raises CertsError."""
+    found = [
+        name
+        for name, layout in LAYOUTS.items()
+        if (home / ("ca" if with_members else "") / layout.key.format(layout.peer_authority)).exists()
+        and (with_members or (home / layout.cert.format(layout.client)).exists())
+    ]
+    if "kubeadm" in found and len(found) > 1:
+        raise CertsError(f"{home} holds CAs of the layouts {found[0]} and kubeadm: choose one with --layout")
+    return found[0] if found else "separate" if with_members else "cfssl"
+
+
+def make(wanted: argparse.Namespace) -> list[Made]:
+    """Write the files; raises CertsError, OSError, ValueError."""
+    hours = re.fullmatch(r"([1-9][0-9]{0,6})h", wanted.expiry)
+    if hours is None:
+        raise CertsError(f"--expiry {wanted.expiry!r} is no number of hours, such as 43800h")
+    life = datetime.timedelta(hours=int(hours[1]))
+    home, layout = Path(wanted.dir), LAYOUTS[wanted.layout]
+    if wanted.members:
+        requests = [_request(word, home, layout, wanted.client_cn) for word in wanted.members]
+        pki, authority_life = Pki(home / "ca", layout, wanted.key_type), _AUTHORITY_LIFE
+    else:
+        requests = [_single_request(wanted)]
+        pki, authority_life = Pki(home, layout, wanted.key_type), max(life, _AUTHORITY_LIFE)
+        home.mkdir(mode=0o755, parents=True, exist_ok=True)
+    purposes = dict.fromkeys(("ca", layout.peer_authority))
+    made = [pki.authority(purpose, wanted.ca_cn, authority_life) for purpose in purposes]
+    end = datetime.datetime.now(datetime.UTC) + life
+    return made + [pki.member(request, end) for request in {each.name: each for each in requests}.values()]
+
+
+def told(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
+    """Return what the command says: what there is now, until when, and what to do with it."""
+    rows = [(each.what, str(each.path), f"until {each.cert.not_valid_after_utc:%Y-%m-%d}") for each in made]
+    changes = "".join(f"Warning: {change}\n" for each in made for change in each.changes)
+    if not wanted.members:
+        return columns(rows, "<<<") + changes
+    place = "/etc/kubernetes/pki/etcd" if wanted.layout == "kubeadm" else "/etc/etcd/ssl"
+    return (
+        columns(rows, "<<<")
+        + (changes and f"\n{changes}")
+        + f"""
+Copy each member's folder to its machine, as {place}, where only the user that etcd runs as may read the keys.
+Keep {Path(wanted.dir) / "ca"} to yourself: with its keys anybody can make certificates that all members trust.
+To renew, run the same command and copy the folders again: running members take the new files for new connections.
+"""
+    )
+
+
+def _request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Request:
+    """Read NAME[=HOST,...], and take what is not given from the member's earlier certificates."""
+    name, replace, others = word.partition("=")
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", name) or name == "ca":
+        raise CertsError(f"{word!r} does not begin with a member's name, such as etcd1")
+    folder = home / name
+    given = [_host(each) for each in (name, *filter(None, others.split(",")), *_LOOPBACK)]
+    hosts: dict[str, list[x509.GeneralName]] = {}
+    for purpose in ("server", "peer"):
+        _, earlier = _earlier_names(folder / layout.cert.format(purpose))
+        hosts[purpose] = list(dict.fromkeys(given if replace else [*earlier, *given]))
+    if client_cn is None:
+        client_cn = _earlier_names(folder / layout.cert.format(layout.client))[0] or _CLIENT_CN
+    return Request(name, folder, hosts, client_cn)
+
+
+def _single_request(wanted: argparse.Namespace) -> Request:
+    """Read --name and --hosts. Nothing is taken from earlier certificates, which may be another member's."""
+    hosts = [_host(each) for each in (_LOOPBACK if wanted.hosts is None else wanted.hosts.split(",")) if each]
+    if not hosts:
+        raise CertsError("--hosts is empty: clients could not verify the member")
+    names = {"server": hosts, "peer": hosts}
+    return Request(wanted.name or "etcd", Path(wanted.dir), names, wanted.client_cn or _CLIENT_CN)
+
+
+def _changes(request: Request, layout: Layout) -> list[str]:
+    """Return what the earlier certificates in the request's folder have, and the new ones will lack."""
+    name, folder = request.name, request.folder
+    dropped = []
+    for purpose, hosts in request.hosts.items():
+        _, earlier = _earlier_names(folder / layout.cert.format(purpose))
+        dropped += [str(each.value) for each in earlier if each not in hosts]
+    changes = [f"{name} is no longer valid for {', '.join(dict.fromkeys(dropped))}"] if dropped else []
+    earlier_cn, _ = _earlier_names(folder / layout.cert.format(layout.client))
+    if earlier_cn and earlier_cn != request.client_cn:
+        changes.append(f"the client certificate of {name} is now for user {request.client_cn!r}, not {earlier_cn!r}")
+    return changes
+
+
+def _earlier_names(path: Path) -> tuple[str, list[x509.GeneralName]]:
+    """Return the common name and the subject alternative names of a certificate; both are empty if there is none."""
+    if not path.exists():
+        return "", []
+    try:
+        cert = x509.load_pem_x509_certificate(path.read_bytes())
+        names = [each.value for each in cert.extensions if isinstance(each.value, x509.SubjectAlternativeName)]
+    except ValueError:
+        raise CertsError(f"{path} is not a valid certificate: remove it, and give the member's names again") from None
+    common_names = cert.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    return str(common_names[-1].value) if common_names else "", list(names[0]) if names else []
+
+
+class Pki:
+    """The authorities in a folder, and the certificates that they sign."""
+
+    def __init__(self, folder: Path, layout: Layout, key_type: str) -> None:
+        self.folder = folder
+        self.layout = layout
+        self.key_type = key_type
+        self.authorities: dict[str, Authority] = {}
+
+    def authority(self, purpose: str, ca_cn: str, life: datetime.timedelta) -> Made:
+        """Find an authority, or make it if it is absent."""
+        folder = self.folder
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        common_name, what = (ca_cn, "authority") if purpose == "ca" else (f"{ca_cn} peers", "authority for peers")
+        path = folder / self.layout.cert.format(purpose)
+        now = datetime.datetime.now(datetime.UTC)
+        found = self._load(path, folder / self.layout.key.format(purpose))
+        if found is not None and found.cert.not_valid_after_utc <= now:
+            raise CertsError(f"the authority {path} has expired")
+        if found is None:
+            key = new_key(self.key_type)
+            name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+            builder = _builder(name, name, key, now + life, is_authority=True)
+            self.authorities[purpose] = Authority(builder.sign(key, hashes.SHA256()), key)
+            self._write(folder, purpose, self.authorities[purpose].cert, key)
+        else:
+            self.authorities[purpose] = found
+        return Made(f"{what}, {'kept' if found else 'new'}", path, self.authorities[purpose].cert)
+
+    def _load(self, cert_path: Path, key_path: Path) -> Authority | None:
+        if cert_path.exists() != key_path.exists():
+            missing = key_path if cert_path.exists() else cert_path
+            raise CertsError(f"the authority in {missing.parent} is not complete: {missing.name} is missing")
+        if not cert_path.exists():
+            return None
+        key = serialization.load_pem_private_key(key_path.read_bytes(), None)
+        if not isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
+            raise CertsError(f"{key_path}: only RSA and elliptic curve keys can sign here")
+        return Authority(x509.load_pem_x509_certificate(cert_path.read_bytes()), key)
+
+    def member(self, request: Request, end: datetime.datetime) -> Made:
+        """Write a member's folder; what is returned has the certificate that ends first."""
+        name, folder, layout = request.name, request.folder, self.layout
+        new = not (folder / layout.cert.format("server")).exists()
+        changes = _changes(request, layout)
+        folder.mkdir(mode=0o755, parents=True, exist_ok=True)
+        if folder != self.folder:
+            for purpose, authority in self.authorities.items():
+                trusted = folder / layout.cert.format(purpose)  # during a rotation it holds further CAs, which stay
+                known = readable_certificates(trusted.read_bytes()) if trusted.exists() else []
+                if authority.cert.public_bytes(serialization.Encoding.DER) not in [each.raw for each in known]:
+                    self._write(folder, purpose, authority.cert, None)
+        certs = []
+        for purpose, signer, common_name, names in (
+            ("server", "ca", name, request.hosts["server"]),
+            ("peer", layout.peer_authority, name, request.hosts["peer"]),
+            (layout.client, "ca", request.client_cn, []),
+        ):
+            key = new_key(self.key_type)
+            subject = [x509.NameAttribute(NameOID.COMMON_NAME, common_name)]
+            if purpose == layout.client and layout.client_organization:
+                subject.append(x509.NameAttribute(NameOID.ORGANIZATION_NAME, layout.client_organization))
+            certs.append(_issue(self.authorities[signer], key, x509.Name(subject), names, end))
+            self._write(folder, purpose, certs[-1], key)
+        what = f"{name}, {'new' if new else 'renewed'}"
+        return Made(what, folder, min(certs, key=lambda cert: cert.not_valid_after_utc), changes)
+
+    def _write(self, folder: Path, purpose: str, cert: x509.Certificate, key: PrivateKey | None) -> None:
+        files = [(self.layout.cert.format(purpose), cert.public_bytes(serialization.Encoding.PEM), 0o644)]
+        if key is not None:
+            form = serialization.PrivateFormat.TraditionalOpenSSL
+            secret = key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption())
+            files.insert(0, (self.layout.key.format(purpose), secret, 0o600))
+        for name, data, mode in files:
+            # Renamed into place: a member that reads certificates at each handshake never finds half of one.
+            path = folder / f".{name}.new"
+            path.unlink(missing_ok=True)
+            with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
+                file.write(data)
+            path.replace(folder / name)
+
+
+def new_key(kind: str) -> PrivateKey:
+    """Return a new private key of a kind as in `ecdsa:256`; raises CertsError."""
+    algorithm, _, size = kind.partition(":")
+    if algorithm == "ecdsa" and size in _CURVES:
+        return ec.generate_private_key(_CURVES[size]())
+    if algorithm == "rsa" and size in ("2048", "3072", "4096"):
+        return rsa.generate_private_key(public_exponent=65537, key_size=int(size))
+    raise CertsError(f"--key-type {kind!r} is not known")
+
+
+def _issue(
+    authority: Authority, key: PrivateKey, subject: x509.Name, hosts: Sequence[x509.GeneralName], end: datetime.datetime
+) -> x509.Certificate:
+    """Return a certificate for the names and addresses of a member, or for a client, which has none."""
+    # What outlives its authority is worth nothing from then on.
+    builder = _builder(subject, authority.cert.subject, key, min(end, authority.cert.not_valid_after_utc))
+    usages = [ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []
+    builder = builder.add_extension(x509.ExtendedKeyUsage([*usages, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
+    signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.key.public_key())
+    builder = builder.add_extension(signer, critical=False)
+    if hosts:
+        builder = builder.add_extension(x509.SubjectAlternativeName(hosts), critical=False)
+    return builder.sign(authority.key, hashes.SHA256())
+
+
+def _builder(
+    subject: x509.Name, issuer: x509.Name, key: PrivateKey, end: datetime.datetime, is_authority: bool = False
+) -> x509.CertificateBuilder:
+    begin = datetime.datetime.now(datetime.UTC) - _SKEW
+    usage = x509.KeyUsage(
+        digital_signature=True,
+        content_commitment=False,
+        key_encipherment=not is_authority,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=is_authority,
+        crl_sign=is_authority,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        x509.CertificateBuilder(issuer, subject, key.public_key(), x509.random_serial_number(), begin, end)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
+        .add_extension(usage, critical=True)
+    )
+
+
+def _host(name: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(name))
+    except ValueError:
+        return x509.DNSName(name)

@@ -1,0 +1,5 @@
+"""`python -m quorate.cli.etcd`."""
+
+from quorate.cli.etcd import main
+
+main()

@@ -1,0 +1,55 @@
+"""Which discovery service the settings ask for, if any."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from quorate.cli.etcd.values import SettingError, Values
+from quorate.cli.framework.flags import half_pair
+from quorate.client.target import TlsOptions, parse_targets
+from quorate.server.boot.join import Registry
+
+
+def chosen_registry(values: Values) -> Registry | None:
+    """Return the registry of --discovery or --discovery-endpoints; SettingError for what cannot be."""
+    if values.text("discovery"):
+        from quorate.cli.etcd.discovery.v2 import V2Registry
+
+        return V2Registry(values.text("discovery"), values.text("discovery-proxy"))
+    endpoints = [endpoint.strip() for endpoint in values.strings("discovery-endpoints")]
+    if not endpoints:
+        return None
+    from quorate.cli.etcd.discovery.v3 import V3Registry
+    from quorate.client.blocking import BlockingClient
+
+    tls = _tls(values)
+    try:
+        parse_targets(endpoints, tls is not None)
+    except ValueError as error:
+        raise SettingError(f"--discovery-endpoints: {error}") from None
+    user, password = values.text("discovery-user"), values.text("discovery-password")
+    if not password:
+        user, _, password = user.partition(":")
+    connect = partial(
+        BlockingClient,
+        endpoints,
+        tls=tls,
+        user=user,
+        password=password,
+        timeout_s=values.seconds("discovery-request-timeout"),
+        connect_timeout_s=values.seconds("discovery-dial-timeout"),
+        keepalive_s=values.seconds("discovery-keepalive-time"),
+        keepalive_timeout_s=values.seconds("discovery-keepalive-timeout"),
+    )
+    return V3Registry(values.text("discovery-token"), endpoints, connect)
+
+
+def _tls(values: Values) -> TlsOptions | None:
+    """Return TLS options when files, or --discovery-insecure-transport=false, ask for TLS."""
+    cert, key, ca = (values.text(f"discovery-{name}") for name in ("cert", "key", "cacert"))
+    skip = values.on("discovery-insecure-skip-tls-verify")
+    if problem := half_pair(cert, key):
+        raise SettingError(problem)
+    if not (cert or ca or skip) and values.on("discovery-insecure-transport"):
+        return None
+    return TlsOptions(ca, cert, key, skip)

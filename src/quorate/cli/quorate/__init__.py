@@ -1,0 +1,1 @@
+"""The commands that Quorate adds to etcd's."""

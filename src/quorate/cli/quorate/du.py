@@ -1,0 +1,83 @@
+"""du: what fills a cluster, by the levels of its keys' names."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+from quorate.base.gotext import encode
+from quorate.base.units import human_bytes
+from quorate.cli.etcdctl.access import ask, simple_or_json
+from quorate.cli.etcdctl.context import Context
+from quorate.cli.etcdctl.printers.simple import hexed
+from quorate.cli.framework.program import bad_args
+from quorate.cli.framework.terminal import Bar, clean, columns
+from quorate.ops.keys.space import Level, Usage, measure
+
+
+def run(context: Context) -> None:
+    """Show what the keys with a prefix take."""
+    if len(context.args) > 1:
+        raise bad_args("du command accepts at most one argument, the prefix")
+    depth = context.number("depth")
+    if depth < 1:
+        raise bad_args("--depth must be at least 1")
+    as_program = simple_or_json(context)
+    usage = Usage(encode(context.args[0]) if context.args else b"")
+    progress = _Progress(usage)
+    try:
+        ask(context, lambda client: measure(client, usage, depth, advance=progress.show))
+    finally:
+        progress.end()
+    levels = list(usage.rows(depth))
+    context.print(as_json(usage, levels) if as_program else as_text(usage, levels, context.on("hex")))
+
+
+class _Progress:
+    """A bar on a terminal, where more than a page is to be read."""
+
+    def __init__(self, usage: Usage) -> None:
+        self._usage = usage
+        self._bar: Bar | None = None
+
+    def show(self) -> None:
+        usage = self._usage
+        if self._bar is None and usage.top.keys < usage.expected:
+            self._bar = Bar(usage.expected, sys.stderr).start()
+        if self._bar is not None:
+            self._bar.show(usage.top.keys)
+
+    def end(self) -> None:
+        if self._bar is not None:
+            self._bar.finish()
+
+
+def as_text(usage: Usage, levels: list[Level], hexadecimal: bool = False) -> str:
+    """Return a table: size, history where it is known, share of all, keys, the largest value, and where."""
+    top = usage.top
+    rows = [("SIZE", "HISTORY", "SHARE", "KEYS", "LARGEST", "PREFIX")]
+    for level in [*levels, *([top] if levels != [top] else [])]:
+        share = f"{100 * level.whole / top.whole if top.whole else 0:.0f}%"
+        name = (hexed(level.name) if hexadecimal else level.name).decode(errors="backslashreplace")
+        name = "(all)" if level is top else clean(name)
+        sizes = human_bytes(level.size), human_bytes(level.history)
+        rows.append((*sizes, share, str(level.keys), human_bytes(level.largest), name))
+    if usage.has_history:
+        return columns(rows, ">>>>><")
+    text = columns([(row[0], *row[2:]) for row in rows], ">>>><")
+    if usage.in_use:
+        other = human_bytes(max(usage.in_use - top.size, 0))
+        text += f"history, and what the file itself needs: {other} (in use: {human_bytes(usage.in_use)})\n"
+    return text
+
+
+def as_json(usage: Usage, levels: list[Level]) -> str:
+    """Return the same for programs, in bytes."""
+
+    def told(level: Level) -> dict[str, str | int]:
+        name = level.name.decode(errors="backslashreplace")
+        history = {"history": level.history} if usage.has_history else {}
+        return {"prefix": name, "keys": level.keys, "bytes": level.size, **history, "largestValue": level.largest}
+
+    in_use = {"inUse": usage.in_use} if usage.in_use else {}
+    return json.dumps({**told(usage.top), **in_use, "levels": [told(level) for level in levels]}) + "\n"

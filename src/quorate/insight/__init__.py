@@ -1,1 +1,0 @@
-"""What a cluster's data and state mean to people; for the commands, with any etcd."""

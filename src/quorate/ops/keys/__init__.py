@@ -1,0 +1,1 @@
+"""Inspection of the keyspace: history, space usage, revision times and Kubernetes objects."""

@@ -1,0 +1,255 @@
+"""Kubernetes objects as the API server stores them, read back to what `kubectl get -o json` shows.
+
+    b"k8s\\0" + Unknown{1: TypeMeta{1: apiVersion, 2: kind}, 2: the object's own message}
+
+How its fields are called, and which of them JSON leaves out, tells a table that tools/gen_kubernetes.py makes of the Go
+sources. It has the place of each kind's message, and for each message its fields:
+
+    [number, name in JSON, type and marks, place of the field's message]
+
+Types are s string, i integer, b bool, f double, y bytes, m message, l list of strings, and those with a JSON form of
+their own: t Time, u MicroTime, q Quantity, o IntOrString, r raw JSON, and of OpenAPI schemas B, A, S: a schema or a
+bool, a list of schemas, a list of strings. Marks are [ repeated, { map by string, * pointer, ? omitempty, 0 omitzero.
+
+A field without a name is embedded: its own fields stand beside the others.
+"""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import json
+import re
+import struct
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from functools import cache
+from importlib.resources import files
+from typing import Any, Final
+
+from quorate.base.protowire import FieldScanner, signed
+
+PROTOBUF: Final = b"k8s\0"
+ENCRYPTED: Final = b"k8s:enc:"
+JSON_SPACES: Final = " \t\r\n"
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+# An escape in JSON; without a group it is half of a letter that takes two.
+_ESCAPE: Final = re.compile(
+    r"(\\[^u]|\\u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2}))|\\u(?i:d[89a-f][0-9a-f]{2})", re.S
+)
+_Raw = bytes | int
+
+NODES_MAX: Final = 100_000
+"""Of what is shown in lines. A few bytes may stand for an object whose absent fields are all shown."""
+
+TOO_MANY: Final = f"more than {NODES_MAX:,} parts"
+
+
+class UnreadableError(Exception):
+    """A value that cannot be shown as what it is; the text says why."""
+
+
+def read_value(value: bytes) -> Any:
+    """Return what a stored value holds, as JSON has it: a Kubernetes object, a JSON object or list, text, or bytes.
+
+    Raises UnreadableError for an encrypted, damaged or vast object, and for one of a kind that is not known.
+    """
+    if value.startswith(ENCRYPTED):
+        provider, version, key = [*_text(value[len(ENCRYPTED) : 200]).split(":"), "", "", ""][:3]
+        raise UnreadableError(f"encrypted by the API server: provider {provider} {version}, key {key}")
+    if value.startswith(PROTOBUF):
+        try:
+            return _Reader().envelope(value[len(PROTOBUF) :])
+        except (ValueError, RecursionError, struct.error) as error:
+            raise UnreadableError(f"a damaged Kubernetes object: {error}") from None
+    text = text_or_bytes(value)
+    if isinstance(text, str) and text.lstrip(JSON_SPACES)[:1] in ("{", "["):
+        try:
+            return read_json(text)
+        except ValueError:
+            return text
+        except RecursionError:
+            raise UnreadableError("JSON that is nested too deeply") from None
+    return text
+
+
+def text_or_bytes(value: bytes) -> str | bytes:
+    """Return the text that a value is; if it is none, the value."""
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return value
+
+
+def read_json(text: str, fields: Callable[[list[tuple[str, Any]]], Any] | None = None) -> Any:
+    """Return what JSON holds, halves of letters replaced as Go does it. Raises ValueError, RecursionError.
+
+    `fields` makes something of the names and values of each object.
+    """
+    return json.loads(_ESCAPE.sub(lambda escape: escape[1] or "\\ufffd", text), object_pairs_hook=fields)
+
+
+def final_version(version: str, kind: str) -> str:
+    """Return "GROUP/v1" for an earlier version of a kind that differs in name alone; else the version itself."""
+    kinds = _table()["kinds"]
+    final = f"{version.partition('/')[0]}/v1"
+    place = kinds.get(f"{version}/{kind}")
+    return final if place is not None and place == kinds.get(f"{final}/{kind}") else version
+
+
+@cache
+def _table() -> Any:
+    return json.loads(gzip.decompress(files(__package__).joinpath("kubernetes.json.gz").read_bytes()))
+
+
+def _scan(data: bytes) -> dict[int, list[_Raw]]:
+    """Return a message's fields by number, each with its values in their order."""
+    found: dict[int, list[_Raw]] = {}
+    scanner = FieldScanner(data)
+    while scanner.next():
+        raw = scanner.value if scanner.wire == 0 else data[scanner.start : scanner.end]
+        found.setdefault(scanner.number, []).append(raw)
+    return found
+
+
+def _last(fields: dict[int, list[_Raw]], number: int) -> bytes:
+    """Return the bytes of a field that may be absent."""
+    return _bytes(fields.get(number, [b""])[-1])
+
+
+class _Reader:
+    """Reads one stored object, as long as that has no more than NODES_MAX parts."""
+
+    def __init__(self) -> None:
+        self._messages = _table()["messages"]
+        self._left = NODES_MAX
+
+    def envelope(self, data: bytes) -> Any:
+        """Return an object with its kind."""
+        fields = _scan(data)
+        names = _scan(_last(fields, 1))
+        version, kind = (_text(_last(names, number)) for number in (1, 2))
+        group, slash, short = version.rpartition("/")
+        place = _table()["kinds"].get(f"{group if slash else ''}/{short}/{kind}")
+        if place is None:
+            raise UnreadableError(f"a Kubernetes object of a kind that is not known here: {version} {kind}")
+        return {"apiVersion": version, "kind": kind, **self._message(place, _last(fields, 2))}
+
+    def _message(self, place: int, data: bytes) -> dict[str, Any]:
+        """Return a message as JSON has it, without what Go leaves out."""
+        found = _scan(data)
+        shown: dict[str, Any] = {}
+        for number, name, form, *inner in self._messages[place]:
+            letter, marks = form[0], form[1:]
+            raws = found.get(number, [])
+            if not raws and form == "m?":
+                continue  # structs are always written: whoever has stored this did not know that one
+            value: Any = None
+            if "[" in marks:
+                value = [self._value(letter, raw, inner) for raw in raws] or None
+            elif "{" in marks:
+                value = dict([self._entry(letter, raw, inner) for raw in raws]) or None
+            elif raws or "*" not in marks:
+                value = self._value(letter, raws[-1] if raws else _ABSENT.get(letter, b""), inner)
+            if not name:
+                shown |= value or {}
+            elif not ("?" in marks and _empty(letter, marks, value)) and not ("0" in marks and not any(raws)):
+                shown[name] = value
+        self._left -= 1 + len(shown)
+        if self._left < 0:
+            raise UnreadableError(TOO_MANY)
+        return shown
+
+    def _entry(self, letter: str, raw: _Raw, inner: list[int]) -> tuple[str, Any]:
+        """Return key and value of a map's entry."""
+        fields = _scan(_bytes(raw))
+        value = self._value(letter, fields.get(2, [_ABSENT.get(letter, b"")])[-1], inner)
+        return _text(_last(fields, 1)), value
+
+    def _value(self, letter: str, raw: _Raw, inner: list[int]) -> Any:
+        """Return one value as JSON has it."""
+        if isinstance(raw, int):
+            if letter not in "ib":
+                raise ValueError("a number where there should be none")
+            return bool(raw) if letter == "b" else signed(raw)
+        if letter in "ib":
+            raise ValueError("no number where there should be one")
+        if letter == "m":
+            return self._message(inner[0], raw)
+        if letter in "BAS":
+            return self._schema(letter, raw, inner[0])
+        if letter == "r":
+            return self._raw_json(raw)
+        return _READERS[letter](raw)
+
+    def _schema(self, letter: str, raw: bytes, place: int) -> Any:
+        """Return what is a schema or something else: a bool, a list of schemas, or of strings."""
+        fields = _scan(raw)
+        number = 2 if letter == "B" else 1
+        props = next(inner[0] for _, _, form, *inner in self._messages[place] if form[0] == "m")
+        if letter == "A" and 2 in fields:
+            return [self._message(props, _bytes(each)) for each in fields[2]]
+        if letter == "S" and 2 in fields:
+            return [_text(_bytes(each)) for each in fields[2]]
+        if number in fields:
+            return self._message(props, _last(fields, number))
+        return fields.get(1) == [1] if letter == "B" else None
+
+    def _raw_json(self, raw: bytes) -> Any:
+        data = _last(_scan(raw), 1)
+        if data.startswith(PROTOBUF):
+            return self.envelope(data[len(PROTOBUF) :])
+        return read_json(data.decode()) if data else None
+
+
+def _empty(letter: str, marks: str, value: Any) -> bool:
+    """Tell whether `omitempty` leaves a value out: structs it never does, pointers only where they lead nowhere."""
+    if set(marks) & set("*[{"):
+        return value is None
+    return letter in "sibfyl" and value in (None, "", 0, [])
+
+
+def _bytes(raw: _Raw) -> bytes:
+    if isinstance(raw, int):
+        raise ValueError("a number where there should be none")  # noqa: TRY004 - it is the data that is wrong
+    return raw
+
+
+def _text(raw: bytes) -> str:
+    return raw.decode(errors="replace")
+
+
+def _time(raw: bytes, micro: bool = False) -> str | None:
+    if not raw:
+        return None
+    fields = _scan(raw)
+    seconds, nanos = (fields.get(number, [0])[-1] for number in (1, 2))
+    if not isinstance(seconds, int) or not isinstance(nanos, int):
+        raise ValueError("no time")  # noqa: TRY004
+    try:
+        when = _EPOCH + timedelta(seconds=signed(seconds), microseconds=nanos // 1000)
+    except OverflowError:
+        raise ValueError("a time beyond all years") from None
+    return when.replace(tzinfo=None).isoformat(timespec="microseconds" if micro else "seconds") + "Z"
+
+
+def _int_or_string(raw: bytes) -> int | str:
+    fields = _scan(raw)
+    if fields.get(1, [0])[-1] == 1:
+        return _text(_last(fields, 3))
+    number = fields.get(2, [0])[-1]
+    return signed(number) if isinstance(number, int) else 0
+
+
+_ABSENT: Final[dict[str, _Raw]] = {"i": 0, "b": 0, "f": b"\0" * 8}
+_READERS: Final[dict[str, Callable[[bytes], Any]]] = {
+    "s": _text,
+    "y": lambda raw: base64.b64encode(raw).decode(),
+    "f": lambda raw: struct.unpack("<d", raw)[0],
+    "l": lambda raw: [_text(_bytes(each)) for each in _scan(raw).get(1, [])],
+    "t": _time,
+    "u": lambda raw: _time(raw, micro=True),
+    "q": lambda raw: _text(_last(_scan(raw), 1)) or "0",
+    "o": _int_or_string,
+}

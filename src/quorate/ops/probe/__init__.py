@@ -1,0 +1,1 @@
+"""Collection of status and metrics from the members of a cluster."""

@@ -1,0 +1,1 @@
+"""The server log: `zap` formats lines, `writer` queues them, and `outputs` writes them."""

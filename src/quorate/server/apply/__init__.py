@@ -1,0 +1,1 @@
+"""Applying committed Raft entries to the state machine."""

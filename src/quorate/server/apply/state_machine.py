@@ -1,0 +1,227 @@
+"""The state machine: what one request of the log does to the state, and the response's bytes.
+
+Contract: deterministic. An error that depends on the replicated state is raised as an RpcError, alike on every member,
+and nothing has been changed then; whatever else is raised means that the member can no longer be trusted. The order of
+checks is etcd's (server/etcdserver/apply): CORRUPT alarm, NOSPACE alarm, permissions, then what the state says.
+`info` is whose request it is; whoever calls sets it while authentication is enabled.
+
+The quota is looked at before the write and reported after it: a write that is in the log is executed in any case.
+
+A write that touches more than `part_keys` keys is not over when its method returns: `unfinished` says so, and `resume`
+does the rest in parts. Nothing else may be executed meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from quorate.auth.store import NOBODY, AuthStore
+from quorate.base.protowire import message_field, varint_field
+from quorate.errors import CORRUPT, LEASE_NOT_FOUND, NO_SPACE, RpcError
+from quorate.interfaces import Loop
+from quorate.lease.lessor import Lessor
+from quorate.mvcc.store import Store, WriteTxn
+from quorate.proto import rpc_pb2 as pb
+from quorate.server.kv.permissions import Permissions
+from quorate.server.kv.quota import LEASE_COST, Quota, cost_of_put, cost_of_txn
+from quorate.server.kv.ranges import run_range
+from quorate.server.kv.txn import Execution, put_in
+from quorate.server.kv.writes import LeaseRevocation, RangeDeletion, Write
+from quorate.server.shared.alarm import NONE, Alarms
+from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.encode import MESSAGE_MAX, Headers, put_fields
+from quorate.storage.schema import encode_alarm
+
+WHOLE_BYTES: Final = 1 << 20  # of a response that is put together at once
+
+
+class StateMachine:
+    """The state of the member, as entries change it."""
+
+    on_full: Callable[[], None]
+    """An entry found no room: the NOSPACE alarm is to be raised."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        config: ServerConfig,
+        store: Store,
+        lessor: Lessor,
+        alarms: Alarms,
+        quota: Quota,
+        headers: Headers,
+        auth: AuthStore,
+    ) -> None:
+        self._loop = loop
+        self._store = store
+        self._lessor = lessor
+        self._alarms = alarms
+        self._quota = quota
+        self._headers = headers
+        self._auth = auth
+        self._permissions = Permissions(auth, lessor)
+        self.info = NOBODY
+        self.unfinished: _Unfinished | None = None
+        self.part_keys = config.write_part_keys
+        self._request_max = config.max_request_bytes
+        self._response_max = min(MESSAGE_MAX, max(WHOLE_BYTES, config.budgets().responses.limit))
+
+    def put(self, request: pb.PutRequest) -> bytes:
+        """Execute a put. Raises CORRUPT, NO_SPACE, what auth says, LEASE_NOT_FOUND, KEY_NOT_FOUND."""
+        alarms = self._alarms
+        if alarms.corrupt:
+            raise CORRUPT
+        if alarms.no_space:
+            raise NO_SPACE
+        if self._auth.enabled:
+            _refuse(self._permissions.put_error(self.info, request))
+        lease = request.lease
+        if lease != 0 and not self._lessor.exists(lease):
+            raise LEASE_NOT_FOUND
+        room = self._quota.available(cost_of_put(request))
+        store = self._store
+        if request.ignore_value or request.ignore_lease:
+            txn = store.begin()
+            try:
+                prev = put_in(txn, request)
+            finally:
+                txn.end()
+        else:
+            prev = store.put(request.key, request.value, lease, request.prev_kv)
+        if not room:
+            self.on_full()
+            raise NO_SPACE
+        header = self._headers.header(store.current_rev)
+        return header if prev is None else header + put_fields(prev)
+
+    def delete_range(self, request: pb.DeleteRangeRequest) -> object:
+        """Execute a deletion. Raises CORRUPT and what auth says."""
+        if self._alarms.corrupt:
+            raise CORRUPT
+        if self._auth.enabled:
+            _refuse(self._permissions.delete_error(self.info, request))
+        txn = self._store.begin()
+        deletion = txn.deletion(request.key, request.range_end, request.prev_kv)
+        return self._run(txn, RangeDeletion(deletion, self._response_max), True)
+
+    def range(self, request: pb.RangeRequest) -> bytes:
+        """Read a range. Raises COMPACTED or FUTURE_REV."""
+        answer = run_range(self._store, request)
+        return self._headers.header(answer.rev) + answer.fields
+
+    def txn(self, request: pb.TxnRequest, answer: bool) -> object:
+        """Execute a transaction. Raises CORRUPT, NO_SPACE, COMPACTED, FUTURE_REV, KEY_NOT_FOUND, LEASE_NOT_FOUND."""
+        alarms = self._alarms
+        if alarms.corrupt:
+            raise CORRUPT
+        if alarms.no_space and cost_of_txn(request) > 0:
+            raise NO_SPACE
+        if self._auth.enabled:
+            _refuse(self._permissions.txn_error(self.info, request))
+        room = self._quota.available_for_txn(request, self._request_max)
+        txn = self._store.begin()
+        return self._run(txn, Execution(self._store, self._lessor, txn, request, answer, self._response_max), room)
+
+    def _run(self, txn: WriteTxn, write: Write, room: bool) -> object:
+        """Do a write, or its first part; return the response, which may be `Parts`."""
+        if write.step(self.part_keys):
+            txn.pause()
+            self.unfinished = _Unfinished(txn, write, room)
+            return b""
+        return self._end(txn, write, room)
+
+    def resume(self) -> object:
+        """Do the next part of what is unfinished. Return None, or when it is over the response; raise its error."""
+        unfinished = self.unfinished
+        assert unfinished is not None
+        self.unfinished = None  # if it raises
+        if unfinished.write.step(self.part_keys):
+            unfinished.txn.pause()
+            self.unfinished = unfinished
+            return None
+        return self._end(unfinished.txn, unfinished.write, unfinished.room)
+
+    def _end(self, txn: WriteTxn, write: Write, room: bool) -> object:
+        txn.end()
+        if not room:
+            self.on_full()
+            raise NO_SPACE
+        header, response = self._headers.header(self._store.current_rev), write.response
+        if response.length > WHOLE_BYTES:
+            response.put_first(header)
+            return response
+        return b"".join([header, *response.parts])
+
+    def current_header(self) -> bytes:
+        return self._headers.header(self._store.current_rev)
+
+    def compact(self, request: pb.CompactionRequest, deleted: Callable[[], None] | None) -> bytes:
+        """Compact; `deleted` is called when the old revisions are gone. Raises CORRUPT, COMPACTED, FUTURE_REV."""
+        if self._alarms.corrupt:
+            raise CORRUPT
+        self._store.compact(request.revision, deleted)
+        self._store.counts.ranges += 1  # etcd reads a key for the revision of its answer
+        return self._headers.header(self._store.current_rev)
+
+    def lease_grant(self, request: pb.LeaseGrantRequest) -> bytes:
+        """Grant a lease. Raises CORRUPT, NO_SPACE, LEASE_TTL_TOO_LARGE, LEASE_EXIST."""
+        if self._alarms.corrupt:
+            raise CORRUPT
+        if self._alarms.no_space:
+            raise NO_SPACE
+        room = self._quota.available(LEASE_COST)
+        lease = self._lessor.grant(request.ID, request.TTL, self._loop.monotonic_ns())
+        if not room:
+            self.on_full()
+            raise NO_SPACE
+        header = self._headers.header(self._store.current_rev)
+        return header + varint_field(2, lease.id) + varint_field(3, lease.ttl_s)
+
+    def lease_revoke(self, request: pb.LeaseRevokeRequest) -> object:
+        """Revoke a lease and delete its keys in one revision. Raises CORRUPT, LEASE_NOT_FOUND."""
+        if self._alarms.corrupt:
+            raise CORRUPT
+        if self._auth.enabled:
+            _refuse(self._permissions.lease_error(self.info, request.ID))
+        lease = self._lessor.lookup(request.ID)
+        if lease is None:
+            raise LEASE_NOT_FOUND
+        txn = self._store.begin()
+        return self._run(txn, LeaseRevocation(txn, self._lessor, lease), True)
+
+    def lease_checkpoint(self, request: pb.LeaseCheckpointRequest, persist: bool) -> bytes:
+        """Note what is left of leases, and store it if asked to."""
+        for checkpoint in request.checkpoints:
+            self._lessor.checkpoint(checkpoint.ID, checkpoint.remaining_TTL, persist)
+        return self._headers.header(self._store.current_rev)
+
+    def alarm(self, request: pb.AlarmRequest) -> bytes:
+        """List (0), raise (1) or disarm (2) alarms; anything else changes nothing and lists nothing."""
+        action = int(request.action)
+        alarm = int(request.alarm)
+        found: list[tuple[int, int]] = []
+        if action == 0:
+            found = self._alarms.list(alarm)
+        elif action == 1 and alarm in (1, 2):
+            self._alarms.activate(alarm, request.memberID)
+            found = [(alarm, request.memberID)]
+        elif action == 2 and alarm != NONE and self._alarms.deactivate(alarm, request.memberID):
+            found = [(alarm, request.memberID)]
+        parts = [self._headers.header(self._store.current_rev)]
+        parts += [message_field(2, encode_alarm(member_id, kind)) for kind, member_id in found]
+        return b"".join(parts)
+
+
+class _Unfinished:
+    """A transaction that is done in part; `room`: the quota had some for it."""
+
+    def __init__(self, txn: WriteTxn, write: Write, room: bool) -> None:
+        self.txn = txn
+        self.write = write
+        self.room = room
+
+
+def _refuse(error: RpcError | None) -> None:
+    if error is not None:
+        raise error

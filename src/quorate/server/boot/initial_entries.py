@@ -1,0 +1,81 @@
+"""The log entries with which a cluster begins, and those that make one member a cluster of its own.
+
+A new cluster's log starts, alike on every member, with one configuration change a member (term 1, index 1 to n, sorted
+by id), all of them committed. `--force-new-cluster` appends changes that remove everybody else. A log that ends before
+the database that belongs to it is filled up with empty entries.
+Source: etcd's server/etcdserver/bootstrap.go, raft's bootstrap.go, server/storage/util.go.
+"""
+
+from __future__ import annotations
+
+from quorate.errors import CorruptError
+from quorate.membership.cluster import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_NODE, Cluster
+from quorate.membership.member import Member, member_json, promote_json
+from quorate.raft.codec import decode_conf_change, encode_conf_change
+from quorate.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, ConfChange, Entry, HardState, Snapshot
+
+_LOST_PEER_URL = "http://localhost:2380"
+"""The peer URL of a member whose own record is lost; etcd takes the same."""
+
+
+def first_entries(cluster: Cluster) -> tuple[HardState, list[Entry]]:
+    """Return the state and the entries with which a new cluster of these members begins."""
+    entries = []
+    for index, member in enumerate(cluster.member_list(), 1):
+        data = encode_conf_change(ConfChange(0, ADD_NODE, member.id, member_json(member)))
+        entries.append(Entry(ENTRY_CONF_CHANGE, 1, index, data))
+    return HardState(1, 0, len(entries)), entries
+
+
+def named_members(snapshot: Snapshot | None, entries: list[Entry]) -> dict[int, bool]:
+    """Return the members that a snapshot and the entries behind it name: by id, whether each has a vote."""
+    votes: dict[int, bool] = {}
+    if snapshot is not None:
+        votes |= dict.fromkeys(snapshot.conf_state.learners, False)
+        votes |= dict.fromkeys(snapshot.conf_state.voters, True)
+    for change in _changes(entries):
+        if change.type in (ADD_NODE, ADD_LEARNER_NODE):
+            votes[change.node_id] = change.type == ADD_NODE
+        elif change.type == REMOVE_NODE:
+            votes.pop(change.node_id, None)
+    votes.pop(0, None)
+    return votes
+
+
+def removes(entries: list[Entry], member_id: int) -> bool:
+    """Tell whether any of the entries removes a member."""
+    return any(change.type == REMOVE_NODE and change.node_id == member_id for change in _changes(entries))
+
+
+def _changes(entries: list[Entry]) -> list[ConfChange]:
+    found = []
+    for entry in entries:
+        if entry.type != ENTRY_CONF_CHANGE:
+            continue
+        try:
+            change = decode_conf_change(entry.data or b"")
+        except ValueError as error:
+            raise CorruptError("raft log", -1, f"entry {entry.index}: configuration change: {error}") from error
+        if change.type not in (ADD_NODE, ADD_LEARNER_NODE, REMOVE_NODE, UPDATE_NODE):
+            raise CorruptError("raft log", -1, f"entry {entry.index}: unknown ConfChange type {change.type}")
+        found.append(change)
+    return found
+
+
+def filling_entries(last: int, index: int, term: int) -> list[Entry]:
+    """Return empty entries behind `last` up to `index`."""
+    return [Entry(ENTRY_NORMAL, term, number, None) for number in range(last + 1, index + 1)]
+
+
+def isolating_entries(votes: dict[int, bool], local_id: int, term: int, index: int) -> list[Entry]:
+    """Return the changes, behind `index`, after which `local_id` is the only one of the `named_members`, and votes."""
+    changes = []
+    if not votes.get(local_id):
+        # First of all, for raft must never be without a voter.
+        context = promote_json(local_id) if local_id in votes else member_json(Member(local_id, [_LOST_PEER_URL]))
+        changes.append(ConfChange(0, ADD_NODE, local_id, context))
+    changes += [ConfChange(0, REMOVE_NODE, member_id) for member_id in sorted(votes) if member_id != local_id]
+    return [
+        Entry(ENTRY_CONF_CHANGE, term, index + 1 + place, encode_conf_change(change))
+        for place, change in enumerate(changes)
+    ]

@@ -1,0 +1,71 @@
+"""Whether two lists of peer URLs mean the same places: equal texts, or equal once their hosts are addresses.
+
+Hosts named "localhost" and unix sockets stay as they are written. Source: etcd's pkg/netutil/netutil.go
+(URLStringsEqual), whose texts the reasons are.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Callable, Sequence
+
+from quorate.base.gotext import quote, quote_all
+
+Resolve = Callable[[str], str]
+"""Gives "address:port" for "host:port", and raises ResolveError."""
+
+
+class ResolveError(Exception):
+    """A host has no address."""
+
+
+def no_address(host_port: str) -> str:
+    """Return addresses as they are, and know no names."""
+    host = host_port.rpartition(":")[0].strip("[]")
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        raise ResolveError(f"lookup {host}: no such host") from None
+    return host_port
+
+
+def difference(first: Sequence[str], second: Sequence[str], resolve: Resolve) -> str:
+    """Return why two lists of URLs are not the same, in etcd's words; empty when they are."""
+    a, b = sorted(first), sorted(second)
+    if len(a) != len(b):
+        return f"len({quote_all(first)}) != len({quote_all(second)})"
+    if sorted(_normalized(url) for url in a) == sorted(_normalized(url) for url in b):
+        return ""
+    try:
+        a, b = (sorted(_normalized(_resolved(url, resolve)) for url in urls) for urls in (a, b))
+    except ResolveError as error:
+        return str(error)
+    for one, other in zip(a, b, strict=True):
+        if one != other:
+            return f"resolved urls: {quote(one)} != {quote(other)}"
+    return ""
+
+
+def _normalized(url: str) -> str:
+    """Return a URL with its IP address and port in canonical form. An IPv4-mapped address becomes IPv4."""
+    scheme, _, place = url.partition("://")
+    host, _, port = place.rpartition(":")
+    if scheme in ("unix", "unixs"):
+        return url
+    try:
+        address = ipaddress.ip_address(host.strip("[]"))
+    except ValueError:
+        return url
+    if isinstance(address, ipaddress.IPv6Address):
+        host = f"[{address}]" if address.ipv4_mapped is None else str(address.ipv4_mapped)
+    return f"{scheme}://{host}:{port.lstrip('0') or '0'}"
+
+
+def _resolved(url: str, resolve: Resolve) -> str:
+    scheme, _, place = url.partition("://")
+    if scheme in ("unix", "unixs") or place.rpartition(":")[0] == "localhost":
+        return url
+    try:
+        return f"{scheme}://{resolve(place)}"
+    except ResolveError as error:
+        raise ResolveError(f"failed to resolve {quote(url)} ({error})") from None

@@ -1,0 +1,1 @@
+"""Cluster-wide services: membership changes, versions and leases."""

@@ -1,0 +1,386 @@
+"""Leases: what clients ask for, and what the leader does: revoking expired ones, renewing, checkpointing.
+
+The lessor only knows leases; here is when. Leadership comes and goes: the lessor is promoted when the first entry of
+our term is applied, and demoted at once when we stop leading. A revocation of an expired lease is a proposal like any
+other; at most REVOKES_MAX are under way, the rest waits in `_to_revoke`, and a lease that survives is reported again by
+the lessor.
+
+After a stall of the process another member may lead by now, and may have renewed what has expired here (etcd's issue
+15247), while what is renewed here is worth nothing there. So leadership is verified by a read index before anything is
+revoked or renewed again. The same goes for a leader that raft has deposed while the turn waits for a slow sync.
+
+Source: etcd server/etcdserver/server.go (revokeExpiredLeases) and v3_server.go (LeaseRenew).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from quorate.auth.access import NEEDS_USER
+from quorate.base.units import MILLISECOND, SECOND
+from quorate.errors import LEADER_CHANGED, RESOURCE_EXHAUSTED, STOPPED, TIMEOUT, RpcError
+from quorate.interfaces import Completion
+from quorate.lease.lessor import Lease
+from quorate.proto.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest
+from quorate.sched.scheduler import CONSENSUS
+from quorate.server.apply.applier import Applier
+from quorate.server.consensus.leader_requests import RETRY_NS, Counts, LeaderRequest, LeaderRequests
+from quorate.server.consensus.proposer import Proposer
+from quorate.server.consensus.raft_loop import RaftLoop
+from quorate.server.kv.authorizer import Authorizer
+from quorate.server.read.reads import Reads
+from quorate.server.shared.entry import LEASE_CHECKPOINT, LEASE_GRANT, LEASE_REVOKE, RequestIds
+from quorate.server.shared.lease_lists import LeaseView, ListJob, key_fields, status_fields
+from quorate.server.shared.parts import ServerParts
+from quorate.wire.rpc import ServerCall
+
+SCAN_NS: Final = 500 * MILLISECOND
+EXPIRED_PER_SCAN: Final = 500
+REVOKES_MAX: Final = 16
+CHECKPOINTS_PER_ENTRY: Final = 1_000
+LAG_TICKS: Final = 3
+SETTLED: Final = 500  # leases at a step
+
+_MAX_INT64: Final = (1 << 63) - 1
+_CALLER: Final = "etcdserver/server.go"
+
+RenewCallback = Callable[[int, RpcError | None], None]
+LookupCallback = Callable[[LeaseView | None, RpcError | None], None]
+
+
+class Leasing:
+    """Public methods may be called on any member."""
+
+    def __init__(
+        self,
+        parts: ServerParts,
+        raft: RaftLoop,
+        applier: Applier,
+        proposer: Proposer,
+        reads: Reads,
+        authorizer: Authorizer,
+        leader_requests: LeaderRequests,
+        ids: RequestIds,
+    ) -> None:
+        self._loop = parts.loop
+        self._log = parts.log
+        self._config = parts.config
+        self._lessor = parts.lessor
+        self._transport = parts.transport
+        self._stats = parts.stats
+        self._raft = raft
+        self._applier = applier
+        self._proposer = proposer
+        self._reads = reads
+        self._responses = reads.responses
+        self._authorizer = authorizer
+        self._leader_requests = leader_requests
+        self._ids = ids
+        self._ended: dict[int, list[_Renewal]] = {}  # who holds a lease that is as good as revoked, until it is
+        self._to_revoke: list[int] = []  # expired, the next one to revoke last
+        self._revoking = 0
+        self._in_revoke = False
+        self._ticks = 0
+        self._scan_ticks = max(1, SCAN_NS // parts.config.tick_ns)
+        self._early: list[_Renewal] = []  # renewals that came before the lessor was promoted
+        self._doubtful = False  # we have stalled since leadership was last verified
+        self.last_tick_ns = parts.loop.monotonic_ns()
+        applier.on_revoked = self._revoked
+
+    # -- Requests for the log. `raw` is the message's bytes as received.
+
+    def grant(self, request: LeaseGrantRequest, raw: bytes, done: Completion) -> None:
+        """Grant a lease; an ID of 0 is replaced by a random one."""
+        if request.ID == 0:
+            lease_id = 0
+            while lease_id == 0 or self._lessor.exists(lease_id):
+                lease_id = self._ids.next_id() & _MAX_INT64
+            request.ID = lease_id
+            raw = request.SerializeToString()
+        self._submit(LEASE_GRANT, request, raw, done)
+
+    def revoke(self, request: LeaseRevokeRequest, raw: bytes, done: Completion) -> None:
+        self._submit(LEASE_REVOKE, request, raw, done)
+
+    def _submit(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
+        error = self._authorizer.call_error(NEEDS_USER, done)
+        if error is not None:
+            done.fail(error)
+        else:
+            self._proposer.submit(kind, request, raw, done)
+
+    # -- Leadership
+
+    def term_begun(self) -> None:
+        """This member leads and has applied the entries of all earlier terms."""
+        self._doubtful = False
+        self._lessor.promote(self._config.election_ns, self._loop.monotonic_ns())
+        self._settle()
+        early = self._early
+        self._early = []
+        for renewal in early:
+            self._renew_leading(renewal)  # its grant may be among the committed entries that follow
+
+    def _settle(self) -> None:
+        """Give some leases their times, and the others when our turn comes again."""
+        if self._lessor.settle(SETTLED):
+            self._loop.scheduler.submit(CONSENSUS, self._settle)
+
+    def leader_changed(self) -> None:
+        """Somebody leads, perhaps we, but not yet with a complete state."""
+        if self._raft.leading:
+            return
+        self._lessor.demote()
+        self._to_revoke = []
+        for renewal in self._take_waiting():
+            self._renew_elsewhere(renewal)
+
+    def fail_all(self, error: RpcError) -> None:
+        for renewal in self._take_waiting():
+            renewal.then(0, error)
+
+    def _take_waiting(self) -> list[_Renewal]:
+        waiting = [*self._early, *chain.from_iterable(self._ended.values())]
+        self._early, self._ended = [], {}
+        return waiting
+
+    def _sure(self) -> bool:
+        """Tell whether we lead for all that we know, and have not stalled so long that another member may lead."""
+        if self._loop.monotonic_ns() - self.last_tick_ns > LAG_TICKS * self._config.tick_ns:
+            self._doubtful = True
+        return not self._doubtful and self._raft.leads_now()
+
+    # -- Expiry
+
+    def tick(self) -> None:
+        """Look for expired leases and due checkpoints every SCAN_NS; called every tick."""
+        self._ticks += 1
+        sure = self._sure()
+        if self._ticks % self._scan_ticks == 0:
+            self._scan(sure)
+        self.last_tick_ns = self._loop.monotonic_ns()
+
+    def _scan(self, sure: bool) -> None:
+        self._expire_early()
+        if not self._lessor.is_primary():
+            return
+        if sure:
+            self._scan_now()
+        else:
+            self._reads.linearizable(self._verified)
+
+    def _verified(self, error: RpcError | None) -> None:
+        if error is None and self._lessor.is_primary() and self._raft.leads_now():
+            self._doubtful = False
+            self._scan_now()
+
+    def _scan_now(self) -> None:
+        self._find_expired()
+        now_ns = self._loop.monotonic_ns()
+        if self._config.lease_checkpoint:
+            due = self._lessor.due_checkpoints(now_ns, CHECKPOINTS_PER_ENTRY)
+            if due:
+                self._proposer.propose_leading(LEASE_CHECKPOINT, _checkpoints(due))
+
+    def _find_expired(self) -> None:
+        """Look for expired leases, on and on while most of those whose time has come were renewed."""
+        now_ns = self._loop.monotonic_ns()
+        if len(self._to_revoke) >= EXPIRED_PER_SCAN:
+            return  # the log is behind
+        if not self._lessor.is_primary() or not self._raft.leads_now():
+            return
+        expired = self._lessor.expired(now_ns, EXPIRED_PER_SCAN)
+        if expired:
+            # Those found earlier are revoked first; one that is still waiting is not queued twice.
+            waiting = set(self._to_revoke)
+            self._to_revoke = [lease_id for lease_id in reversed(expired) if lease_id not in waiting] + self._to_revoke
+            self._revoke_more()
+        if len(expired) < EXPIRED_PER_SCAN and self._lessor.behind(now_ns):
+            self._loop.scheduler.submit(CONSENSUS, self._find_expired)
+
+    def _revoke_more(self) -> None:
+        # A proposal may fail at once, and then its end comes back here; the loop below goes on by itself.
+        if self._in_revoke:
+            return
+        self._in_revoke = True
+        now_ns = self._loop.monotonic_ns()
+        while self._to_revoke and self._revoking < REVOKES_MAX and self._raft.leads_now():
+            lease = self._lessor.lookup(self._to_revoke.pop())
+            if lease is None or lease.expiry_ns > now_ns:
+                continue  # A client has revoked it meanwhile, and perhaps granted another one with its ID.
+            request = LeaseRevokeRequest(ID=lease.id)
+            self._revoking += 1
+            self._proposer.propose_leading(LEASE_REVOKE, request, partial(self._revocation_over, lease.id))
+        self._in_revoke = False
+
+    def _revocation_over(self, lease_id: int, error: RpcError | None) -> None:
+        self._revoking -= 1
+        if error is None:
+            self._stats.lease_expired_total += 1
+        else:
+            fields = {"lease-id": f"{lease_id:016x}", "error": error.text}
+            self._log.warn(_CALLER, "failed to revoke lease", **fields)
+        self._revoke_more()
+
+    # -- Renewal
+
+    def renew(self, lease_id: int, then: RenewCallback) -> None:
+        """Renew a lease here if we lead, else at the leader; `then(0, None)` when there is no such lease."""
+        if self._raft.stopping:
+            then(0, STOPPED)
+            return
+
+        renewal = _Renewal(lease_id, then, self._loop.monotonic_ns() + self._config.request_timeout_ns)
+        if self._raft.leading:
+            self._renew_leading(renewal)
+        else:
+            self._renew_elsewhere(renewal)
+
+    def _renew_elsewhere(self, renewal: _Renewal) -> None:
+        """Ask whoever leads now, perhaps soon: to lose the lead ends nobody's renewals."""
+        then = renewal.then
+
+        def there(leader_id: int, limit_ns: int, counts: Counts) -> None:
+            def answered(ttl_s: int, error: RpcError | None) -> None:
+                if counts(error is None):
+                    then(ttl_s, None)
+
+            self._transport.renew_lease(leader_id, renewal.lease_id, limit_ns, answered)
+
+        self._leader_requests.ask(LeaderRequest(partial(self._renew_leading, renewal), there, partial(then, 0)))
+
+    def _renew_leading(self, renewal: _Renewal) -> None:
+        """Renew as the leader, as soon as that is certain."""
+        if not self._lessor.is_primary():
+            self._early.append(renewal)
+        elif not self._sure() or not self._complete_for(renewal):
+            self._reads.linearizable(partial(self._renew_verified, renewal))
+        else:
+            self._renew_here(renewal)
+
+    def _complete_for(self, renewal: _Renewal) -> bool:
+        """Tell whether a renewal need not wait for what is committed: no grant of its lease may be among that."""
+        if self._applier.applied_index >= self._raft.committed_index:
+            return True
+        return self._config.fast_lease_keep_alive and self._lessor.exists(renewal.lease_id)
+
+    def _renew_verified(self, renewal: _Renewal, error: RpcError | None = None) -> None:
+        """Renew if we lead, as was just verified; `error` says why it was not."""
+        if error is None and self._lessor.is_primary() and self._raft.leads_now():
+            self._renew_here(renewal)
+        elif error is not None and self._loop.monotonic_ns() >= renewal.deadline_ns:
+            renewal.then(0, error)
+        else:  # not at once, for we may still seem to lead
+            self._loop.later(RETRY_NS, partial(self._renew_elsewhere, renewal))
+
+    def _renew_here(self, renewal: _Renewal) -> None:
+        lease = self._lessor.lookup(renewal.lease_id)
+        now_ns = self._loop.monotonic_ns()
+        if lease is None:
+            renewal.then(0, None)
+        elif lease.expiry_ns <= now_ns:
+            # It is as good as revoked; whoever holds it hears so when it is.
+            self._ended.setdefault(renewal.lease_id, []).append(renewal)
+        elif lease.remaining_ttl_s > 0 or lease.checkpointed:
+            # All members must forget the checkpoint, or the next leader would count from it. The renewal is judged anew
+            # after that: the lease may have ended meanwhile, or may have the next checkpoint.
+            next_ns = lease.checkpoint_ns
+            cleared = partial(self._renew_cleared, renewal, lease, next_ns)
+            self._proposer.propose_leading(LEASE_CHECKPOINT, _checkpoints([(renewal.lease_id, 0)]), cleared)
+        else:
+            renewal.then(self._lessor.renew(renewal.lease_id, now_ns), None)
+
+    def _renew_cleared(self, renewal: _Renewal, lease: Lease, next_ns: int, error: RpcError | None) -> None:
+        """Go on with a renewal when the checkpoint is cleared everywhere, unless another one was sent behind that."""
+        if error is None and lease.checkpoint_ns == next_ns:
+            lease.checkpointed = False
+        self._renew_verified(renewal, error)
+
+    def _revoked(self, lease_id: int) -> None:
+        for renewal in self._ended.pop(lease_id, []):
+            renewal.then(0, None)
+
+    def _expire_early(self) -> None:
+        now_ns = self._loop.monotonic_ns()
+        for renewal in self._early:
+            if renewal.deadline_ns <= now_ns:
+                renewal.then(0, TIMEOUT)
+        self._early = [renewal for renewal in self._early if renewal.deadline_ns > now_ns]
+
+    # -- Looking
+
+    def time_to_live(self, lease_id: int, keys: bool, client: str, then: LookupCallback) -> None:
+        """Look at a lease here if we lead, else at the leader; None when there is none."""
+        fail = partial(then, None)
+
+        def here() -> None:
+            complete = self._applier.applied_index >= self._raft.committed_index
+            if self._lessor.is_primary() and self._raft.leads_now() and complete:
+                self._look(lease_id, keys, client, then)
+            else:
+                self._reads.when_current(lambda: self._look(lease_id, keys, client, then), fail)
+
+        def there(leader_id: int, limit_ns: int, counts: Counts) -> None:
+            def answered(found: LeaseView | None, error: RpcError | None) -> None:
+                # Keys that take too much memory will not take less the next time.
+                if counts(error is None or error.code == RESOURCE_EXHAUSTED):
+                    then(found, error)
+
+            self._transport.lease_time_to_live(leader_id, lease_id, keys, limit_ns, answered)
+
+        self._leader_requests.ask(LeaderRequest(here, there, fail))
+
+    def _look(self, lease_id: int, keys: bool, client: str, then: LookupCallback) -> None:
+        """Answer from the lessor, which is primary unless leadership has just been lost."""
+        lease = self._lessor.lookup(lease_id)
+        if not self._lessor.is_primary():
+            then(None, LEADER_CHANGED)
+            return
+        if lease is None:
+            then(None, None)
+            return
+        # Whole seconds, cut towards zero.
+        remaining_ns = lease.remaining_ns(self._loop.monotonic_ns())
+        seconds = abs(remaining_ns) // SECOND
+        found = LeaseView(lease.ttl_s, seconds if remaining_ns >= 0 else -seconds, [])
+
+        def listed(parts: list[bytes], error: RpcError | None) -> None:
+            found.keys = parts
+            then(found, error)
+
+        if keys and lease.keys:
+            self._loop.scheduler.add(ListJob(client, self._responses.memory, key_fields(lease), listed))
+        else:
+            then(found, None)
+
+    def all_leases(self, call: ServerCall) -> None:
+        """Answer a LeaseLeases call."""
+
+        def refusal(leases: list[Lease]) -> RpcError | None:
+            return self._authorizer.lease_keys_error(call, leases)
+
+        def listed(statuses: list[bytes], error: RpcError | None) -> None:
+            if error is not None:
+                call.resolve(error)
+            else:
+                self._responses.send(call, [self._applier.machine.current_header(), *statuses])
+
+        leases = status_fields(self._lessor, refusal)
+        self._loop.scheduler.add(ListJob(call.peer(), self._responses.memory, leases, listed))
+
+
+class _Renewal:
+    """A renewal that is asked of the leader, and who waits for it until when."""
+
+    def __init__(self, lease_id: int, then: RenewCallback, deadline_ns: int) -> None:
+        self.lease_id = lease_id
+        self.then = then
+        self.deadline_ns = deadline_ns
+
+
+def _checkpoints(due: list[tuple[int, int]]) -> LeaseCheckpointRequest:
+    checkpoints = [LeaseCheckpoint(ID=lease_id, remaining_TTL=ttl_s) for lease_id, ttl_s in due]
+    return LeaseCheckpointRequest(checkpoints=checkpoints)

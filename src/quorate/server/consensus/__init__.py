@@ -1,0 +1,1 @@
+"""Driving Raft: proposals, the durable log, snapshots and linearizable reads."""

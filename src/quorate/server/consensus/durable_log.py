@@ -1,0 +1,121 @@
+"""Raft's log on its way to the disk: in memory, as raft reads it, and in the WAL.
+
+A sync runs on the loop while such ones are short, in the log's thread otherwise. While it is there, nobody writes to
+the WAL.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from quorate.errors import CorruptError
+from quorate.raft.types import Entry, HardState, Snapshot
+from quorate.server.shared.parts import ServerParts
+from quorate.storage.wal_record import WalSnapshot
+
+# The weight of one more sync in the moving average of their durations: 1/8.
+_AVERAGE_SHIFT: Final = 3
+
+
+class DurableLog:
+    """`durable_index` is the last entry that a crash would leave."""
+
+    def __init__(self, parts: ServerParts) -> None:
+        config = parts.config
+        self._loop = parts.loop
+        self._wal = parts.wal
+        self._storage = parts.raft_storage
+        self._stats = parts.stats
+        self._syncing = False
+        self._on_loop = False  # all syncs are
+        self._waiting: Callable[[], None] | None = None  # for the end of the sync in the thread
+        self._sync_ns = 0  # moving average
+        self._inline_ns = config.sync_inline_ns
+        self._inline_entries = config.sync_inline_entries
+        self._inline_bytes = config.sync_inline_bytes
+        self.durable_index = parts.raft_storage.last_index()
+
+    def check_end(self, seen: int) -> None:
+        """Refuse to lead with a log that has lost its end: new entries would take the places of what was executed."""
+        last = self._storage.last_index()
+        if last < seen:
+            text = f"the log ends at {last}, and the database has seen entries up to {seen}"
+            raise CorruptError("raft log", -1, text)
+
+    def save(self, state: HardState | None, entries: list[Entry]) -> None:
+        """Write what is new, which the next sync makes durable."""
+        if entries:
+            self.durable_index = min(self.durable_index, entries[0].index - 1)
+            self._stats.entries_total += len(entries)
+        self._wal.save(state, entries)
+        if state is not None:
+            self._storage.set_hard_state(state)
+        if entries:
+            self._storage.append(entries)
+
+    def save_snapshot(self, record: WalSnapshot) -> None:
+        """Write a snapshot's record, unless the leader has sent a newer one meanwhile."""
+        if record.index >= self._storage.snapshot().index:
+            self._wal.save_snapshot(record)
+
+    def begin_behind(self, snapshot: Snapshot, state: HardState | None, entries: list[Entry]) -> None:
+        """Begin anew behind a snapshot from the leader, all of which is in the WAL and durable."""
+        self._storage.apply_snapshot(snapshot)
+        if state is not None:
+            self._storage.set_hard_state(state)
+        self._storage.append(entries)
+        self.durable_index = self._storage.last_index()
+
+    def is_short(self, entries: list[Entry]) -> bool:
+        """Tell whether the sync of these entries is done sooner than a thread could be asked to do it."""
+        if self._on_loop:
+            return True
+        if self._sync_ns >= self._inline_ns or self._wal.cut_due or len(entries) > self._inline_entries:
+            return False
+        size = 0
+        for entry in entries:
+            data = entry.data
+            if data is not None:
+                size += len(data)
+        return size <= self._inline_bytes
+
+    def sync(self, entries: list[Entry]) -> None:
+        """Make everything durable now; `entries` were saved last."""
+        self.synced(entries, self._timed_sync())
+        self._stats.syncs_inline_total += 1
+
+    def sync_in_thread(self, done: Callable[[object, BaseException | None], None]) -> None:
+        """Make everything durable in the log's thread. `done` gets the duration, for `synced`, or the error."""
+        self._syncing = True
+        self._stats.syncs_worker_total += 1
+        self._loop.sync(self._timed_sync, done)
+
+    def _timed_sync(self) -> int:
+        start_ns = self._loop.monotonic_ns()
+        self._wal.sync()
+        return self._loop.monotonic_ns() - start_ns
+
+    def synced(self, entries: list[Entry], took_ns: int) -> None:
+        self._syncing = False
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None:
+            waiting()
+        self._sync_ns += (took_ns - self._sync_ns) >> _AVERAGE_SHIFT
+        if entries:
+            self.durable_index = entries[len(entries) - 1].index
+
+    def stay_on_loop(self, then: Callable[[], None]) -> None:
+        """Call back when no sync is in the log's thread, where none begins until `may_leave_loop`."""
+        self._on_loop = True
+        if self._syncing:
+            self._waiting = then
+        else:
+            then()
+
+    def may_leave_loop(self) -> None:
+        self._on_loop = False
+
+    def syncing(self) -> bool:
+        """Tell whether a sync is in the log's thread."""
+        return self._syncing

@@ -1,0 +1,123 @@
+"""A snapshot from the leader until it can take the place of our state: made durable, then loaded beside that.
+
+All that takes long happens here, in the storage thread or in slices between other things; `snapshots` does the rest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from quorate.errors import CorruptError
+from quorate.interfaces import Disk, Log, Loop
+from quorate.lease.lessor import LeaseTable
+from quorate.mvcc.key_index import KeyIndex
+from quorate.mvcc.loading import Loading
+from quorate.raft.types import Entry, HardState, Snapshot
+from quorate.sched.scheduler import BACKGROUND, CONSENSUS
+from quorate.server.shared.parts import ServerParts
+from quorate.storage import snapfile
+from quorate.storage.received import ReceivedDb
+from quorate.storage.wal import Wal
+from quorate.storage.wal_record import WalSnapshot
+
+_FREED: Final = 10_000  # keys at a time
+
+
+def save_received(
+    disk: Disk,
+    directory: str,
+    wal: Wal,
+    log: Log,
+    snapshot: Snapshot,
+    state: HardState | None,
+    entries: list[Entry],
+    times: snapfile.SaveTimes,
+) -> None:
+    """Write a received snapshot's .snap file, and then what belongs into the WAL. In the storage thread."""
+    snapfile.save(disk, directory, snapshot, log, times)
+    wal.save_snapshot(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state))
+    if state is not None:
+        # Before entries that follow the snapshot: a crash between them must not leave a log with a gap.
+        wal.save(HardState(state.term, state.vote, snapshot.index), [])
+    wal.save(state, entries)
+    wal.sync()
+
+
+class ReceivedSnapshot:
+    """One snapshot. `start`, then `stored` is called; `load`, then `loaded`: `leases` and `loading` are complete."""
+
+    def __init__(
+        self, parts: ServerParts, snapshot: Snapshot, stored: Callable[[], None], loaded: Callable[[str], None]
+    ) -> None:
+        """`loaded` is given the path of the database."""
+        config = parts.config
+        self.snapshot = snapshot
+        self.durable = False
+        self.dropped = False  # the member ends
+        self.leases = LeaseTable(config.min_lease_ttl_s)
+        self.loading: Loading | None = None
+        self._loop = parts.loop
+        self._parts = parts
+        self._slice = config.load_slice
+        self._stored = stored
+        self._loaded = loaded
+        path = f"{config.snap_dir}/{snapfile.snap_db_name(snapshot.index)}"
+        self._received = ReceivedDb(parts.disk, path, parts.log)
+        self._next_lease = b""
+
+    def start(self, state: HardState | None, entries: list[Entry], times: snapfile.SaveTimes) -> None:
+        """Make it durable, with what came with it."""
+        parts = self._parts
+        directory = parts.config.snap_dir
+        job = partial(save_received, parts.disk, directory, parts.wal, parts.log, self.snapshot, state, entries, times)
+        self._loop.work(job, self._recorded)
+
+    def _recorded(self, _result: object, error: BaseException | None) -> None:
+        if error is not None:
+            self._loop.fatal(error)
+            return
+        self.durable = True
+        self._stored()
+
+    def load(self) -> None:
+        """Load leases and keys from its database."""
+        self._loop.work(self._received.open, self._opened)
+
+    def _opened(self, _result: object, error: BaseException | None) -> None:
+        if error is not None:
+            self._loop.fatal(error)
+        else:
+            self._load()
+
+    def _load(self) -> None:
+        """Load a slice of the leases, then of the keys."""
+        if self.dropped:
+            self._received.close()
+            return
+        try:
+            more = self._load_some()
+        except (CorruptError, ValueError) as error:
+            self._loop.fatal(error)
+            return
+        if more:
+            self._loop.scheduler.submit(CONSENSUS, self._load)
+        else:
+            self._received.close()
+            self._loaded(self._received.path)
+
+    def _load_some(self) -> bool:
+        if self.loading is not None:
+            return self.loading.step(self._slice)
+        view = self._received.view()
+        self._next_lease = self.leases.load(view, self._next_lease, self._slice)
+        if not self._next_lease:
+            self.loading = Loading(view, self.leases)
+        return True
+
+
+def shrink(loop: Loop, index: KeyIndex, leases: LeaseTable) -> None:
+    """Free what a snapshot has replaced in memory, in slices: millions of keys would keep the loop for long."""
+    if leases.shrink(_FREED) or index.shrink(_FREED):
+        loop.scheduler.submit(BACKGROUND, partial(shrink, loop, index, leases))

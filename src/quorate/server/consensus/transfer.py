@@ -1,0 +1,86 @@
+"""Handing leadership over: because somebody asks for it, or because the leader stops."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate import errors
+from quorate.errors import RpcError
+from quorate.interfaces import Callback
+from quorate.raft.types import NONE
+from quorate.server.consensus.raft_loop import RaftLoop
+from quorate.server.shared.parts import ServerParts
+
+TRANSFER_TIMEOUT: Final = RpcError(errors.UNKNOWN, "etcdserver: request timed out, leader transfer took too long")
+
+
+class Transfers:
+    """Transfers of leadership under way. A transfer is over when the target is seen to lead."""
+
+    def __init__(self, parts: ServerParts, raft: RaftLoop) -> None:
+        self._loop = parts.loop
+        self._timeout_ns = parts.config.request_timeout_ns
+        self._cluster = parts.cluster
+        self._node = parts.node
+        self._transport = parts.transport
+        self._raft = raft
+        self._waiting: list[tuple[int, int, Callback]] = []  # to whom, until when, and who waits
+        self._asked: set[int] = set()  # to whom leadership was offered because we stop
+
+    def move(self, target_id: int, then: Callback) -> None:
+        """Hand leadership to a voter: NOT_LEADER, BAD_LEADER_TRANSFEREE, or None once it leads."""
+        member = self._cluster.member(target_id)
+        if not self._raft.leading:
+            then(errors.NOT_LEADER)
+        elif member is None or member.is_learner:
+            then(errors.BAD_LEADER_TRANSFEREE)
+        elif target_id == self._cluster.local_id:
+            then(None)
+        else:
+            self._waiting.append((target_id, self._loop.monotonic_ns() + self._timeout_ns, then))
+            self._raft.transfer_leader(target_id)
+
+    def tick(self) -> None:
+        if not self._waiting:
+            return
+        now_ns = self._loop.monotonic_ns()
+        transfers, self._waiting = self._waiting, []
+        for target_id, deadline_ns, then in transfers:
+            if self._raft.leader == target_id:
+                then(None)
+            elif deadline_ns <= now_ns:
+                then(TRANSFER_TIMEOUT)
+            else:
+                self._waiting.append((target_id, deadline_ns, then))
+
+    def fail_all(self, error: RpcError) -> None:
+        transfers, self._waiting = self._waiting, []
+        for _, _, then in transfers:
+            then(error)
+
+    def hand_over(self) -> None:
+        """Offer leadership to a voter, before this member stops; called until somebody has it.
+
+        Whoever is in touch and has most of the log is asked first. Raft gives up after an election timeout, and then it
+        is the next one's turn.
+        """
+        if not self.needed():
+            return
+        status = self._node.status()
+        progress = status.progress
+        able = [member_id for member_id in self._others() if member_id in progress]
+        if status.lead_transferee != NONE or not able:
+            return
+        new = [member_id for member_id in able if member_id not in self._asked]
+        target_id = max(new or able, key=lambda member_id: progress[member_id].match)
+        self._asked.add(target_id)
+        self._raft.transfer_leader(target_id)
+
+    def needed(self) -> bool:
+        """Tell whether we lead, and somebody is there who could."""
+        return self._raft.leading and bool(self._others())
+
+    def _others(self) -> list[int]:
+        """Return the other voters that are in touch."""
+        ids = [member.id for member in self._cluster.voters() if member.id != self._cluster.local_id]
+        return [member_id for member_id in ids if self._transport.active_since_ns(member_id) != 0]

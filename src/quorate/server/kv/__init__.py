@@ -1,0 +1,1 @@
+"""Execution of ranges, writes and transactions, with permission and quota checks."""

@@ -1,0 +1,208 @@
+"""The records that answer a RangeRequest, a part at a time, all of one revision.
+
+In key order a part is given as soon as it is read, and the listing can go back to a place where it was. With another
+order all records are read first; where few are wanted, only the best so far are kept, and none but they are read if the
+key index knows enough to choose them.
+`mvcc/select` knows the rules, and `server/ranges` does the same in one step, for what is short.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from quorate.mvcc.index_cursor import IndexCursor
+from quorate.mvcc.record import without_value
+from quorate.mvcc.select import NONE, VALUE, Best, Row
+from quorate.mvcc.store import Store
+from quorate.proto.rpc_pb2 import RangeRequest
+from quorate.server.kv.ranges import selection_of
+
+PART_ROWS: Final = 1000
+FEW_ROWS: Final = 100
+
+
+class Position:
+    """Where a listing in key order was."""
+
+    def __init__(self, at: bytes, read: int, given: int) -> None:
+        self.at = at
+        self.read = read
+        self.given = given
+
+
+class RangeScan:
+    """The answer's records; `more` and `count` hold when it is `finished`. `rev` is the revision for the header.
+
+    Raises COMPACTED and FUTURE_REV, at the beginning and in `step`. `close` must follow a `pause`.
+    """
+
+    def __init__(
+        self, store: Store, request: RangeRequest, part_rows: int = PART_ROWS, now: int = 0, writing: bool = False
+    ) -> None:
+        """`now` and `writing` are as for a `IndexCursor`."""
+        selection = selection_of(request)
+        store.counts.ranges += 1
+        self._walk = IndexCursor(store, request.key, request.range_end, request.revision, now, writing)
+        self.rev = self._walk.now
+        self.more = False
+        self.count = -1
+        self.finished = False
+        self._selection = selection
+        self._bare = selection.keys_only and selection.target != VALUE  # they sort without their values, too
+        self._limit = max(selection.limit, 0)
+        self._fetch = selection.fetch_limit()  # 0 = all
+        self._part_rows = part_rows
+        few = 0 < selection.limit <= PART_ROWS
+        self._best = Best(selection) if few and selection.by_index() and not selection.keys_only else None
+        self._few = False
+        self._read = 0  # records that the walk has given
+        self._given = 0
+        self._count_only = request.count_only
+        self._counting = False  # by walking on: only the count is still to be found
+        self.in_key_order = selection.order == NONE
+        self._runs: list[list[Row]] = []  # sorted
+        self._passed = 0  # how many records are or were in them
+        self._waiting = 0  # bytes of the records in them
+        self._merged: Iterator[Row] | None = None
+        self.held = 0  # the most bytes that the records in them have had, as far as `grown` has told
+
+    def begin_short(self) -> None:
+        """Read only a few records in the next step."""
+        self._few = True
+
+    def pause(self) -> None:
+        """Keep what is still to be read."""
+        self._walk.pause()
+
+    def close(self) -> None:
+        self._walk.close()
+        self._runs = []
+        self._merged = None
+
+    def work(self) -> int:
+        """Return how many records could have been read in the time that all steps have taken, about."""
+        return self._walk.work
+
+    def grown(self) -> int:
+        """Return how many bytes more than ever before wait to be sorted."""
+        more = max(0, self._waiting - self.held)
+        self.held += more
+        return more
+
+    def place(self) -> Position:
+        return Position(self._walk.at, self._read, self._given)
+
+    def go_back(self, place: Position) -> None:
+        self._walk.at = place.at
+        self._walk.finished = False
+        self._read = place.read
+        self._given = place.given
+        self.finished = False
+
+    def step(self) -> list[bytes]:
+        """Return the next records of the answer, perhaps none."""
+        if self._counting:
+            self._read += self._walk.skip(self._part_rows)
+            if self._walk.finished:
+                self._finish(self._read)
+            return []
+        if self._count_only:
+            self._count()
+            return []
+        if self._best is not None:
+            return self._pick(self._best)
+        if self._merged is not None:
+            return self._next_merged(self._merged)
+        part = min(self._part_rows, FEW_ROWS) if self._few else self._part_rows
+        self._few = False
+        wanted = min(part, self._fetch - self._read) if self._fetch else part
+        records = self._walk.step(wanted, self._bare, part)
+        self._read += len(records)
+        over = self._read - self._fetch if self._fetch else 0
+        if over > 0:
+            records = records[: len(records) - over]
+        if not self.in_key_order:
+            self._sort(records, over >= 0 and self._fetch > 0)
+            return []
+        return self._choose(records, over >= 0 and self._fetch > 0)
+
+    # In key order
+
+    def _choose(self, records: list[bytes], enough: bool) -> list[bytes]:
+        records = self._selection.filter(records)
+        self._given += len(records)
+        over = self._given - self._limit if self._limit else 0
+        if over > 0:
+            records = records[: len(records) - over]
+            self.more = True
+        if over > 0 or enough or self._walk.finished:
+            self._count()
+        return records
+
+    # Sorted
+
+    def _pick(self, best: Best) -> list[bytes]:
+        """Choose keys, and then read them."""
+        walk = self._walk
+        if not walk.finished:
+            self._read += walk.offer(best, self._part_rows)
+            return []
+        keys = best.keys()
+        records = walk.records(keys[self._given :])
+        self._given += len(records)
+        if self._given == len(keys):
+            self.more = len(keys) < best.passed
+            self._finish(self._read)
+        return records
+
+    def _sort(self, records: list[bytes], enough: bool) -> None:
+        """Take records, and begin to give them when they were the last."""
+        selection, limit, runs = self._selection, self._limit, self._runs
+        if 0 < limit <= PART_ROWS:
+            best = selection.sort(runs.pop() if runs else [], records)
+            if len(best) > limit:
+                self.more = True
+                del best[limit:]
+            self._waiting = sum([len(row[1]) for row in best])
+            runs.append(best)
+        else:
+            run = selection.sort([], records)
+            self._passed += len(run)
+            self._waiting += sum([len(row[1]) for row in run])
+            runs.append(run)
+        if enough or self._walk.finished:
+            if 0 < limit < self._passed:
+                self.more = True
+            self._merged = islice(selection.merge(runs), limit or None)
+            self._runs = []
+
+    def _next_merged(self, merged: Iterator[Row]) -> list[bytes]:
+        records = [row[1] for row in islice(merged, self._part_rows)]
+        if len(records) < self._part_rows:
+            self._merged = None
+            self._count()
+        if self._selection.keys_only and not self._bare:
+            return [without_value(record) for record in records]
+        return records
+
+    # The count, which knows neither filter nor limit
+
+    def _count(self) -> None:
+        """Find the count, at once if that is possible."""
+        if self.count >= 0:
+            self._finish(self.count)
+        elif self._walk.finished:
+            self._finish(self._read)
+        else:
+            count = self._walk.count()
+            if count >= 0:
+                self._finish(count)
+            else:
+                self._counting = True
+
+    def _finish(self, count: int) -> None:
+        self.count = count
+        self.finished = True
+        self._counting = False

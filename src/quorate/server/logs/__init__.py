@@ -1,0 +1,1 @@
+"""Log lines for slow and failed requests."""

@@ -1,0 +1,1 @@
+"""Periodic work: automatic compaction, corruption checks and revision times."""

@@ -1,0 +1,1 @@
+"""Serving reads and building large responses."""

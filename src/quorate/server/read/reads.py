@@ -1,0 +1,339 @@
+"""Reads: ranges, in one message or in several, and transactions that only read.
+
+A linearizable one waits in the `read_index` until this member has applied everything that was acknowledged before it
+came, unless that is certain already. What a read gives is of one revision, however long it takes: a short one is
+answered at once, a long one goes on as a job (`responses`).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final, cast
+
+from quorate.base.protowire import varint
+from quorate.errors import STOPPED, RpcError, is_fatal
+from quorate.interfaces import Callback, Completion
+from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
+from quorate.sched.limits import CLIENT_SLICE_NS, KEPT_RANGE_BYTES
+from quorate.sched.scheduler import CLIENT
+from quorate.server.apply.applier import Applier
+from quorate.server.consensus.raft_loop import RaftLoop
+from quorate.server.consensus.read_index import Read
+from quorate.server.kv.authorizer import Authorizer
+from quorate.server.kv.range_scan import Position, RangeScan
+from quorate.server.kv.ranges import run_range
+from quorate.server.kv.txn import Check, Planning, is_serializable
+from quorate.server.read.responses import Response, Responses
+from quorate.server.shared.encode import Headers, kvs_fields, kvs_length, range_end_fields, revision_header
+from quorate.server.shared.entry import RANGE
+from quorate.server.shared.parts import ServerParts
+from quorate.wire.rpc import ServerCall
+
+SLOWER: Final = 10  # a record takes so much longer to write where it is made into JSON
+
+
+class Reads:
+    """Answers reads from the store."""
+
+    def __init__(
+        self,
+        parts: ServerParts,
+        raft: RaftLoop,
+        applier: Applier,
+        headers: Headers,
+        authorizer: Authorizer,
+        responses: Responses,
+    ) -> None:
+        self.store = parts.store
+        self.headers = headers
+        self.authorizer = authorizer
+        self.responses = responses
+        self.part_rows = parts.config.range_part_rows
+        self._loop = parts.loop
+        self._stats = parts.stats
+        self._ticks = parts.ticks
+        self._lessor = parts.lessor
+        self._raft = raft
+        self._waiting = raft.reads
+        self._applier = applier
+        self._slow_ns = responses.slow_ns
+
+    # -- What services ask
+
+    def range(self, request: RangeRequest, done: Completion) -> None:
+        """Read a range. The caller has checked the key and the sort options."""
+        if request.serializable or self._safe_now():
+            self._range(request, done, 0)
+        else:
+            self.wait(request, done, None)
+
+    def txn(self, request: TxnRequest, done: Completion) -> None:
+        """Answer a transaction that only reads."""
+        if is_serializable(request) or self._safe_now():
+            self._txn(request, done, 0)
+        else:
+            self.wait(request, done, None)
+
+    def linearizable(self, then: Callback) -> None:
+        """Call back once a local read sees everything that was acknowledged before now, or with the error."""
+        if self._safe_now():
+            then(None)
+        else:
+            self.wait(None, None, then)
+
+    def when_current(self, resume: Callable[[], None], fail: Callable[[RpcError], None]) -> None:
+        """The same, with a call for each outcome."""
+
+        def then(error: RpcError | None) -> None:
+            if error is None:
+                resume()
+            else:
+                fail(error)
+
+        self.linearizable(then)
+
+    def _safe_now(self) -> bool:
+        raft = self._raft
+        return raft.reads_at_once and self._applier.applied_index == raft.committed_index
+
+    def wait(self, request: object, done: Completion | None, then: Callback | None) -> None:
+        """Let a request with its completion, or a callback, wait for the next read index."""
+        read = Read(request, done, then, self._ticks.now, self._loop.monotonic_ns())
+        if self._raft.stopping:
+            read.fail(STOPPED)
+            return
+        self._waiting.gathered.append(read)
+        self._raft.schedule()
+
+    # -- Answering
+
+    def run(self, reads: list[Read]) -> None:
+        """Answer reads that may run now; when they take long, the rest of them in the next turn."""
+        end_ns = self._loop.scheduler.slice_end(CLIENT, CLIENT_SLICE_NS)
+        for place, read in enumerate(reads):
+            if place & 7 == 7 and self._loop.monotonic_ns() > end_ns:
+                self._waiting.put_back(reads[place:])
+                self._raft.schedule()
+                return
+            then = read.then
+            done = read.done
+            if then is not None:
+                then(None)
+            elif done is not None:
+                try:
+                    if isinstance(read.request, RangeRequest):
+                        self._range(read.request, done, read.begun_ns)
+                    else:
+                        self._txn(cast(TxnRequest, read.request), done, read.begun_ns)
+                except Exception as error:
+                    if is_fatal(error):
+                        raise
+                    done.on_exception(error)
+
+    def _range(self, request: RangeRequest, done: Completion, begun_ns: int) -> None:
+        """Answer a range; `begun_ns` is when a read came that has waited, else 0."""
+        refused = self.authorizer.read_error(done, request.key, request.range_end)
+        if refused is not None:
+            done.fail(refused)
+            return
+        start_ns = self._loop.monotonic_ns()
+        try:
+            if request.range_end:
+                rows = self.part_rows
+                if isinstance(done, ServerCall) and not done.wants_length():
+                    rows = max(1, rows // SLOWER)
+                listing = RangeScan(self.store, request, rows)
+                if self._loop.scheduler.busy():
+                    listing.begin_short()
+                _RangeJob(self, request, done, begun_ns or start_ns, start_ns, listing).begin()
+                return
+            answer = run_range(self.store, request)
+        except RpcError as error:
+            error.__traceback__ = None
+            self._stats.failed_range_seconds.observe((self._loop.monotonic_ns() - start_ns) / 1e9)
+            self.responses.answered(request, False, begun_ns or start_ns)
+            done.fail(error)
+            return
+        response = self.headers.header(answer.rev) + answer.fields
+        end_ns = self._loop.monotonic_ns()
+        self._stats.range_seconds.observe((end_ns - start_ns) / 1e9)
+        self._stats.answered(RANGE, True, end_ns - (begun_ns or start_ns))
+        if end_ns - (begun_ns or start_ns) > self._slow_ns:
+            self.responses.slow.read(request, len(response), begun_ns or start_ns, start_ns)
+        done.complete(response)
+
+    def _txn(self, request: TxnRequest, done: Completion, begun_ns: int) -> None:
+        refused = self.authorizer.txn_error(done, request)
+        if refused is not None:
+            done.fail(refused)
+            return
+        start_ns = self._loop.monotonic_ns()
+        job = _TxnJob(self, request, done, begun_ns or start_ns, start_ns, Check(self.store, self._lessor))
+        try:
+            job.plan()
+        except RpcError as error:
+            error.__traceback__ = None
+            self.responses.answered(request, False, begun_ns or start_ns)
+            done.fail(error)
+            return
+        job.begin()
+
+
+class _RangeJob(Response):
+    """The answer to a range."""
+
+    def __init__(
+        self,
+        reads: Reads,
+        request: RangeRequest,
+        done: Completion,
+        begun_ns: int,
+        start_ns: int,
+        listing: RangeScan,
+    ) -> None:
+        super().__init__(reads.responses, request, done, begun_ns, start_ns)
+        self._listing = listing
+        self._left: Position | None = None  # where what was kept ends, if that is not all
+        self.add(reads.headers.header(listing.rev))
+
+    def pause(self) -> None:
+        self._listing.pause()
+
+    def close(self) -> None:
+        super().close()
+        self._listing.close()
+
+    def gather(self) -> bool:
+        listing = self._listing
+        if not listing.finished:
+            place = listing.place()
+            records = listing.step()
+            if self._left is None and records and not self._kept(records):
+                self._left = place
+            if self._left is not None:
+                self.length += kvs_length(records)
+            self.take(listing.grown())
+        if not listing.finished:
+            return self.length > self.portion and self.call is not None and not self.call.wants_length()
+        shared = self.shared
+        shared.stats.range_seconds.observe((shared.loop.monotonic_ns() - self.start_ns) / 1e9)
+        end = range_end_fields(listing.more, listing.count)
+        if self._left is None:
+            self.add(end)
+        else:
+            self.length += len(end)
+            self.whole = False
+            listing.go_back(self._left)
+        return True
+
+    def _kept(self, records: list[bytes]) -> bool:
+        """Keep records for the response; False when they should be read again instead."""
+        fields = kvs_fields(records)
+        call = self.call
+        if call is None or not self._listing.in_key_order:
+            self.take(len(fields))
+        elif call.wants_length():
+            memory = self.shared.memory
+            if not self.hold(len(fields), KEPT_RANGE_BYTES if memory.used <= memory.limit // 2 else 0):
+                return False
+        self.add(fields)
+        return True
+
+    def rest(self) -> bytes | None:
+        """Return the next records behind those that were gathered."""
+        listing = self._listing
+        if listing.finished:
+            return None
+        fields = kvs_fields(listing.step())
+        if listing.finished:
+            fields += range_end_fields(listing.more, listing.count)
+        return fields
+
+
+class _TxnJob(Response):
+    """The answer to a transaction that only reads."""
+
+    def __init__(
+        self,
+        reads: Reads,
+        request: TxnRequest,
+        done: Completion,
+        begun_ns: int,
+        start_ns: int,
+        check: Check,
+    ) -> None:
+        super().__init__(reads.responses, request, done, begun_ns, start_ns)
+        self._reads = reads
+        self._check = check
+        self._planning: Planning | None = Planning(reads.store, request, False)
+        self._listings: deque[RangeScan] = deque()
+        self._fields: list[bytes] = []  # of the present range
+
+    def pause(self) -> None:
+        if self._planning is not None:
+            self._planning.pause()
+        for listing in self._listings:
+            listing.pause()
+
+    def close(self) -> None:
+        super().close()
+        if self._planning is not None:
+            self._planning.close()
+        for listing in self._listings:
+            listing.close()
+        self._listings.clear()
+        self._fields = []
+
+    def gather(self) -> bool:
+        """Compare, then read records, of as many short ranges as make a part together."""
+        if not self.plan():
+            return False
+        rows = 0
+        while self._listings:
+            listing = self._listings[0]
+            if not listing.finished:
+                before = listing.work()
+                records = listing.step()
+                rows += max(len(records), listing.work() - before) + 1
+                fields = kvs_fields(records)
+                self.take(len(fields) + listing.grown())
+                self._fields.append(fields)
+            if listing.finished:
+                self._end_range(listing)
+            if rows >= self._reads.part_rows or self.needed > self.portion:
+                return not self._listings
+        return True
+
+    def plan(self) -> bool:
+        """Compare; True when it is clear what is to be read."""
+        planning = self._planning
+        if planning is None:
+            return True
+        planning.check()
+        if planning.step(self._reads.part_rows):
+            return False
+        steps, reads = planning.steps, self._reads
+        if self._check.step(steps, reads.part_rows):
+            return False
+        for op in steps.ops:
+            self._listings.append(RangeScan(reads.store, op.request_range, reads.part_rows, planning.rev))
+        self.add(reads.headers.header(planning.rev) + (b"\x10\x01" if steps.succeeded[0] else b""))
+        planning.close()
+        self._planning = None
+        if planning.paused:
+            self.pause()
+        return True
+
+    def _end_range(self, listing: RangeScan) -> None:
+        """Put a range's response into the transaction's: two messages, each with its length before it."""
+        self._listings.popleft()
+        listing.close()
+        self.release(listing.held)
+        parts = [revision_header(listing.rev), *self._fields, range_end_fields(listing.more, listing.count)]
+        self._fields = []
+        inner = sum(map(len, parts))
+        head = b"\n" + varint(inner)
+        self.add(b"\x1a" + varint(len(head) + inner) + head)
+        for part in parts:
+            self.add(part)

@@ -1,0 +1,1 @@
+"""Configuration, types and interfaces that the other subpackages of `server` share."""

@@ -1,0 +1,187 @@
+"""The settings that the server needs. The command line fills them in; nothing here is read from a file."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from posixpath import normpath
+from typing import Final
+
+from quorate.base.flag import flag
+from quorate.base.units import MILLISECOND, MINUTE, SECOND
+from quorate.sched.budget import Budgets
+from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, RESPONSES_BYTES, WATCH_STEP_COST
+
+DEFAULT_QUOTA_BYTES: Final = 2 << 30
+DEFAULT_SNAPSHOT_COUNT: Final = 10_000
+COMPACTOR_PERIODIC: Final = "periodic"
+COMPACTOR_REVISION: Final = "revision"
+
+
+@dataclass
+class ServerConfig:
+    """What a member is told about itself. Durations are nanoseconds, sizes bytes, unless a name says otherwise.
+
+    What `flag` declares is a setting of the command; the rest follows from several of them, or is for tests.
+    """
+
+    # fmt: off
+    name: str = flag("name", "string", "default", "Human-readable name for this member.")
+    data_dir: str = "default.etcd"
+    dedicated_wal_dir: str = flag("wal-dir", "string", "", "Path to the dedicated wal directory.")
+    client_urls: list[str] = field(default_factory=list)
+    """The advertised client URLs, which the member publishes through the log at start."""
+
+    tick_ns: int = 100 * MILLISECOND
+    election_ticks: int = 10
+    initial_election_tick_advance: bool = flag("initial-election-tick-advance", "bool", True,
+        "Whether to fast-forward initial election ticks on boot for faster election.")
+    peer_read_timeout_ns: int = flag("raft-read-timeout", "duration", 5 * SECOND,
+        "Read timeout set on each rafthttp connection", yaml=False)
+    """How long a connection to another member may be silent, and how long the first election waits for two of these."""
+
+    peer_write_timeout_ns: int = flag("raft-write-timeout", "duration", 5 * SECOND,
+        "Write timeout set on each rafthttp connection", yaml=False)
+    pre_vote: bool = flag("pre-vote", "bool", True,
+        "Enable the raft Pre-Vote algorithm to prevent disruption when a node that has been partitioned away rejoins "
+        "the cluster.")
+
+    snapshot_count: int = flag("snapshot-count", "uint64", DEFAULT_SNAPSHOT_COUNT,
+        "Number of committed transactions to trigger a snapshot.")
+    snapshot_catchup_entries: int = flag("snapshot-catchup-entries", "uint64", 5_000,
+        "Number of entries for a slow follower to catch up after compacting the raft storage entries.",
+        old="experimental-snapshot-catchup-entries")
+    snapshot_log_bytes: int = 256 << 20
+    """The log is in memory: so much new data calls for a snapshot, too, and no more is kept from before one."""
+
+    max_snapshots: int = flag("max-snapshots", "uint", 5,
+        "Maximum number of snapshot files to retain (0 is unlimited). Deprecated in v3.6 and will be decommissioned in "
+        "v3.8.")
+    max_wals: int = flag("max-wals", "uint", 5, "Maximum number of wal files to retain (0 is unlimited).")
+    purge_interval_ns: int = 30 * SECOND
+
+    quota_bytes: int = flag("quota-backend-bytes", "int64", 0,
+        "Sets the maximum size (in bytes) that the etcd backend database may consume. Exceeding this triggers an alarm "
+        "and puts etcd in read-only mode. Set to 0 to use the default 2GiB limit.")
+    """Negative: no quota."""
+
+    max_request_bytes: int = flag("max-request-bytes", "uint", 1_572_864,
+        "Maximum client request size in bytes the server will accept.")
+    max_txn_ops: int = flag("max-txn-ops", "uint", 128, "Maximum number of operations permitted in a transaction.")
+    max_learners: int = flag("max-learners", "int", 1,
+        "Set the max number of learner members allowed in the cluster membership.")
+    strict_reconfig_check: bool = flag("strict-reconfig-check", "bool", True,
+        "Reject reconfiguration requests that would cause quorum loss.")
+
+    auto_compaction_mode: str = flag("auto-compaction-mode", "string", COMPACTOR_PERIODIC,
+        "Interpret 'auto-compaction-retention' one of: periodic|revision. 'periodic' for duration based retention, "
+        "defaulting to hours if no time unit is provided (e.g. '5m'). 'revision' for revision number based retention.")
+    auto_compaction_retention: int = 0
+    """Nanoseconds in mode periodic, revisions in mode revision; 0: off."""
+
+    lease_checkpoint: bool = False
+    lease_checkpoint_persist: bool = False
+    fast_lease_keep_alive: bool = True
+    """Renew a known lease before everything that is committed has been applied."""
+
+    priority_request: bool = False
+    """Take revocations of leases when other requests are refused, as too much waits to be applied."""
+
+    initial_corrupt_check: bool = False
+    """Compare the history with the other members' before a start that is not the first."""
+
+    corrupt_check_ns: int = flag("corrupt-check-time", "duration", 0,
+        "Duration of time between cluster corruption check passes.", old="experimental-corrupt-check-time")
+    """How often the leader compares all members' histories; 0: never."""
+
+    compact_hash_check: bool = False
+    """The leader compares the hashes that compactions leave on all members, every `compact_hash_check_ns`."""
+
+    compact_hash_check_ns: int = flag("compact-hash-check-time", "duration", MINUTE,
+        "Duration of time between leader checks followers compaction hashes.",
+        old="experimental-compact-hash-check-time")
+    downgrade_check_ns: int = flag("downgrade-check-time", "duration", 5 * SECOND,
+        "Duration of time between two downgrade status checks.", old="experimental-downgrade-check-time")
+    """How often the leader looks whether a downgrade is complete; 0: never."""
+
+    auth_token: str = flag("auth-token", "string", "simple",
+        "Specify a v3 authentication token type and its options ('simple' or 'jwt').")
+    """"simple", or "jwt,sign-method=...,pub-key=...,priv-key=...,ttl=..."."""
+
+    auth_token_ttl_s: int = flag("auth-token-ttl", "uint", 300, "Time (in seconds) of the auth-token-ttl.")
+    bcrypt_cost: int = flag("bcrypt-cost", "uint", 10,
+        "Specify the cost / strength of the bcrypt algorithm for hashing auth passwords. Valid values are between 4 "
+        "and 31.")
+    client_cert_auth: bool = False
+    """A client without a token is the user that its verified certificate names."""
+
+    range_part_rows: int = 1_000
+    """How many keys a read looks at before others get their turn."""
+
+    write_part_keys: int = 2_000
+    """How many keys a write changes before others get their turn."""
+
+    watch_step_cost: int = WATCH_STEP_COST
+
+    max_client_memory_bytes: int = flag("max-client-memory-bytes", "int64", 0,
+        "Maximum total memory (in bytes, at least 134217728) for clients' requests, responses and watches. All memory "
+        "budgets are scaled to this sum. Set to 0 to use their default sizes, which add up to 4294967296.")
+    max_response_memory_bytes: int = flag("max-response-memory-bytes", "int64", RESPONSES_BYTES,
+        "Maximum total memory for building large responses, before --max-client-memory-bytes scales it.")
+    load_slice: int = 1_000
+    """How many revisions of a received snapshot are loaded before other things get their turn."""
+
+    warning_apply_ns: int = flag("warning-apply-duration", "duration", 100 * MILLISECOND,
+        "Warning is generated if requests take more than this duration.", old="experimental-warning-apply-duration")
+    sync_inline_ns: int = 1 * MILLISECOND
+    """An fsync runs on the loop while the average of the recent ones is below this; 0: never."""
+
+    sync_inline_entries: int = 512
+    sync_inline_bytes: int = 1 << 20
+    """The largest batch whose fsync runs on the loop. To ask a thread pays when there is plenty to do meanwhile."""
+    # fmt: on
+
+    def __post_init__(self) -> None:
+        self.quota_bytes = self.quota_bytes or DEFAULT_QUOTA_BYTES
+        self.snapshot_count = self.snapshot_count or DEFAULT_SNAPSHOT_COUNT
+
+    def budgets(self) -> Budgets:
+        """Return new memory budgets of the configured sizes."""
+        return Budgets(self.max_client_memory_bytes, self.max_response_memory_bytes)
+
+    @property
+    def fragment_bytes(self) -> int:
+        """The size of the events in one fragment of a watch response: etcd's limit, less the other fields."""
+        return self.max_request_bytes + REQUEST_OVERHEAD_BYTES - 64
+
+    @property
+    def member_dir(self) -> str:
+        """The directory of everything that belongs to the member."""
+        return f"{self.data_dir}/member"
+
+    @property
+    def snap_dir(self) -> str:
+        """The directory of the db file and the snapshots."""
+        return f"{self.data_dir}/member/snap"
+
+    @property
+    def wal_dir(self) -> str:
+        return normpath(self.dedicated_wal_dir) if self.dedicated_wal_dir else f"{self.data_dir}/member/wal"
+
+    @property
+    def election_ns(self) -> int:
+        return self.tick_ns * self.election_ticks
+
+    @property
+    def request_timeout_ns(self) -> int:
+        """How long a request may wait for the cluster (etcd: ReqTimeout): 5 s and two elections."""
+        return 5 * SECOND + 2 * self.election_ns
+
+    @property
+    def request_timeout_ticks(self) -> int:
+        """The same in ticks."""
+        return max(1, self.request_timeout_ns // self.tick_ns)
+
+    @property
+    def min_lease_ttl_s(self) -> int:
+        """The shortest lease: one and a half elections, rounded up to whole seconds."""
+        return -(-(3 * self.election_ticks // 2) * self.tick_ns // SECOND)

@@ -1,0 +1,133 @@
+"""Responses as bytes: the header, and splicing. Nothing here builds a protobuf object.
+
+A response is `header ++ fields`, where the header is field 1 and what the store gives (encoded KeyValue) is spliced in:
+
+    0a LEN | 08 cluster_id 10 member_id 18 revision 20 raft_term | 12 LEN KeyValue 12 LEN KeyValue ...
+
+Example: cluster 1, member 2, revision 3, term 4 is `0a 08 08 01 10 02 18 03 20 04`. As in every proto3 writer, fields
+that are zero are left out. Source: etcd's api/etcdserverpb/rpc.proto.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from quorate.base.protowire import BYTES, field_length, message_field, message_fields, varint, varint_field
+
+MESSAGE_MAX: Final = (1 << 31) - 1  # bytes that gRPC takes
+AT_ONCE: Final = 1_000  # elements of a list at a step
+AT_ONCE_BYTES: Final = 256 << 10  # of them, unless one has more
+
+
+class Parts:
+    """A message in the making, in parts that nobody joins. One within it begins with its length, known at its end.
+
+    What goes beyond `length_max` is counted and not kept: such a message will not be sent.
+    """
+
+    def __init__(self, length_max: int) -> None:
+        self.parts: list[bytes] = []
+        self.length = 0
+        self.length_max = length_max
+        self._around: list[tuple[bytes, int, int]] = []  # tags, where they belong, and the length before them
+
+    def add(self, part: bytes) -> None:
+        """Take whole fields."""
+        self.length += len(part)
+        if self.length <= self.length_max:
+            self.parts.append(part)
+
+    def put_first(self, part: bytes) -> None:
+        """Put whole fields before all others, when everything is there."""
+        self.length += len(part)
+        self.parts.insert(0, part)
+
+    def begin(self, number: int) -> None:
+        """Begin a message within this one, as the field with that number."""
+        self._around.append((varint(number << 3 | BYTES), len(self.parts), self.length))
+        self.parts.append(b"")
+
+    def end(self) -> None:
+        """End the one that was begun last."""
+        tag, place, before = self._around.pop()
+        head = tag + varint(self.length - before)
+        self.parts[place] = head
+        self.length += len(head)
+
+
+class Headers:
+    """The response headers of one member, with all that seldom changes encoded beforehand."""
+
+    def __init__(self, cluster_id: int, member_id: int) -> None:
+        self._start = varint_field(1, cluster_id) + varint_field(2, member_id)
+        self._end = b""
+        self._revision = -1
+        self._cached = b""
+
+    def set_term(self, term: int) -> None:
+        """Take the raft term that headers show from now on."""
+        self._end = varint_field(4, term)
+        self._revision = -1
+
+    def header(self, revision: int) -> bytes:
+        """Return the header as field 1 of a response: tag, length, content."""
+        if revision != self._revision:
+            self._revision = revision
+            self._cached = message_field(1, self._start + varint_field(3, revision) + self._end)
+        return self._cached
+
+
+def revision_header(revision: int) -> bytes:
+    """Return a header that has only a revision, as the responses inside a transaction have."""
+    return message_field(1, varint_field(3, revision))
+
+
+def put_fields(prev: bytes | None) -> bytes:
+    """Return the fields of a PutResponse after its header."""
+    return b"" if prev is None else message_field(2, prev)
+
+
+def prevs_fields(prevs: list[bytes]) -> bytes:
+    """Return the fields of a DeleteRangeResponse that hold what was deleted."""
+    return message_fields(3, prevs)
+
+
+def range_fields(kvs: list[bytes], more: bool, count: int) -> bytes:
+    """Return the fields of a RangeResponse after its header."""
+    if len(kvs) == 1 and not more:
+        kv = kvs[0]
+        return b"".join((b"\x12", varint(len(kv)), kv, b"\x20", varint(count)))
+    return kvs_fields(kvs) + range_end_fields(more, count)
+
+
+def kvs_fields(kvs: list[bytes]) -> bytes:
+    """Return the fields of a RangeResponse that hold its records."""
+    return message_fields(2, kvs)
+
+
+def kvs_length(kvs: list[bytes]) -> int:
+    """Return how many bytes `kvs_fields` would give."""
+    length = 0
+    for kv in kvs:
+        length += field_length(kv)
+    return length
+
+
+def range_end_fields(more: bool, count: int) -> bytes:
+    """Return the fields of a RangeResponse behind its records."""
+    return (b"\x18\x01" if more else b"") + varint_field(4, count)
+
+
+def portions(values: Iterable[bytes]) -> Iterator[list[bytes]]:
+    """Give the elements of a list in lists of what a step can take."""
+    portion: list[bytes] = []
+    size = 0
+    for value in values:
+        portion.append(value)
+        size += len(value)
+        if len(portion) == AT_ONCE or size >= AT_ONCE_BYTES:
+            yield portion
+            portion, size = [], 0
+    if portion:
+        yield portion

@@ -1,0 +1,191 @@
+"""Limits on what an HTTP/2 peer can cost: memory for its requests, control frames, and unfinished frames.
+
+`hold` charges partly received and queued requests to the budget, `charge` takes control frames from a token bucket, and
+`tick` enforces the time limits.
+"""
+
+from __future__ import annotations
+
+from quorate._typing import Callable, Final
+from quorate.base.units import SECOND
+from quorate.sched.limits import Limits
+from quorate.wire import frames
+from quorate.wire.endpoint import TransportStats
+from quorate.wire.flow import FlowControl, Stream
+from quorate.wire.frames import Http2Error
+
+KEEPALIVE_PING: Final = b"keepaliv"
+IDLE_PING_NS: Final = 2 * 3600 * SECOND  # grpc-go: defaultPingTimeout, without calls
+
+
+class AbuseLimits(FlowControl):
+    """An HTTP/2 connection that holds its peer to the limits."""
+
+    def __init__(self, limits: Limits, clock: Callable[[], int], stats: TransportStats) -> None:
+        super().__init__(limits, stats)
+        self.clock = clock
+        self.held_bytes = 0  # what all streams hold, see Stream.held
+        self.opened = 0  # calls that the peer has begun
+        self._excused = 0  # control frames that were free, because of calls and responses
+        self._controls = Bucket(limits.control_burst, limits.controls_per_second, clock)
+        self._resets = Bucket(limits.reset_burst, limits.resets_per_second, clock)
+        self._settled = False  # the peer's first SETTINGS have come
+        self._active = True  # something has come since the last tick
+        self._active_ns = clock()
+        self._began_ns = self._active_ns
+        self._ping_ns = 0  # when our unanswered keepalive ping left; 0 = none
+        self._partial_ns = 0  # since when a frame or header block is not complete
+
+    def fail(self, code: int, text: str) -> None:
+        """End the connection with a GOAWAY."""
+        raise NotImplementedError
+
+    def shut(self, text: str) -> None:
+        """Close: every open stream is aborted, once."""
+        raise NotImplementedError
+
+    # Memory
+
+    def hold(self, stream: Stream, size: int) -> bool:
+        """Count bytes that a stream keeps; False when the connection's budget is spent."""
+        stream.held += size
+        self.held_bytes += size
+        self.stats.requests.used += size
+        limits = self.limits
+        if self.stats.requests.exhausted():
+            return self.held_bytes <= limits.reserve_bytes + limits.max_receive_bytes
+        return self.held_bytes <= limits.max_assembly_bytes
+
+    def release(self, stream: Stream) -> None:
+        """The stream keeps nothing any more."""
+        self.held_bytes -= stream.held
+        self.stats.requests.used -= stream.held
+        stream.held = 0
+
+    # Frames
+
+    def charge(self, count: int = 1) -> None:
+        """Charge control frames, beyond those that calls and responses account for. Raises Http2Error."""
+        if count == 1 and self._excused < self.limits.controls_per_frame * self.sent_frames + 2 * self.opened:
+            self._excused += 1
+        elif not self._controls.take(count):
+            raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many control frames")
+
+    def charge_reset(self) -> None:
+        """Charge a stream that the peer resets before anything has come of it. Raises Http2Error."""
+        if not self._resets.take():
+            raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many reset streams")
+
+    # Time
+
+    def set_deadline(self, stream: Stream, deadline_ns: int) -> None:
+        """Have `stream.expired()` called by the first tick after the deadline."""
+        stream.deadline_ns = deadline_ns
+        if self.deadline_ns == 0 or deadline_ns < self.deadline_ns:
+            self.deadline_ns = deadline_ns
+
+    def tick(self, now_ns: int) -> None:
+        """Do what is due: deadlines, keepalive, time limits. Every second; sooner while `deadline_ns` is set."""
+        if self.closed:
+            return
+        if self.deadline_ns and now_ns >= self.deadline_ns:
+            self._expire(now_ns)
+        if not self._settled:
+            if now_ns - self._began_ns > self.limits.handshake_ns:
+                self.shut("no preface in time")
+            return
+        if self.is_partial():
+            if self._partial_ns == 0:
+                self._partial_ns = now_ns
+            elif now_ns - self._partial_ns > self.limits.partial_ns:
+                self.fail(frames.ENHANCE_YOUR_CALM, "unfinished frame")
+                return
+        backlogged = self.streams.values() if self.queued_bytes else ()
+        reason = self.eviction([stream.queue for stream in backlogged if stream.queue is not None], now_ns)
+        if reason:
+            self.fail(frames.ENHANCE_YOUR_CALM, reason)
+            return
+        self._keep_alive(now_ns)
+
+    def is_partial(self) -> bool:
+        """Tell whether the peer has begun a frame or header block and not completed it."""
+        raise NotImplementedError
+
+    def _expire(self, now_ns: int) -> None:
+        self.deadline_ns = 0
+        for stream in list(self.streams.values()):
+            deadline_ns = stream.deadline_ns
+            if deadline_ns == 0 or stream.done:
+                continue
+            if deadline_ns <= now_ns:
+                stream.deadline_ns = 0
+                stream.expired()
+            else:
+                self.set_deadline(stream, deadline_ns)
+
+    def _keep_alive(self, now_ns: int) -> None:
+        limits = self.limits
+        if self._active:
+            self._active = False
+            self._active_ns = now_ns
+            self._ping_ns = 0
+        elif self._ping_ns:
+            if now_ns - self._ping_ns >= limits.keepalive_timeout_ns:
+                self.shut("keepalive ping not answered in time")
+        elif limits.keepalive_ns and now_ns - self._active_ns >= limits.keepalive_ns and self.keepalive_wanted():
+            self._ping_ns = now_ns
+            self.put(frames.PING_HEAD + KEEPALIVE_PING)
+
+    def keepalive_wanted(self) -> bool:
+        """Tell whether an idle connection is worth a ping."""
+        return True
+
+
+class Bucket:
+    """A token bucket that reads the clock only when it runs empty."""
+
+    def __init__(self, burst: int, per_second: int, clock: Callable[[], int]) -> None:
+        self.tokens = burst
+        self.burst = burst
+        self.per_second = per_second
+        self.clock = clock
+        self.filled_ns = clock()
+
+    def take(self, count: int = 1) -> bool:
+        """Take tokens; False when the peer has overdrawn."""
+        if self.tokens >= count:
+            self.tokens -= count
+            return True
+        now_ns = self.clock()
+        earned = self.tokens + (now_ns - self.filled_ns) * self.per_second // SECOND
+        if earned < count:
+            return False
+        self.filled_ns = now_ns
+        self.tokens = min(self.burst, earned) - count
+        return True
+
+
+class PingPolicy:
+    """Which pings of a client are too many (grpc-go: handlePing)."""
+
+    def __init__(self, limits: Limits) -> None:
+        self._limits = limits
+        self._last_ns = 0
+        self._strikes = 0
+        self._sent_frames = 0
+
+    def pinged(self, now_ns: int, sent_frames: int, calls: bool) -> None:
+        """Judge a ping; `sent_frames`: HEADERS and DATA that the client has got. Raises Http2Error."""
+        last_ns = self._last_ns
+        self._last_ns = now_ns
+        if sent_frames != self._sent_frames:
+            # Some left since the last ping: bandwidth probes and the like are excused.
+            self._sent_frames = sent_frames
+            self._strikes = 0
+            return
+        limits = self._limits
+        idle = not calls and not limits.ping_without_calls
+        if last_ns and now_ns - last_ns < (IDLE_PING_NS if idle else limits.min_ping_interval_ns):
+            self._strikes += 1
+            if self._strikes > limits.max_ping_strikes:
+                raise Http2Error(frames.ENHANCE_YOUR_CALM, "too_many_pings")

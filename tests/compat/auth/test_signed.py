@@ -1,0 +1,75 @@
+"""Signed tokens change hands between real etcd and ours; bad options end both."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from quorate.auth.jwt import JwtTokens
+from quorate.proto import rpc_pb2 as pb
+from tests.compat.auth.test_directories import Client, set_up
+from tests.support.oracle import Member, old_real, running
+from tests.unit.auth.test_tokens import Loop, keys_of
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+
+OLD = "etcdserver: revision of auth store is old"
+
+
+def option(folder: Path, method: str) -> str:
+    private, public = keys_of(method)
+    (folder / "key").write_bytes(private)
+    (folder / "pub").write_bytes(public or b"-")
+    public_option = f",pub-key={folder}/pub" if public else ""
+    return f"--auth-token=jwt,sign-method={method},priv-key={folder}/key{public_option},ttl=1h"
+
+
+@pytest.mark.parametrize("method", ["RS256", "PS384", "ES256", "HS512"])
+def test_tokens_of_either_kind(tmp_path: Path, method: str) -> None:
+    loop = Loop()
+    loop.now_ns = 1 << 60  # a clock ahead of every other
+    tokens = JwtTokens(loop, method, *keys_of(method), 1 << 62)
+    flags = ["--bcrypt-cost=4", option(tmp_path, method)]
+    issued = {}
+    for kind in ("real", "ours"):
+        with running(kind, flags=flags) as member, Client(member) as client:
+            set_up(client)
+            client.log_in("alice", "alice")
+            issued[kind] = client.token
+            assert isinstance(client.put(b"a"), pb.PutResponse)
+            assert client.put(b"b") == "etcdserver: permission denied"
+            client.token = tokens.sign("alice", 99)[:-4] + "AAAA"
+            assert client.put(b"a") == "etcdserver: invalid auth token"
+            client.token = tokens.sign("alice", 1)
+            # 3.5.1 does not give this error its public form.
+            assert client.put(b"a") == ("auth: revision in header is old" if old_real() and kind == "real" else OLD)
+            client.token = tokens.sign("root", 1)
+            status = client.call("Auth/AuthStatus", pb.AuthStatusRequest())
+            assert isinstance(status, pb.AuthStatusResponse), status
+            client.token = tokens.sign("alice", status.authRevision)
+            assert isinstance(client.put(b"a"), pb.PutResponse)
+    loop.now_ns = 0  # and one behind, for which nothing has expired
+    for token in issued.values():
+        claim = tokens.claim(token.encode())
+        assert claim is not None
+        assert claim.username == "alice"
+
+
+@pytest.mark.parametrize(
+    "text", ["jwt", "paseto", "jwt,sign-method=RS256", "jwt,sign-method=HS256,priv-key=/nowhere", "simple,x"]
+)
+def test_bad_options(text: str) -> None:
+    reasons = []
+    for kind in ("real", "ours"):
+        member = Member(kind, flags=[f"--auth-token={text}"])
+        try:
+            member.start(wait=False)
+            assert member.process is not None
+            assert member.process.wait(20) == 1
+            reasons.append(
+                "auth: missing key data" in member.log_tail() or "auth: invalid auth options" in member.log_tail()
+            )
+        finally:
+            member.close()
+    assert reasons == [True, True]

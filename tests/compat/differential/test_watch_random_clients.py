@@ -1,0 +1,203 @@
+"""Imperfect watch clients receive the same events from Quorate as from upstream etcd.
+
+A seed determines the writes and the clients. The clients read slowly, pause, send gets on the watch's connection,
+and resume at `header.revision + 1` after they drop their stream or cancel their watch. The servers may group
+revisions into responses differently, so only the flattened events are compared. `make differential` runs more seeds,
+and QUORATE_SEED=n runs one.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+import pytest
+
+from quorate.proto import rpc_pb2 as pb
+from tests.compat.differential.watch_clients import (
+    ALL_WATCHERS,
+    DEFAULT_MESSAGE_LIMIT,
+    STREAM_TIMEOUT_S,
+    Connection,
+    Received,
+    delete,
+    put,
+    unrelated_puts,
+)
+from tests.support.oracle import real_version, running
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+
+SEED_COUNT = max(2, int(os.environ.get("QUORATE_DIFFERENTIAL_EXAMPLES", "0")) // 50)
+SEEDS = [int(os.environ["QUORATE_SEED"])] if os.environ.get("QUORATE_SEED") else range(1, SEED_COUNT + 1)
+
+# Each write creates one revision. Upstream's headers are exact only for a backlog of up to 1,000 revisions.
+FIRST_REVISION, LAST_REVISION = 2, 300
+BUSY, QUIET = b"app/busy/", b"app/quiet/"
+HABITS = ("slow", "pause", "get", "drop", "cancel", "progress")
+MAX_RESUMES = 8
+
+
+@dataclass(frozen=True)
+class Plan:
+    """What one client watches, and how it behaves."""
+
+    seed: int
+    habits: tuple[str, ...]
+    prefix: bytes
+    joins_after: int  # the store's revision when the client creates its watch
+    start_revision: int  # 0 for a live watch
+    prev_kv: bool
+    fragment: bool
+    filters: tuple[int, ...]
+
+    @property
+    def uses_default_limit(self) -> bool:
+        """Upstream sends a backlog in one message without `fragment`, and ignores `fragment` after a cancel request."""
+        return self.fragment and "cancel" not in self.habits
+
+
+def random_writes(rng: random.Random) -> list[list[pb.RequestOp]]:
+    """Return one transaction for each revision. The last one has an event for every prefix and filter."""
+
+    def random_put(prefix: bytes, number: int) -> pb.RequestOp:
+        return put(b"%skey/%d" % (prefix, number), rng.randbytes(rng.choice([0, 20, 2_000, 100_000, 300_000])))
+
+    writes = [[put(prefix + b"first") for prefix in (BUSY, QUIET)]]
+    for _ in range(FIRST_REVISION + 1, LAST_REVISION):
+        (kind,) = rng.choices(["put", "quiet", "txn", "delete", "unrelated"], [45, 5, 10, 5, 35])
+        if kind == "put":
+            writes.append([random_put(BUSY, rng.randrange(12))])
+        elif kind == "quiet":
+            writes.append([random_put(QUIET, rng.randrange(2))])
+        elif kind == "txn":
+            writes.append([random_put(BUSY, number) for number in rng.sample(range(12), 4)])
+        elif kind == "delete":  # the put creates a revision even if there is nothing to delete
+            writes.append([delete(rng.choice([BUSY, QUIET]) + b"key/"), put(b"unwatched/delete")])
+        else:
+            writes.append(unrelated_puts())
+    return [*writes, [op for prefix in (BUSY, QUIET) for op in (delete(prefix + b"first"), put(prefix + b"last"))]]
+
+
+def random_plans(rng: random.Random) -> list[Plan]:
+    """Return a live client and a client with a past start revision for each habit. Each has a second habit."""
+    plans = []
+    for habit in HABITS:
+        for live in (True, False):
+            habits = {habit, rng.choice(HABITS)}
+            if habits == {"cancel", "progress"}:
+                habits = {habit}  # a progress response does not say whether it is for the old watch or the new one
+            joins_after = rng.randrange(FIRST_REVISION, 100) if live else rng.randrange(100, LAST_REVISION)
+            plan = Plan(
+                seed=rng.getrandbits(32),
+                habits=tuple(sorted(habits)),
+                prefix=rng.choice([BUSY, QUIET, b"app/"]),
+                joins_after=joins_after,
+                start_revision=0 if live else rng.randrange(1, joins_after),
+                prev_kv=rng.random() < 0.5,
+                fragment=rng.random() < 0.5,
+                filters=rng.choice([(), (), (), (pb.WatchCreateRequest.NOPUT,), (pb.WatchCreateRequest.NODELETE,)]),
+            )
+            plans.append(plan)
+    return plans
+
+
+class Watcher:
+    """A client that follows a plan. The constructor creates the watch, and `run` reads it."""
+
+    def __init__(self, plan: Plan, connection: Connection, exact_progress: bool) -> None:
+        self.plan = plan
+        self.connection = connection
+        self.requests_progress = exact_progress and "progress" in plan.habits
+        self.received = Received()
+        self.next_revision = plan.start_revision or plan.joins_after + 1
+        self.watch_id = 1
+        self.stream = connection.watch(plan.prefix, **self._options(plan.start_revision))
+
+    def _options(self, start_revision: int) -> dict[str, object]:
+        return {
+            "watch_id": self.watch_id,
+            "start_revision": start_revision,
+            "prev_kv": self.plan.prev_kv,
+            "fragment": self.plan.fragment,
+            "filters": self.plan.filters,
+            "progress_notify": "progress" in self.plan.habits,
+        }
+
+    def run(self, writes_done: threading.Event) -> Received:
+        """Read until a header names the last revision, at which point a real client believes it is up to date."""
+        rng, habits = random.Random(self.plan.seed), self.plan.habits
+        responses_before_pause = rng.randrange(4)
+        resume_methods = [
+            method for habit, method in (("drop", self._drop), ("cancel", self._cancel)) if habit in habits
+        ]
+        while self.next_revision <= LAST_REVISION:
+            if "pause" in habits and len(self.received.headers) >= responses_before_pause:
+                assert writes_done.wait(STREAM_TIMEOUT_S)
+            if "slow" in habits:
+                time.sleep(rng.uniform(0, 0.02))
+            if "get" in habits:
+                self.connection.get(QUIET + b"first")
+            response = self.stream.read()
+            assert response.watch_id in (self.watch_id, ALL_WATCHERS)
+            self.received.add(response)
+            if not response.fragment:
+                self.next_revision = response.header.revision + 1
+            if self.requests_progress and response.events:
+                self.stream.request_progress()
+            if resume_methods and self.watch_id <= MAX_RESUMES and rng.random() < 0.3:
+                self.received.fragments.clear()
+                self.watch_id += 1
+                rng.choice(resume_methods)()
+        return self.received
+
+    def _drop(self) -> None:
+        """Drop the stream, and resume on a new stream."""
+        self.stream.drop()
+        self.stream = self.connection.watch(self.plan.prefix, **self._options(self.next_revision))
+
+    def _cancel(self) -> None:
+        """Cancel the watch, and resume with a new watch on the same stream."""
+        self.stream.cancel(self.watch_id - 1)
+        self.stream.create(self.plan.prefix, **self._options(self.next_revision))
+        while not (response := self.stream.read()).canceled:
+            assert response.watch_id == self.watch_id - 1
+        assert response.watch_id == self.watch_id - 1
+        response = self.stream.read()
+        assert (response.watch_id, response.created, response.canceled) == (self.watch_id, True, False)
+
+
+def run_workload(kind: str, writes: list[list[pb.RequestOp]], plans: list[Plan]) -> dict[Plan, Received]:
+    # etcd 3.5.1 answers a progress request at once, ahead of the events, and has another name for the flag.
+    old = kind == "real" and real_version() == "3.5"
+    flags = [f"--{'experimental-' if old else ''}watch-progress-notify-interval=100ms"]
+    writes_done = threading.Event()
+    with running(kind, flags=flags) as member, ThreadPoolExecutor(len(plans)) as pool, ExitStack() as stack:
+        stack.callback(writes_done.set)
+        writer = stack.enter_context(Connection(member.endpoint))
+        results = {}
+        for revision, operations in enumerate(writes, FIRST_REVISION):
+            assert writer.write(operations) == revision
+            for plan in plans:
+                if plan.joins_after == revision:
+                    limit = DEFAULT_MESSAGE_LIMIT if kind == "ours" and plan.uses_default_limit else -1
+                    watcher = Watcher(plan, stack.enter_context(Connection(member.endpoint, limit)), not old)
+                    results[plan] = pool.submit(watcher.run, writes_done)
+        writes_done.set()
+        return {plan: result.result() for plan, result in results.items()}
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_imperfect_clients_receive_the_same_events_as_from_upstream(seed: int) -> None:
+    rng = random.Random(seed)
+    writes, plans = random_writes(rng), random_plans(rng)
+    upstream = run_workload("real", writes, plans)
+    quorate = run_workload("ours", writes, plans)
+    for plan in plans:
+        assert upstream[plan].last_revision == LAST_REVISION, plan
+        quorate[plan].check(upstream[plan].events, plan)

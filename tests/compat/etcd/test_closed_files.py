@@ -1,0 +1,98 @@
+"""Files that may not be read or made: each command names the step and the file, in the words of real etcd 3.7.4."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.oracle import our_command, our_path
+
+DENIED = "permission denied"
+ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
+ETCDUTL = [sys.executable, "-m", "quorate.cli.etcdutl.main"]
+
+# Root may read everything, unless it gives up these.
+AS_ANYBODY = ["setpriv", "--bounding-set=-dac_override,-dac_read_search", "--inh-caps=-all"] if os.getuid() == 0 else []
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Iterator[Path]:
+    """A folder that cannot be written, with a file and a folder that cannot be read."""
+    if AS_ANYBODY and shutil.which("setpriv") is None:
+        pytest.skip("root may read everything, and setpriv is not at hand")
+    (tmp_path / "secret").write_text("x")
+    (tmp_path / "file").write_text("x")
+    (tmp_path / "closed").mkdir()
+    for name in ("secret", "closed"):
+        (tmp_path / name).chmod(0)
+    tmp_path.chmod(0o555)
+    yield tmp_path
+    for path in (tmp_path, tmp_path / "closed"):
+        path.chmod(0o700)
+
+
+def last_words(command: list[str], words: list[str], folder: Path) -> str:
+    """Run a command that must fail, and return the error of its last line."""
+    env = {"PATH": os.environ["PATH"], "PYTHONPATH": our_path() or str(Path(__file__).parents[3] / "src")}
+    done = subprocess.run(
+        [*AS_ANYBODY, *command, *words], capture_output=True, text=True, env=env, cwd=folder, timeout=30, check=False
+    )
+    assert done.returncode != 0
+    last = done.stderr.splitlines()[-1]
+    return str(json.loads(last)["error"]) if last.startswith("{") else last.removeprefix("Error: ")
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        (["--data-dir={}/closed"], f"open {{}}/closed: {DENIED}"),
+        (["--data-dir={}/file/x"], "open {}/file/x: not a directory"),
+        (["--data-dir={}/new"], f"cannot access data directory: mkdir {{}}/new: {DENIED}"),
+        (["--config-file={}/secret"], f"open {{}}/secret: {DENIED}"),
+        (["--log-outputs={}/closed/log"], f'open sink "{{}}/closed/log": open {{}}/closed/log: {DENIED}'),
+    ],
+)
+def test_etcd(folder: Path, words: list[str], said: str) -> None:
+    found = last_words(our_command(), [word.format(folder) for word in words], folder)
+    assert found == said.replace("{}", str(folder))
+
+
+@pytest.mark.parametrize(
+    ("command", "words", "said"),
+    [
+        (ETCDCTL, ["--cacert={}/secret", "get", "a"], f"open {{}}/secret: {DENIED}"),
+        (ETCDCTL, ["--cert={}/file", "--key={}/secret", "get", "a"], f"open {{}}/secret: {DENIED}"),
+        (
+            ETCDCTL,
+            ["snapshot", "save", "{}/closed/x"],
+            f"could not open {{}}/closed/x.part (open {{}}/closed/x.part: {DENIED})",
+        ),
+        (ETCDUTL, ["snapshot", "status", "{}/secret"], f"open {{}}/secret: {DENIED}"),
+        (
+            ETCDUTL,
+            ["defrag", "--data-dir={}/closed"],
+            f"Failed to defragment etcd data[{{}}/closed] (stat {{}}/closed/member/snap/db: {DENIED})",
+        ),
+    ],
+)
+def test_the_tools(folder: Path, command: list[str], words: list[str], said: str) -> None:
+    found = last_words(command, [word.format(folder) for word in words], folder)
+    assert found == said.replace("{}", str(folder))
+
+
+@pytest.mark.parametrize("command", [ETCDCTL, ETCDUTL])
+def test_what_nobody_reads_ends_the_command(command: list[str]) -> None:
+    unread, pipe = os.pipe()
+    os.close(unread)
+    env = {"PATH": os.environ["PATH"], "PYTHONPATH": our_path() or str(Path(__file__).parents[3] / "src")}
+    done = subprocess.run([*command, "help"], stdout=pipe, stderr=subprocess.PIPE, env=env, timeout=30, check=False)
+    os.close(pipe)
+    assert (done.returncode, done.stderr) == (-signal.SIGPIPE, b"")

@@ -1,0 +1,127 @@
+"""The table of settings against real etcd's --help, and what is made from it."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from dataclasses import fields
+
+import pytest
+
+from quorate.base.flag import NONE, REFUSED, USED, flags_of
+from quorate.cli.etcd import help as etcd_help
+from quorate.cli.etcd.flags import FLAGS, IGNORED, OLD_NAMES, OWN, SECTIONS, definitions, deprecation
+from quorate.cli.etcd.settings import resolve
+from quorate.cli.etcd.values import Values, effective_gates
+from quorate.cli.framework.flags import GoFlagSet, variable_of
+from quorate.interfaces import NullLog
+from quorate.runtime.settings import MemberSettings
+from quorate.server.shared.config import ServerConfig
+from tests.support.oracle import ROOT, old_real, real_binary, real_release
+
+# Defaults that --help gives in another notation, or not at all, or as what stands for them.
+LOOSE = {
+    "data-dir": "", "backend-bbolt-freelist-type": "", "backend-batch-interval": "0s",
+    "max-concurrent-streams": "4294967295", "grpc-keepalive-interval": "2h0m0s", "enable-grpc-gateway": "true",
+    "warning-unary-request-duration": "0s", "compact-hash-check-time": "1m0s", "compaction-batch-limit": "0",
+    "watch-progress-notify-interval": "0s", "bootstrap-defrag-threshold-megabytes": "0",
+    "compaction-sleep-interval": "0s", "downgrade-check-time": "5s", "snapshot-catchup-entries": "5000",
+}  # fmt: skip
+
+# The same for 3.5.1, and what has changed since.
+CHANGED = {
+    "snapshot-count": "10000",
+    "backend-bbolt-freelist-type": "",
+    "backend-batch-interval": "0s",
+    "discovery-fallback": "exit",
+    "v2-deprecation": "write-only",
+    "grpc-keepalive-interval": "2h0m0s",
+    "data-dir": "",
+    "experimental-compaction-batch-limit": "0",
+    "experimental-watch-progress-notify-interval": "0s",
+    "experimental-bootstrap-defrag-threshold-megabytes": "0",
+}
+
+
+@pytest.mark.oracle
+def test_every_flag_of_real_etcd_is_known_with_its_default() -> None:
+    text = subprocess.run([real_binary("etcd"), "--help"], capture_output=True, text=True, check=True).stdout
+    entries = list(re.finditer(r"^  --([a-z0-9-]+)(?: +'?([^'\n]*)'?)?$", text, re.M))
+    assert len(entries) > 80
+    known = CHANGED if old_real() else LOOSE
+    wrong = {}
+    for name, default in (each.groups("false") for each in entries):
+        flag = FLAGS[OLD_NAMES.get(name, name)]
+        if flag.default != known.get(name, default):
+            wrong[name] = (flag.default, default)
+    assert wrong == {}
+
+
+def test_every_flag_of_3_6_is_known() -> None:
+    names = (ROOT / "tests/compat/etcd/flags_3_6.txt").read_text().split()
+    assert len(names) > 130
+    assert set(names) <= set(FLAGS) | set(OLD_NAMES) | set(IGNORED)
+
+
+def test_the_table_is_sound() -> None:
+    known = definitions()
+    names = [each.name for each in known]
+    assert len(names) == len(set(names))
+    for flag in FLAGS.values():
+        assert flag.state in (USED, NONE, REFUSED)
+        assert flag.help.endswith((".", "connection")) or flag.name.startswith("raft-")
+        if flag.state in (NONE, REFUSED):
+            assert flag.note, flag.name
+        assert flag.section
+    assert not set(FLAGS) & set(IGNORED)
+    assert sum(len(flags) for _, flags in SECTIONS) == len(FLAGS)
+
+
+def test_a_flag_fills_the_field_that_it_is_declared_with() -> None:
+    flags = GoFlagSet(definitions())
+    flags.parse(["--name=x", "--max-learners=3", "--max-concurrent-streams=7", "--cors=http://h:1"])
+    values = Values(flags.values, set(flags.values), from_file=False)
+    settings = resolve(values, effective_gates(values), NullLog())
+    assert (settings.server.name, settings.server.max_learners) == ("x", 3)
+    assert (settings.max_concurrent_streams, settings.cors) == (7, ["http://h:1"])
+
+
+@pytest.mark.parametrize("settings", [ServerConfig, MemberSettings])
+def test_defaults_have_the_types_of_their_fields(settings: type) -> None:
+    types = {each.name: each.type if isinstance(each.type, str) else each.type.__name__ for each in fields(settings)}
+    flags = flags_of(settings)
+    assert len(flags) > 20
+    for name, flag in flags.items():
+        assert types[name].partition("[")[0] == type(flag.value).__name__, name
+
+
+def test_variables() -> None:
+    assert variable_of("initial-advertise-peer-urls") == "ETCD_INITIAL_ADVERTISE_PEER_URLS"
+
+
+def test_help_is_etcd_s_and_names_what_is_our_own() -> None:
+    for name in re.findall(r"^  --([a-z0-9-]+)", etcd_help.FLAGS, re.MULTILINE):
+        assert name in FLAGS or name in OLD_NAMES or name in IGNORED, name
+    own, _, etcds = (text.strip() for text in reversed(etcd_help.FLAGS.partition("Quorate's own:")))
+    assert {name for name in FLAGS if f"--{name} '" in own} == {flag.name for flag in dict(SECTIONS)[OWN]} != set()
+    real = subprocess.run([real_release("3.7", "etcd"), "--help"], capture_output=True, text=True, check=True)
+    assert etcds == real.stdout.strip()
+    assert etcd_help.USAGE.strip() == real.stderr.strip()
+
+
+def test_flags_that_etcd_3_7_has_no_more_name_their_successors() -> None:
+    assert deprecation("name") == ""
+    assert deprecation("max-snapshots").startswith("--max-snapshots is deprecated in 3.6 and will be")
+    for gone, successor in (
+        ("experimental-corrupt-check-time", "--corrupt-check-time"),
+        ("experimental-compact-hash-check-enabled", "--feature-gates=CompactHashCheck=true"),
+        ("experimental-enable-distributed-tracing", "--enable-distributed-tracing"),
+        ("discovery", "--discovery-token and --discovery-endpoints"),
+    ):
+        assert deprecation(gone) == f"--{gone} is gone in etcd 3.7. It works here; use {successor} instead."
+
+
+def test_the_page_about_settings_is_up_to_date() -> None:
+    command = [sys.executable, "tools/gen_config_doc.py", "--check"]
+    assert subprocess.run(command, cwd=ROOT, check=False).returncode == 0

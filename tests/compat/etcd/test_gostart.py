@@ -1,0 +1,64 @@
+"""Commands stand in the world as Go's do: closed and full streams, signals that mean nothing to them."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.oracle import ROOT, Member
+
+COMMANDS = [
+    ["quorate.cli.etcd", "--version"],
+    ["quorate.cli.etcdctl.main", "version"],
+    ["quorate.cli.etcdutl.main", "version"],
+    ["quorate.cli.benchmark.main", "--help"],
+]
+
+
+def shell(redirected: str, *words: str) -> subprocess.CompletedProcess[str]:
+    """Run a module of ours with its streams redirected by a shell."""
+    command = ["sh", "-c", f'exec "$@" {redirected}', "sh", sys.executable, *words]
+    env = {"PYTHONPATH": f"{ROOT}/src"}
+    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60, env=env)
+
+
+@pytest.mark.parametrize("words", COMMANDS, ids=lambda words: words[0])
+@pytest.mark.parametrize("redirected", [">/dev/full", ">&-", "<&- >&-"])
+def test_what_stdout_does_not_take_is_dropped(words: list[str], redirected: str) -> None:
+    done = shell(redirected, "-m", *words)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+CLOSED = """
+import os, signal
+from quorate.cli.framework.process import IGNORED, prepare
+opened = os.open("/", os.O_RDONLY)
+os.close(opened)
+prepare()
+for name in IGNORED:
+    os.kill(os.getpid(), getattr(signal, "SIG" + name))
+print("lost")
+found = [os.readlink(f"/proc/self/fd/{number}") for number in range(3)] + [os.get_inheritable(2)]
+os._exit(0 if opened == 0 and found == ["/dev/null"] * 3 + [True] else 1)
+"""
+
+
+def test_no_file_gets_the_number_of_a_closed_stream() -> None:
+    assert shell("<&- >&- 2>&-", "-c", CLOSED).returncode == 0
+
+
+@pytest.mark.process
+def test_a_member_outlives_signals_that_say_nothing_to_it() -> None:
+    member = Member("ours")
+    try:
+        process = member.start().process
+        assert process is not None
+        for number in (signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM):
+            process.send_signal(number)
+        assert member.etcdctl("put", "a", "b").stdout == "OK\n"
+        assert process.poll() is None
+    finally:
+        member.close()

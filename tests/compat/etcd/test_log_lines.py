@@ -1,0 +1,191 @@
+"""Lines of the log beside real etcd's: requests at level debug, refused entries, outputs that cannot be."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorate.proto import rpc_pb2 as pb
+from tests.support.oracle import (
+    Member,
+    environment,
+    old_real,
+    our_command,
+    real_binary,
+    real_release,
+    running,
+    today_only,
+)
+from tests.support.rpc import Client
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.oracle]
+
+TIMES = ("ts", "start time", "time spent", "took", "caller", "remote")
+
+
+def lines_of(member: Member, message: str) -> list[dict[str, Any]]:
+    """The lines with this message, without what differs from run to run; every line must be an object of JSON."""
+    found = []
+    for text in Path(member.log_path).read_text().splitlines():
+        if member.kind != "ours" and not text.startswith("{"):
+            continue  # real etcd's gRPC library writes lines of its own
+        line = json.loads(text)
+        assert {"level", "ts", "caller", "msg"} <= set(line), text
+        if line["msg"] == message:
+            found.append({name: value for name, value in line.items() if name not in TIMES})
+    return found
+
+
+def work(member: Member) -> None:
+    member.etcdctl("put", "a", "secret", "--prev-kv")
+    member.etcdctl("put", "b", "x", "--lease=4d2")
+    member.etcdctl("get", "a", "--prefix", "--limit=3", "--order=DESCEND", "--sort-by=KEY")
+    member.etcdctl("get", "a", "--rev=100")
+    member.etcdctl("txn", stdin='value("a") = "secret"\n\nput c "other secret"\nget c\n\ndel c\n\n')
+    member.etcdctl("del", "a")
+    member.etcdctl("lease", "grant", "60")
+    member.etcdctl("compaction", "1000")
+
+
+ANOTHER_FORM = "3.5.1 writes requests in another form"
+
+
+@today_only(ANOTHER_FORM)
+def test_requests_at_level_debug_are_said_as_real_etcd_says_them() -> None:
+    said = {}
+    for kind in ("real", "ours"):
+        with running(kind, flags=["--log-level=debug"]) as member:
+            work(member)
+            said[kind] = [line for line in lines_of(member, "request stats") if "KV" in line["response type"]]
+            assert "secret" not in "".join(json.dumps(line) for line in said[kind])
+    for line in said["real"] + said["ours"]:
+        # The response's header has ids of random length, and protobuf no zeros.
+        assert isinstance(line.pop("response size"), int)
+    health = [line for line in said["ours"] if line["response type"] == "/etcdserverpb.KV/Compact"]
+    assert len(health) == 1
+    assert said["ours"] == said["real"]
+
+
+def test_a_slow_request_is_said_without_its_values() -> None:
+    with running("ours", flags=["--warning-unary-request-duration=1ns"]) as member:
+        work(member)
+        said = lines_of(member, "request stats")
+        assert {line["level"] for line in said} == {"warn"}
+        assert said[0]["request content"] == 'key:"a" value_size:6 prev_kv:true '
+        assert "secret" not in Path(member.log_path).read_text()
+
+
+def test_request_stats_have_the_size_of_a_response_that_is_sent_in_parts() -> None:
+    with running("ours", flags=["--warning-unary-request-duration=1ns"]) as member, Client(member.endpoint) as client:
+        for number in range(4):
+            client.call("KV/Put", pb.PutRequest(key=b"big/%d" % number, value=bytes(600_000)))
+        size = client.call("KV/Range", pb.RangeRequest(key=b"big/", range_end=b"big0")).ByteSize()
+        lines = until(lambda: [each for each in lines_of(member, "request stats") if "Range" in each["response type"]])
+        assert [line["response size"] for line in lines] == [size]
+
+
+@today_only(ANOTHER_FORM)
+def test_requests_of_all_kinds_are_written_as_real_etcd_writes_them() -> None:
+    odd = b"k\x00\xff\xc3\xa9\n\"\\'\x7f\x1b\xc2\x85"
+    deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"z", range_end=b"\x00"))
+    txn = pb.TxnRequest(
+        compare=[pb.Compare(target=3, key=odd, value=b"hidden"), pb.Compare(target=0, key=odd, version=1)],
+        success=[pb.RequestOp(request_put=pb.PutRequest(key=odd, value=b"hidden", prev_kv=True)), deletion],
+        failure=[pb.RequestOp(request_txn=pb.TxnRequest(failure=[deletion]))],
+    )
+    permission = {"permType": 2, "key": b"a"}
+    requests = {
+        "KV/Txn": txn,
+        "KV/Put": pb.PutRequest(key=b"a", value=b"hidden"),
+        "KV/Range": pb.RangeRequest(key=b"a", range_end=b"c", sort_order=1, sort_target=4),
+        "KV/DeleteRange": pb.DeleteRangeRequest(key=b"a", prev_kv=True),
+        "KV/Compact": pb.CompactionRequest(revision=2, physical=True),
+        "Lease/LeaseGrant": pb.LeaseGrantRequest(TTL=50, ID=77),
+        "Lease/LeaseRevoke": pb.LeaseRevokeRequest(ID=77),
+        "Auth/RoleAdd": pb.AuthRoleAddRequest(name="r"),
+        "Auth/RoleGrantPermission": pb.AuthRoleGrantPermissionRequest(name="r", perm=permission),
+        "Auth/UserAdd": pb.AuthUserAddRequest(name="u", password="hidden", options={"no_password": False}),
+        "Auth/UserChangePassword": pb.AuthUserChangePasswordRequest(name="u", password="hidden"),
+    }
+    said = []
+    for kind in ("real", "ours"):
+        with running(kind, flags=["--warning-apply-duration=1ns"]) as member:
+            with Client(member.endpoint) as client:
+                for method, request in requests.items():
+                    client.call(method, request)
+            lines = [str(line["request"]) for line in lines_of(member, "apply request took too long")]
+            assert "hidden" not in "".join(lines)
+            said.append(
+                [re.sub(r"ID:\d+", "ID:N", re.sub(" +", " ", line)) for line in lines if "cluster_" not in line]
+            )
+    assert said[1][-len(requests) :] == said[0][-len(requests) :]
+
+
+@today_only(ANOTHER_FORM)
+def test_a_refused_entry_is_said_as_real_etcd_says_it() -> None:
+    said = {}
+    for kind in ("real", "ours"):
+        with running(kind) as member:
+            work(member)
+            said[kind] = lines_of(member, "failed to apply request")
+    for line in said["real"] + said["ours"]:
+        line["request"] = re.sub(r"ID:\d+", "ID:N", line["request"])
+    assert said["ours"] == said["real"]
+    assert len(said["ours"]) == 2
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        ["--log-outputs=systemd/journal,stderr"],
+        ["--log-outputs=default,stderr"],
+        ["--log-outputs=/none/such"],
+        ["--enable-log-rotation"],
+        ["--enable-log-rotation", "--log-outputs=a,b"],
+        ["--enable-log-rotation", "--log-outputs=a", "--log-rotation-config-json={"],
+        ["--enable-log-rotation", "--log-outputs=a", "--log-rotation-config-json=x"],
+        ["--enable-log-rotation", "--log-outputs=a", '--log-rotation-config-json={"maxsize":1 "b":2}'],
+    ],
+    ids=["journal", "default", "missing", "no-file", "two-files", "cut-config", "no-json", "bad-json"],
+)
+def test_outputs_that_cannot_be(flags: list[str], tmp_path: Path) -> None:
+    said = []
+    for command in ([real_binary("etcd")], our_command()):
+        done = subprocess.run(
+            [*command, *flags], capture_output=True, text=True, timeout=60, check=False, cwd=tmp_path, env=environment()
+        )
+        assert done.returncode == 1
+        lines = [json.loads(line) for line in done.stderr.splitlines()]
+        said.append([line["error"] for line in lines if line["msg"] == "failed to verify flags"])
+    if old_real():
+        said[0] = [error.removeprefix("couldn't ") for error in said[0]]  # as later versions of zap say it
+    assert said[1] == said[0]
+    assert len(said[0]) == 1
+
+
+@pytest.mark.skipif(Path("/run/systemd/journal/socket").exists(), reason="there is a journal here")
+def test_a_missing_journal(tmp_path: Path) -> None:
+    test_outputs_that_cannot_be(["--log-outputs=systemd/journal"], tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("tool", "module", "words"),
+    [
+        ("etcdctl", "etcdctl.main", ["--endpoints=127.0.0.1:1", "--command-timeout=50ms", "get", "k"]),
+        ("etcdutl", "etcdutl.main", ["snapshot", "restore", "missing", "--data-dir=new"]),
+    ],
+)
+def test_lines_of_tools_have_local_time(tool: str, module: str, words: list[str], tmp_path: Path) -> None:
+    zones = []
+    for command in ([real_release("3.7", tool)], [sys.executable, "-m", f"quorate.cli.{module}"]):
+        env = environment({"TZ": "Asia/Kolkata"})
+        done = subprocess.run([*command, *words], capture_output=True, text=True, check=False, cwd=tmp_path, env=env)
+        zones += re.findall(r"T[\d:.]+([+Z-][\d:]*)", done.stderr)
+    assert zones == [zones[0]] * 2

@@ -1,0 +1,298 @@
+"""Every command and flag of the real etcdctl, and the runs that compare ours with it.
+
+`RUNS` gives each command its runs: words after the command, with the flags they use. `ELSEWHERE` names the test of a
+flag or command that takes more than one run; `HOLES` says why there is none. test_matrix runs the first, looks that
+the second are there, and fails for anything in the real tool's help that is in neither.
+`python -m tests.compat.etcdctl.matrix` prints the table.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from tests.support.oracle import old_real, real_binary
+
+BEFORE = (
+    *[f"put k/1 version{number}" for number in range(2, 7)], "compaction 2",
+    "role add r", "role grant-permission r read a", "role grant-permission r write b --prefix",
+    "role grant-permission r readwrite c --from-key", "role add given", "user add u:p", "user grant-role u given",
+)  # fmt: skip
+"""What was done before the first run. Of the revisions, 2 is compacted and 6 stays."""
+
+KEYS = "\nput k/1 v1\nput k/2 v2\nput k/3 v3\n\n\n"
+"""The transaction before each command's runs."""
+
+
+@dataclass(frozen=True)
+class Run:
+    """One comparison: words after the command, stdin, environment."""
+
+    words: str
+    stdin: str = ""
+    env: tuple[tuple[str, str], ...] = ()
+    sort: bool = False
+    only_code: bool = False
+
+
+def runs(*words: str | Run) -> list[Run]:
+    return [each if isinstance(each, Run) else Run(each) for each in words]
+
+
+RUNS: dict[str, list[Run]] = {
+    "alarm disarm": runs(""),
+    "alarm list": runs("", "-w json"),
+    "auth disable": runs(""),
+    "auth enable": runs(""),
+    "auth status": runs("", "-w json"),
+    "check datascale": runs("--load=q", "--load=q --prefix=/p/", "--load=q --auto-compact --auto-defrag"),
+    "check perf": runs("--load=q", "--load=q --prefix=/p/", "--load=q --auto-compact --auto-defrag"),
+    "compaction": runs("3", "4 --physical"),
+    "defrag": runs(Run("", only_code=True), Run("--cluster", only_code=True)),
+    "del": runs("k/1 k/2", "k/2 --prev-kv", "k/ --prefix", "z --from-key"),
+    "elect": runs("", "e p --listen", "e p -l"),
+    "endpoint hashkv": runs("--rev=99999", "--cluster --rev=99999"),
+    "endpoint health": runs("", "--cluster"),
+    "endpoint status": runs("--endpoints=127.0.0.1:1 --command-timeout=100ms", "--cluster --command-timeout=1ns"),
+    "get": runs(
+        "k/1", "k/ --prefix --consistency=s", "k/ --prefix --count-only -w fields", "k/2 --from-key --limit=1",
+        "k/ --prefix --keys-only", "k/ --prefix --order=DESCEND --sort-by=KEY", "k/1 --print-value-only", "k/1 --rev=6",
+    ),
+    "help": runs("get", ""),
+    "lease grant": runs("1000"),
+    "lease keep-alive": runs("1234 --once"),
+    "lease list": runs(""),
+    "lease revoke": runs("1234"),
+    "lease timetolive": runs("1234", "1234 --keys"),
+    "lock": runs("l --ttl=5 true", "l none-such"),
+    "make-mirror": runs(
+        "", "a b", "x --dest-prefix=a --no-dest-prefix", "x --dest-cert=c", "x --dest-key=k --dest-cacert=none",
+        "x --dest-insecure-transport=maybe",
+    ),
+    "member add": runs(
+        "m9", "m9 http://a:1", Run("m9 --peer-urls=PEERURL", sort=True), "m9 --peer-urls=PEERURL --learner",
+    ),
+    "member list": runs(Run("", sort=True), Run("-w table", sort=True)),
+    "member promote": runs("1234"),
+    "member remove": runs("1234"),
+    "member update": runs("1234 --peer-urls=http://127.0.0.1:1"),
+    "move-leader": runs("1234"),
+    "put": runs(
+        "k/1 v", "k/1 w --prev-kv", "k/1 --ignore-value", "k/1 x --ignore-lease", "k/1 x --lease=1234",
+        Run("k/2", stdin="from stdin"),
+    ),
+    "role add": runs("new", "new"),
+    "role delete": runs("none"),
+    "role get": runs("r", "none"),
+    "role grant-permission": runs("r read d", "r write e --prefix", "r readwrite f --from-key", "r bogus k"),
+    "role list": runs(""),
+    "role revoke-permission": runs("r a", "r b --prefix", "r c --from-key", "r none"),
+    "snapshot save": runs("s.db"),
+    "txn": [Run(words, stdin="\nget k/1\n\n\n") for words in ("", "--interactive", "-i")],
+    "user add": runs(
+        "new:p", "v --no-password", "w --new-user-password=x", Run("y --interactive=false", stdin="p\n")
+    ),
+    "user delete": runs("none"),
+    "user get": runs("u", "u --detail"),
+    "user grant-role": runs("u r"),
+    "user list": runs(""),
+    "user passwd": runs(Run("u --interactive=false", stdin="q\n")),
+    "user revoke-role": runs("u given"),
+    "version": runs(Run("", only_code=True)),
+    "watch": runs(
+        "", "k end --prefix", "k --rev=1 --prev-kv", "k --rev=1 --progress-notify",
+        Run("--interactive", stdin="nope\n"),
+        Run("-i", stdin="\n"),
+    ),
+}  # fmt: skip
+
+
+def variable(name: str, value: str) -> Run:
+    return Run("get k/1", env=((f"ETCDCTL_{name}", value),))
+
+
+GLOBALS: dict[str, list[Run]] = {
+    "cacert": runs("get k/1 --cacert=none.pem", "get k/1 --cacert="),
+    "cert": runs("get k/1 --cert=c.pem"),
+    "command-timeout": runs(*[f"get k/1 --command-timeout={each}" for each in ("1ns", "x", "9s")]),
+    "debug": runs(Run("get k/1 --debug", only_code=True)),
+    "dial-timeout": runs("get k/1 --dial-timeout=3s", variable("DIAL_TIMEOUT", "3s")),
+    "discovery-srv": runs("get k/1 --discovery-srv="),
+    "discovery-srv-name": runs("get k/1 --discovery-srv-name=x"),
+    "endpoints": runs("get k/1 --endpoints=127.0.0.1:1 --command-timeout=100ms", "get k/1 --endpoints=ENDPOINT"),
+    "help": runs("--help", "get -h"),
+    "hex": runs("get k/1 --hex", "get k/1 --hex -w json", variable("HEX", "true")),
+    "insecure-discovery": runs("get k/1 --insecure-discovery=false"),
+    "insecure-skip-tls-verify": runs("get k/1 --endpoints=http://ENDPOINT --insecure-skip-tls-verify"),
+    "insecure-transport": runs(
+        "get k/1 --insecure-transport=false --command-timeout=100ms", "get k/1 --insecure-transport"
+    ),
+    "keepalive-time": runs("get k/1 --keepalive-time=20s"),
+    "keepalive-timeout": runs("get k/1 --keepalive-timeout=1s"),
+    "key": runs("get k/1 --key=k.pem"),
+    "password": runs("get k/1 --user=u --password=x", "get k/1 --password=x"),
+    "user": runs("get k/1 --user=u:x", Run("get k/1 --user=u", stdin="pw\n"), variable("USER", "u:x")),
+    "write-out": runs("get k/1 --write-out=json", "get k/1 -w fields", variable("WRITE_OUT", "json")),
+}  # fmt: skip
+
+ELSEWHERE: dict[str, str] = {
+    "auth enable": "test_cluster.py::test_authentication",
+    "check datascale": "test_check.py::test_check",
+    "check datascale --auto-compact": "test_check.py::test_check",
+    "check datascale --auto-defrag": "test_check.py::test_check",
+    "check datascale --prefix": "test_check.py::test_a_prefix_with_keys",
+    "check perf": "test_check.py::test_check",
+    "check perf --auto-compact": "test_check.py::test_check",
+    "check perf --auto-defrag": "test_check.py::test_check",
+    "check perf --prefix": "test_check.py::test_a_prefix_with_keys",
+    "elect": "test_running.py::test_elect",
+    "lease keep-alive": "test_running.py::test_keep_alive",
+    "lock": "test_running.py::test_lock",
+    "make-mirror": "test_running.py::test_make_mirror",
+    "make-mirror --prefix": "test_running.py::test_make_mirror",
+    "make-mirror --dest-user": "test_running.py::test_make_mirror_with_a_user",
+    "make-mirror --dest-password": "test_running.py::test_make_mirror_with_a_user",
+    "move-leader": "test_cluster.py::test_move_leader",
+    "watch": "test_running.py::test_watch",
+    "watch --interactive": "test_running.py::test_interactive_watch",
+    "debug": "test_flags.py::test_debug_shows_what_flags_and_variables_came_to",
+    "cacert": "test_flags.py::test_tls",
+    "cert": "test_flags.py::test_tls",
+    "key": "test_flags.py::test_tls",
+    "insecure-transport": "test_flags.py::test_tls",
+    "insecure-skip-tls-verify": "test_flags.py::test_tls",
+    "discovery-srv": "test_flags.py::test_discovery",
+    "discovery-srv-name": "test_flags.py::test_discovery",
+    "insecure-discovery": "test_flags.py::test_discovery",
+    "keepalive-time": "test_flags.py::test_a_silent_server_is_left",
+    "keepalive-timeout": "test_flags.py::test_a_silent_server_is_left",
+    "user": "test_cluster.py::test_authentication",
+    "password": "test_cluster.py::test_authentication",
+}  # fmt: skip
+
+HOLES: dict[str, str] = {}
+
+OLDER: dict[str, str] = {
+    "snapshot restore": "test_offline.py::test_restore",
+    "snapshot status": "test_offline.py::test_status",
+    "defrag --data-dir": "test_offline.py::test_defrag_of_a_directory",
+    **{
+        f"snapshot restore --{name}": "test_offline.py::test_restore"
+        for name in (
+            "data-dir", "initial-advertise-peer-urls", "initial-cluster", "initial-cluster-token", "name",
+            "skip-hash-check", "wal-dir",
+        )
+    },
+}  # fmt: skip
+"""What 3.5's etcdctl has, and ours, but 3.7's has not."""
+
+NEWER: dict[str, list[Run]] = {
+    "completion": runs("", "csh"),
+    "del": runs("k/1 k/3 --range", "k/1 --range"),
+    "downgrade cancel": runs("", "x", "-w json"),
+    "downgrade enable": runs("", "3.9", "3.6 x"),
+    "downgrade validate": runs("", "3.6", "3.7", "3.6 x", "nonsense", "3.6 -w json"),
+    "get": runs(
+        "k/ --prefix --min-mod-rev=9 --max-mod-rev=1", "k/ --prefix --min-mod-rev=9", "k/ --prefix --max-mod-rev=9",
+        "k/ --prefix --min-create-rev=9", "k/ --prefix --max-create-rev=9", "k/ --prefix --stream",
+        "k/ --prefix --stream -w json",
+    ),
+    "make-mirror": runs("a b --rev=1", "a b --max-txn-ops=1"),
+    "member list": runs(Run("--consistency=s", sort=True), Run("--consistency=x", only_code=True)),
+    "options": runs("", "x"),
+}  # fmt: skip
+NEWER_GLOBALS: dict[str, list[Run]] = {
+    "auth-jwt-token": runs("get k/1 --auth-jwt-token=x", "get k/1 --auth-jwt-token=x --user=u:p"),
+    "max-recv-bytes": runs("get k/1 --max-recv-bytes=5", "get k/1 --max-recv-bytes=x"),
+    "max-request-bytes": runs(
+        "put k/1 0123456789 --max-request-bytes=5",
+        "get k/1 --max-request-bytes=-1",
+        "get k/1 --max-request-bytes=9 --max-recv-bytes=8",
+    ),
+}
+"""What 3.7's has and 3.5's has not."""
+
+if old_real():
+    ELSEWHERE |= OLDER
+else:
+    RUNS |= {command: [*RUNS.get(command, []), *more] for command, more in NEWER.items()}
+    GLOBALS |= NEWER_GLOBALS
+
+
+def real_help(*path: str) -> str:
+    done = subprocess.run([real_binary("etcdctl"), *path, "--help"], capture_output=True, text=True, check=True, env={})
+    return done.stdout
+
+
+def section(text: str, name: str) -> str:
+    found = re.search(rf"^{name}:?\n(.*?)(?:\n\n|\Z)", text, re.MULTILINE | re.DOTALL)
+    return found[1] if found else ""
+
+
+def real_commands(*path: str) -> list[str]:
+    """Return every command of the real tool below a path, that have none below them."""
+    text = real_help(*path)
+    if old_real():
+        return [line.strip().split("\t")[0] for line in section(text, "COMMANDS").splitlines()]
+    names = [name for group in re.findall(r" [Cc]ommands:?\n((?:  \S.*\n)+)", text) for name in first_words(group)]
+    return [command for name in names for command in real_commands(*path, name)] or [" ".join(path)]
+
+
+def first_words(text: str) -> list[str]:
+    return [line.split()[0] for line in text.splitlines()]
+
+
+def flags_in(text: str) -> list[str]:
+    return re.findall(r"^ +(?:-\w, )?--([\w-]+)", text, re.MULTILINE)
+
+
+def global_flags() -> list[str]:
+    """Return those that all commands of the real tool have."""
+    if old_real():
+        return flags_in(section(real_help(), "OPTIONS"))
+    command = [real_binary("etcdctl"), "options"]
+    return flags_in(subprocess.run(command, capture_output=True, text=True, check=True, env={}).stdout)
+
+
+def real_flags(command: str) -> list[str]:
+    """Return a command's own flags in the real tool, and those of its group; no command: the global ones."""
+    known = global_flags()
+    if not command:
+        return known
+    text = real_help(*command.split())
+    titles = ("OPTIONS", "GLOBAL OPTIONS") if old_real() else ("Flags", "Global Flags")
+    found = [name for title in titles for name in flags_in(section(text, title))]
+    return [name for name in found if name not in known and name != "help"]
+
+
+def covers(found: list[Run], flag: str) -> bool:
+    """Tell whether a run uses a flag."""
+    long = re.compile(rf"(^|\s)--{flag}(=|\s|$)")
+    return any(long.search(run.words) for run in found)
+
+
+def proof(command: str, flag: str = "") -> str:
+    """Return where a command, or a flag of it, is compared; "" for a hole without a reason."""
+    name = f"{command} --{flag}" if command and flag else flag or command
+    found = GLOBALS.get(flag, []) if not command else RUNS.get(command, [])
+    told = ELSEWHERE.get(name, "")
+    ran = bool(found) if not (command and flag) else covers(found, flag)
+    parts = [part for part in ("test_matrix.py" if ran else "", told, HOLES.get(name, "")) if part]
+    return ", ".join(parts)
+
+
+def table(say: Callable[[str], object] = print) -> None:
+    """Print the matrix."""
+    say("| command | flag | compared in |\n|---|---|---|")
+    for flag in real_flags(""):
+        say(f"| (all) | `--{flag}` | {proof('', flag) or '**nowhere**'} |")
+    for command in real_commands():
+        say(f"| `{command}` | | {proof(command) or '**nowhere**'} |")
+        for flag in real_flags(command):
+            say(f"| | `--{flag}` | {proof(command, flag) or '**nowhere**'} |")
+
+
+if __name__ == "__main__":
+    table()

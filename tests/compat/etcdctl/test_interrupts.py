@@ -1,0 +1,75 @@
+"""Ctrl-C at any moment of `etcdctl lock` gives the lock back."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable, Iterator
+from itertools import count
+from typing import Any
+
+import pytest
+
+from quorate.cli.etcdctl.main import run
+from quorate.cli.framework.command import Command
+from quorate.client import BlockingClient
+from tests.e2e.client.moments import Moments
+from tests.support.oracle import running
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+
+
+@pytest.fixture
+def handlers() -> Iterator[None]:
+    """What the command leaves behind in its process."""
+    numbers = (signal.SIGINT, signal.SIGTERM)
+    before = [signal.getsignal(number) for number in numbers]
+    yield
+    for number, handler in zip(numbers, before, strict=True):
+        signal.signal(number, handler)
+
+
+@pytest.mark.usefixtures("handlers")
+def test_an_interrupted_lock_is_given_back(capsys: pytest.CaptureFixture[str]) -> None:
+    """Before it has the lock it says "context canceled"; once it has shown its key, all is well."""
+    statuses = []
+    is_shown = is_queued = False
+
+    def interrupt() -> None:
+        nonlocal is_shown, is_queued
+        is_shown = "moment/" in capsys.readouterr().out
+        is_queued = client.range("moment/", prefix=True).count > 0
+        signal.raise_signal(signal.SIGINT)
+
+    with running("real") as member, BlockingClient(member.endpoint) as client:
+        assert run([f"--endpoints={member.endpoint}", "lock", "moment", "true"]) == 0  # everything is imported now
+        for at in count(step=29):
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+            try:
+                with Moments(at, interrupt):
+                    status = run([f"--endpoints={member.endpoint}", "lock", "moment"])
+            except KeyboardInterrupt:  # before there was anything to give back
+                assert not is_queued
+                continue
+            assert client.range("moment/", prefix=True).count == 0
+            assert status in ((0,) if is_shown else (0, 1) if is_queued else (1,))
+            assert status == 0 or "context canceled" in capsys.readouterr().err
+            statuses.append(status)
+            if statuses.count(0) == 10:
+                break
+    assert statuses.count(1) > 10
+
+
+@pytest.mark.usefixtures("handlers")
+@pytest.mark.parametrize("words", [["lock", "early"], ["elect", "early", "me"], ["elect", "-l", "early"]])
+def test_an_interrupt_while_the_command_is_loaded(
+    words: list[str], monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    load = Command.load
+
+    def interrupted(command: Command, package: str) -> Callable[[Any], Any]:
+        signal.raise_signal(signal.SIGINT)
+        return load(command, package)
+
+    monkeypatch.setattr(Command, "load", interrupted)
+    assert run(words) == 1
+    assert capfd.readouterr().err == "Error: context canceled\n"

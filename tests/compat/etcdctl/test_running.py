@@ -1,0 +1,254 @@
+"""watch, lock, elect, keep-alive, make-mirror: the commands that run until a signal."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator, Sequence
+
+import pytest
+
+from tests.compat.etcdctl.twins import LIMIT_S, Job, Tool, Twins
+from tests.support.oracle import Member
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+
+
+@pytest.fixture(autouse=True)
+def alone(twins: Twins) -> Iterator[None]:
+    """What a test has started ends with it, and the next one counts no watch but its own."""
+    yield
+    twins.end_jobs()
+    wait_watchers(twins.tools, 0)
+
+
+def wait_watchers(tools: Sequence[Tool], count: int) -> None:
+    """Wait until each server has so many watchers: watches print nothing when they begin."""
+    for tool in tools:
+        until(lambda tool=tool: tool.member.watchers() == count, LIMIT_S)
+
+
+def wait_in_line(twins: Twins, name: str, count: int) -> None:
+    """Wait until so many hold a lock or an election, or wait for it."""
+    for tool in twins.tools:
+        until(lambda tool=tool: len(in_line(tool, name)) == count, LIMIT_S)
+
+
+def in_line(tool: Tool, name: str) -> list[str]:
+    """Return the keys of those who hold or wait, in their order."""
+    return tool.run(("get", f"{name}/", "--prefix", "--keys-only", "--sort-by=CREATE")).stdout.split()
+
+
+def put_until_seen(twins: Twins, jobs: list[Job], key: str, lines: int, watchers: int = 1) -> None:
+    """Wait until the servers have the watches, then make all see a first event."""
+    wait_watchers(twins.tools, watchers)
+    twins.run("put", key, "first", code=0)
+    for job in jobs:
+        job.wait_lines(lines)
+
+
+@pytest.mark.parametrize(
+    ("args", "first", "last"),
+    [
+        (["w/a"], 3, 12),
+        (["w/", "--prefix", "--prev-kv"], 3, 19),
+        (["w/a", "w/c", "-w", "json"], 1, 5),
+        (["w/", "--prefix", "--prev-kv", "-w", "fields"], 11, 67),
+        (["w/", "--prefix", "--hex", "--progress-notify"], 3, 15),
+        (["w/a", "--", "sh", "-c", "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE"], 4, 16),
+    ],
+)
+def test_watch(twins: Twins, args: list[str], first: int, last: int) -> None:
+    """`first` and `last`: how many lines there are after the first and the last event."""
+    twins.run("del", "w/", "--prefix")
+    jobs = twins.jobs_of("watch", *args)
+    put_until_seen(twins, jobs, "w/a", first)
+    for words in (["put", "w/b", "2"], ["put", "w/a", "3"], ["del", "w/a"], ["put", "w/a", "end"]):
+        twins.run(*words)
+    for job in jobs:
+        job.wait_lines(last)
+    twins.finish(jobs)
+
+
+@pytest.mark.parametrize("command", [["sh", "-c", "kill -9 $$"], ["sh", "-c", "exit 3"], ["/none"], ["none"], ["/tmp"]])
+def test_commands_that_fail(twins: Twins, command: list[str]) -> None:
+    """The last line says how: on its own behind `lock`, in brackets behind `watch`."""
+    twins.run("put", "failing", "x", code=0)
+    for words in (["lock", "failing"], ["watch", "failing", "--rev=1"]):
+        found = twins.all(*words, "--", *command)
+        seen = [(each.code, each.stderr.splitlines()[-1]) for each in found]
+        assert seen == [seen[0]] * len(found)
+
+
+def test_watch_endings(twins: Twins) -> None:
+    for number in range(4):
+        twins.run("put", "k", str(number))
+    revision = twins.revision()
+    twins.run("compaction", str(revision), code=0)
+    twins.run("watch", "k", f"--rev={revision - 2}", code=5)
+    twins.run("watch", "k", f"--rev={revision - 2}", "-w", "json", code=5)
+    for args in (
+        [],
+        ["k", "--"],
+        ["k", "e", "--prefix"],
+        ["--", "echo"],
+    ):
+        twins.run("watch", *args, code=128)
+    twins.run("watch", env={"ETCDCTL_WATCH_RANGE_END": "x"}, code=128)
+    twins.run("watch", "k", env={"ETCDCTL_WATCH_KEY": "k"}, code=128)
+    jobs = twins.jobs_of("watch", "k", f"--rev={revision}", "--", "sh", "-c", "exit 3")
+    for job in jobs:
+        assert job.process.wait(LIMIT_S) == 1
+    jobs = twins.jobs_of("watch", "--", "echo", "seen", env={"ETCDCTL_WATCH_KEY": "envkey"})
+    put_until_seen(twins, jobs, "envkey", 4)
+    twins.finish(jobs)
+
+
+def test_interactive_watch(twins: Twins) -> None:
+    jobs = twins.jobs_of("watch", "-i", stdin=True)
+    for job in jobs:
+        for line in ("nonsense", "", "watch", "watch i1", "watch i2 --prefix"):
+            job.say(line)
+    put_until_seen(twins, jobs, "i1", 3, watchers=2)
+    twins.run("put", "i2x", "v")
+    for job in jobs:
+        job.wait_lines(6)
+        job.say("progress")
+        job.end_input()
+        assert job.process.wait(LIMIT_S) == 3
+
+
+def test_watch_outlives_a_server_restart(twins: Twins) -> None:
+    job = Job(twins.ours, ("watch", "r", "--prefix"), False, None)
+    twins.jobs.append(job)
+    wait_watchers([twins.ours], 1)
+    twins.run("put", "r1", "v", code=0)
+    job.wait_lines(3)
+    twins.ours.member.stop()
+    twins.ours.member.start()
+    twins.run("put", "r2", "v", code=0)
+    job.wait_lines(6)
+    assert job.lines[3:] == ["PUT\n", "r2\n", "v\n"]
+    job.end(signal.SIGINT)
+
+
+@pytest.mark.parametrize("sig", [signal.SIGINT, signal.SIGTERM])
+def test_lock(twins: Twins, sig: int) -> None:
+    jobs = twins.jobs_of("lock", "l1")
+    for job in jobs:
+        job.wait_lines(2)
+    waiting = twins.jobs_of("lock", "l1")
+    wait_in_line(twins, "l1", 2)
+    assert not any(job.lines for job in waiting)
+    twins.finish(jobs, sig)
+    for job in waiting:
+        job.wait_lines(2)
+    twins.finish(waiting, sig)
+    twins.run("get", "l1/", "--prefix", "--keys-only")
+
+
+def test_lock_with_a_command(twins: Twins) -> None:
+    twins.run("lock", "l2", "sh", "--", "-c", "echo ${ETCD_LOCK_KEY%/*}; exit 7", code=7)
+    twins.run("lock", "l2", "--ttl=3", "true", code=0)
+    twins.run("lock", "l2", "none-such", code=1)
+    twins.run("lock", code=128)
+
+
+def test_a_waiting_lock_is_given_up(twins: Twins) -> None:
+    holders = twins.jobs_of("lock", "l3")
+    for job in holders:
+        job.wait_lines(2)
+    waiting = twins.jobs_of("lock", "l3")
+    wait_in_line(twins, "l3", 2)
+    twins.finish(waiting)
+    twins.finish(holders)
+
+
+def test_a_waiter_without_its_lease_gets_nothing(twins: Twins) -> None:
+    """The lock passes it by, and its command does not run."""
+    holders = twins.jobs_of("lock", "l4")
+    for job in holders:
+        job.wait_lines(2)
+    waiting = twins.jobs_of("lock", "l4", "echo", "mine")
+    wait_in_line(twins, "l4", 2)
+    for tool in twins.tools:
+        assert tool.run(("lease", "revoke", in_line(tool, "l4")[1].rpartition("/")[2])).code == 0
+    twins.finish(holders)
+    for job in waiting:
+        assert job.process.wait(LIMIT_S) == 1
+    twins.finish(waiting)
+
+
+def test_elect(twins: Twins) -> None:
+    observers = twins.jobs_of("elect", "-l", "e1")
+    lines = 2
+    first = twins.jobs_of("elect", "e1", "one")
+    for job in (*first, *observers):
+        job.wait_lines(lines)
+    second = twins.jobs_of("elect", "e1", "two")
+    wait_in_line(twins, "e1", 2)
+    twins.finish(first)
+    for job in second:
+        job.wait_lines(lines)
+    for job in observers:
+        job.wait_lines(2 * lines)
+    twins.finish(second)
+    twins.finish(observers)
+    for args in ([], ["e"], ["e", "p", "-l"], ["a", "b", "c"]):
+        twins.run("elect", *args, code=128)
+
+
+def test_keep_alive(twins: Twins) -> None:
+    twins.save("lease", r"lease (\w+) granted", twins.run("lease", "grant", "6"))
+    jobs = twins.jobs_of("lease", "keep-alive", "{lease}")
+    for job in jobs:
+        job.wait_lines(3)
+    twins.run("lease", "revoke", "{lease}", code=0)
+    for job in jobs:
+        assert job.process.wait(LIMIT_S) == 0
+        assert job.end(signal.SIGTERM).stdout.endswith("expired or revoked.\n")
+
+
+def wait_copies(twins: Twins, wanted: str) -> None:
+    for tool in twins.tools:
+        until(lambda tool=tool: tool.run(("get", "copy/", "--prefix")).stdout == wanted, LIMIT_S)
+
+
+def test_make_mirror(twins: Twins) -> None:
+    twins.run("put", "m/1", "v1")
+    for tool in twins.tools:
+        job = Job(tool, ("make-mirror", "ENDPOINT", "--prefix=m/", "--dest-prefix=copy/"), False, None)
+        twins.jobs.append(job)
+    wait_copies(twins, "copy/1\nv1\n")
+    twins.run("put", "m/2", "v2")
+    twins.run("del", "m/1")
+    wait_copies(twins, "copy/2\nv2\n")
+    twins.run("make-mirror", code=128)
+
+
+def test_make_mirror_with_a_user(twins: Twins) -> None:
+    """To a destination that wants a user: in the flag, in two flags, asked for, and a wrong one."""
+    twins.run("user", "add", "root:pw", code=0)
+    twins.run("put", "u/1", "v1", code=0)
+    destinations = [Member("real", flags=["--bcrypt-cost=4"]) for _ in twins.tools]
+    try:
+        for member in destinations:
+            member.start(wait=False)
+        for member, tool in zip(destinations, twins.tools, strict=True):
+            member.wait_healthy()
+            tool.saved["dest"] = member.endpoint
+            for words in (["user", "add", "root:pw"], ["auth", "enable"]):
+                assert tool.run([f"--endpoints={member.endpoint}", *words], endpoint=False).code == 0
+        found = twins.all("make-mirror", "{dest}", "--prefix=u/", "--dest-user=root:bad", "--command-timeout=2s")
+        assert len({(each.code, each.stderr.splitlines()[-1]) for each in found}) == 1, found
+        for number, words in enumerate((["--dest-user=root:pw"], ["--dest-user=root", "--dest-password=pw"])):
+            jobs = twins.jobs_of("make-mirror", "{dest}", "--prefix=u/", f"--dest-prefix=to{number}/", *words)
+            for tool in twins.tools:
+                words = [f"--endpoints={tool.saved['dest']}", "--user=root:pw", "get", f"to{number}/1", "-w", "json"]
+                until(lambda tool=tool, words=words: '"count":1' in tool.run(words, endpoint=False).stdout, LIMIT_S)
+            for job in jobs:
+                job.end(signal.SIGINT)
+    finally:
+        for member in destinations:
+            member.close()
+        twins.run("user", "delete", "root", code=0)

@@ -1,0 +1,74 @@
+"""Where `snapshot save` writes: files, links, pipes, and disks without room."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import resource
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from quorate.client import BlockingClient
+from quorate.testing import EmbeddedMember
+from tests.compat.etcdctl.twins import environment
+
+OURS = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
+
+
+def save(member: EmbeddedMember, path: object, bytes_left: int = resource.RLIM_INFINITY) -> tuple[int, bytes, str]:
+    """Return the exit code, what went to stdout, and the last line of stderr."""
+    done = subprocess.run(
+        [*OURS, f"--endpoints={member.endpoint}", "snapshot", "save", str(path)],
+        capture_output=True,
+        check=False,
+        env=environment(None),
+        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (bytes_left, bytes_left)),
+    )
+    return done.returncode, done.stdout, done.stderr.decode().splitlines()[-1]
+
+
+def is_whole(data: bytes) -> bool:
+    return hashlib.sha256(data[:-32]).digest() == data[-32:]
+
+
+def test_a_file_that_cannot_be_is_named(etcd: EmbeddedMember, tmp_path: Path) -> None:
+    path = tmp_path / "s.db"
+    reason = f"Error: could not write snapshot: write {path}.part: file too large"
+    assert save(etcd, path, 5000) == (5, b"", reason)
+    path.mkdir()
+    reason = f"Error: could not rename {path}.part to {path} (rename {path}.part {path}: file exists)"
+    assert save(etcd, path) == (5, b"", reason)
+    assert list(tmp_path.iterdir()) == [path]
+
+
+def test_the_snapshot_alone_goes_into_a_pipe(etcd: EmbeddedMember) -> None:
+    code, data, last = save(etcd, "/proc/self/fd/1")
+    assert (code, is_whole(data), last[:14]) == (0, True, "Server version")
+
+
+def test_no_file_takes_the_place_of_a_pipe_or_a_link(etcd_client: BlockingClient, tmp_path: Path) -> None:
+    pipe, link, target = (tmp_path / name for name in ("pipe", "link", "target"))
+    os.mkfifo(pipe)
+    link.symlink_to(target)
+    with subprocess.Popen(["cat", pipe], stdout=subprocess.PIPE) as reader:
+        try:
+            size = etcd_client.snapshot(pipe)
+            data = reader.communicate(timeout=20)[0]
+        finally:
+            reader.kill()
+    assert (len(data), is_whole(data), pipe.is_fifo()) == (size, True, True)
+    etcd_client.snapshot(link)
+    assert (link.is_symlink(), is_whole(target.read_bytes())) == (True, True)
+    assert sorted(tmp_path.iterdir()) == [link, pipe, target]
+
+
+@pytest.mark.skipif(not os.path.exists("/dev/full"), reason="a device of Linux")
+def test_a_full_device_is_named(etcd_client: BlockingClient, tmp_path: Path) -> None:
+    link = tmp_path / "full"  # so that a client that takes the place of what it finds does no harm
+    link.symlink_to("/dev/full")
+    with pytest.raises(OSError, match=f"No space left on device: '{link}'"):
+        etcd_client.snapshot(link)
+    assert link.is_symlink()

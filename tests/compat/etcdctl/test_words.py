@@ -1,0 +1,177 @@
+"""Flags, environment, help, endpoints and start-up."""
+
+from __future__ import annotations
+
+import ast
+import json
+import subprocess
+import sys
+
+import pytest
+
+from quorate.cli.etcdctl.commands import GROUPS, ROOT
+from quorate.version import VERSION
+from tests.compat.etcdctl.twins import Twins
+from tests.support.oracle import environment, free_port, real_release, today_only
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+
+COMMANDS = (
+    "", "get", "put", "del", "watch", "compaction", "lease", "lease grant", "lease keep-alive", "endpoint",
+    "endpoint health", "endpoint status", "member", "member add", "member promote", "alarm",
+    "auth", "user", "user add", "user passwd", "role", "role grant-permission", "lock", "elect", "move-leader",
+    "version", "check", "check datascale", "snapshot", "snapshot save",
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_help(twins: Twins, command: str) -> None:
+    """Word for word as 3.7's."""
+    args = [*command.split(), "--help"]
+    real = subprocess.run([real_release("3.7", "etcdctl"), *args], capture_output=True, text=True, check=True).stdout
+    ours = twins.ours.run(args, endpoint=False)
+    assert (ours.code, ours.stdout, ours.stderr) == (0, real, "")
+    if command:
+        asked = twins.ours.run(["help", "--endpoints=x", "--user", "u", *command.split()], endpoint=False)
+        assert (asked.code, asked.stdout) == (0, real)
+
+
+def test_every_command_has_its_place_in_the_help() -> None:
+    listed = [name for names in GROUPS.values() for name in names]
+    assert sorted(listed) == sorted(command.name for command in ROOT.commands if not command.hidden)
+
+
+def test_options(twins: Twins) -> None:
+    listed = twins.ours.run(["options"], endpoint=False).stdout
+    assert listed.startswith("The following options can be passed to any command:\n\n      --auth-jwt-token string ")
+    real = subprocess.run([real_release("3.7", "etcdctl"), "options"], capture_output=True, text=True, check=True)
+    assert listed == real.stdout
+
+
+def test_usage_after_a_wrong_flag_is_on_stderr(twins: Twins) -> None:
+    found = twins.ours.run(["compaction", "--nope"])
+    assert (found.code, found.stdout) == (1, "")
+    assert found.stderr.startswith(
+        "Error: unknown flag: --nope\nUsage:\n  etcdctl compaction [options] <revision> [flags]\n"
+    )
+
+
+def test_words(twins: Twins) -> None:
+    for words in (
+        "foo", "gett k", "ge k", "me li", "snap foo", "lease", "lease foo", "lea gra 100", "get -endpoints=x",
+        "get --nope k", "get -w", "get -wjson k", "get -w=json k", "get k --limit", "get k --limit=x",
+        "get k --prefix=maybe", "get k --command-timeout=x", "-w json get k", "--write-out json get k",
+        "--debug=false get k", "get --- k", "get k -- --prefix", "ver x -w json extra --nope", "l x",
+    ):  # fmt: skip
+        real, ours, _ = twins.all(*words.split())
+        errors = [line for line in real.stderr.splitlines() if line.startswith("Error")][:1]
+        assert [line for line in ours.stderr.splitlines() if line.startswith("Error")] == errors, words
+        assert ours.code == real.code, words
+        if not errors and "USAGE" not in real.stdout:
+            assert twins.ours.side.normal(ours.stdout) == twins.real.side.normal(real.stdout)
+
+
+def test_what_may_have_been_meant(twins: Twins) -> None:
+    for word in ("nope", "gett", "zzz"):
+        real = subprocess.run([real_release("3.7", "etcdctl"), word], capture_output=True, text=True, check=False)
+        assert twins.ours.run([word], endpoint=False).stderr == real.stderr, word
+
+
+def test_environment(twins: Twins) -> None:
+    twins.run("put", "k", "v")
+    endpoints = {id(tool): {"ETCDCTL_ENDPOINTS": tool.member.endpoint} for tool in twins.tools}
+    for tool in twins.tools:
+        env = {**endpoints[id(tool)], "ETCDCTL_WRITE_OUT": "json", "ETCDCTL_API": "3"}
+        found = tool.run(("get", "k"), None, env, False)
+        assert json.loads(found.stdout)["count"] == 1
+        if tool is not twins.real:  # to 3.7's etcdctl ETCDCTL_API is a variable like any other
+            assert found.stderr == ""
+        clash = tool.run(("get", "k"), None, {"ETCDCTL_ENDPOINTS": f"http://{tool.member.endpoint}"})
+        assert clash.code == 1
+        assert json.loads(clash.stderr)["environment-variable"] == "ETCDCTL_ENDPOINTS"
+        stray = tool.run(("get", "k"), None, {"ETCDCTL_FOO": "x"})
+        assert stray.code == 0
+        line = json.loads(stray.stderr)
+        shown = "ETCDCTL_FOO=x" if tool is twins.real else "ETCDCTL_FOO=[redacted]"
+        assert (line["msg"], line["environment-variable"]) == ("unrecognized environment variable", shown)
+        bad = tool.run(("get", "k"), None, {"ETCDCTL_COMMAND_TIMEOUT": "x"})
+        assert bad.code == 0
+        assert tool.run(("version",), None, endpoints[id(tool)]).stderr == ""
+
+
+def test_unreachable(twins: Twins) -> None:
+    dead = f"127.0.0.1:{free_port()}"
+    limit = "--command-timeout=400ms"
+    for args in (["get", "k"], ["put", "k", "v"], ["member", "list"], ["alarm", "list"]):
+        twins.run(*args, f"--endpoints={dead}", limit, endpoint=False, code=1)
+    twins.run("get", "k", "--endpoints=", endpoint=False, code=2)
+    twins.run("get", "k", "--endpoints=http://127.0.0.1", limit, endpoint=False, code=1)
+    for tool in twins.tools:
+        found = tool.run(("get", "k", f"--endpoints={dead},{tool.member.endpoint}"), None, None, False)
+        assert found.code == 0
+
+
+def test_tls_flags(twins: Twins) -> None:
+    for args in (["--cert=c"], ["--key=k"], ["--cacert="], ["--cert=", "--key="], ["--cacert=none.pem"]):
+        twins.run("get", "k", *args)
+    twins.run("get", "k", "--insecure-transport=false", "--command-timeout=400ms")
+    twins.run("get", "k", "--endpoints=http://ENDPOINT", "--insecure-transport=false", endpoint=False, code=0)
+
+
+def test_versions_and_completion(twins: Twins) -> None:
+    version = twins.ours.run(("version",))
+    assert version.stdout == f"etcdctl version: 3.7.4\nAPI version: 3.7\nQuorate Version: {VERSION}\n"
+    script = twins.ours.run(("completion", "bash"), None, None, False).stdout
+    shell = f'{script}\nCOMP_LINE="etcdctl lease gr"; COMP_POINT=16; _etcdctl; echo "${{COMPREPLY[@]}}"'
+    done = subprocess.run(["bash", "-c", shell], capture_output=True, text=True, check=True)
+    assert done.stdout == "grant\n"
+    for shell_name in ("zsh", "fish", "powershell"):
+        assert "keep-alive" in twins.ours.run(("completion", shell_name), None, None, False).stdout
+    for bad in (["completion"], ["completion", "csh"]):
+        assert twins.ours.run(bad, None, None, False).code == 1
+
+
+def test_start_up_loads_nothing_heavy(twins: Twins) -> None:
+    """What `get` takes is mostly what it imports: no event loop, no TLS, no gRPC library, no dataclasses of servers."""
+    heavy = (
+        "import sys; import quorate.cli.etcdctl.main as m; assert m.run(sys.argv[1:]) == 0;"
+        "print(sorted({n.partition('.')[0] for n in sys.modules} | {n for n in sys.modules if 'quorate' in n}))"
+    )
+    words = twins.ours.words(("get", "k"))
+    done = subprocess.run(
+        [sys.executable, "-c", heavy, *words], env=environment(), check=True, capture_output=True, text=True
+    )
+    loaded = set(ast.literal_eval(done.stdout.splitlines()[-1]))
+    assert "quorate.cli.etcdctl.kv" in loaded
+    assert not loaded & {"asyncio", "uvloop", "ssl", "grpc", "grpclib", "dns", "cryptography", "subprocess", "email"}
+    rooms = {name.split(".")[1] for name in loaded if name.startswith("quorate.")}
+    assert "quorate.sched.scheduler" not in loaded
+    assert rooms <= {
+        "cli",
+        "client",
+        "errors",
+        "gotext",
+        "hints",
+        "proto",
+        "protowire",
+        "sched",
+        "units",
+        "version",
+        "wire",
+    }, rooms
+
+
+@today_only("3.5.1 has no such command")
+def test_downgrade(twins: Twins) -> None:
+    """What a second `enable` is told depends on whether the members went down already: so wait for that."""
+
+    def are_at(version: str) -> bool:
+        return all(f'"etcdcluster":"{version}.0"'.encode() in tool.member.get("/version") for tool in twins.tools)
+
+    for words in ("validate 3.6", "enable 3.6"):
+        twins.run("downgrade", *words.split())
+    until(lambda: are_at("3.6"))
+    for words in ("enable 3.6", "cancel", "cancel"):
+        twins.run("downgrade", *words.split())
+    until(lambda: are_at("3.7"))

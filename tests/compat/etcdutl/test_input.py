@@ -1,0 +1,134 @@
+"""Compressed snapshots, other spellings of a peer URL, and a new volume as the data directory."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import lzma
+import tarfile
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from quorate.cli.etcdutl.compressed import SnapshotDisk, zstd_module
+from quorate.interfaces import NullLog
+from quorate.ops.offline.files import BackupError
+from quorate.ops.offline.restore import RestoreOptions, restore
+from quorate.runtime.disk import OsDisk
+from quorate.server.boot.url_compare import difference, no_address
+from tests.compat.etcdutl.side import Pair, ours
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+
+Compress = Callable[[bytes], bytes]
+FORMATS: dict[str, Compress] = {"gzip": gzip.compress, "zstd": zstd_module().compress}
+
+
+@pytest.fixture
+def pair(tmp_path: Path) -> Pair:
+    return Pair(tmp_path)
+
+
+@pytest.mark.parametrize("kind", FORMATS)
+def test_every_command_reads_a_compressed_snapshot(pair: Pair, kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    content, folder, scratch = pair.snapshot(), pair.folders["ours"], pair.base / "scratch"
+    scratch.mkdir()
+    monkeypatch.setenv("TMPDIR", str(scratch))
+    pair.put("packed", FORMATS[kind](content[:5000]) + FORMATS[kind](content[5000:]))  # as parallel compressors write
+    for words in (["snapshot", "status"], ["hashkv"], ["verify"]):
+        plain, packed = ours(folder, *words, "snap.db"), ours(folder, *words, "packed")
+        assert (packed.code, packed.stdout.replace(b"packed", b"snap.db")) == (0, plain.stdout)
+    for name in ("snap.db", "packed"):
+        assert ours(folder, "snapshot", "restore", name, f"--data-dir={name}.d").code == 0
+    assert (folder / "packed.d/member/snap/db").read_bytes() == (folder / "snap.db.d/member/snap/db").read_bytes()
+    assert list(scratch.iterdir()) == []
+
+
+@pytest.mark.parametrize("kind", FORMATS)
+def test_truncated_and_corrupt_archives(pair: Pair, kind: str) -> None:
+    packed, folder = FORMATS[kind](pair.snapshot()), pair.folders["ours"]
+    pair.put("truncated", packed[:-3])
+    pair.put("corrupt", packed[:4] + b"\xff" * 60 + packed[64:])
+    for name in ("truncated", "corrupt"):
+        problem = f"the {kind}-compressed file is {name}"
+        restored = ours(folder, "snapshot", "restore", name, "--data-dir=d", "--skip-hash-check")
+        assert (restored.code, problem in restored.errors) == (1, True)
+        assert not (folder / "d").exists()
+        verified = ours(folder, "verify", name)
+        assert (verified.code, problem in verified.stdout.decode()) == (2, True)
+
+
+def test_other_archives_are_named(tmp_path: Path) -> None:
+    tar, path = io.BytesIO(), tmp_path / "backup"
+    with tarfile.open(fileobj=tar, mode="w:gz") as archive:
+        archive.addfile(tarfile.TarInfo("snap.db"))
+    for content, name in ((tar.getvalue(), "a tar archive"), (lzma.compress(b"a"), "xz data")):
+        path.write_bytes(content)
+        with pytest.raises(BackupError, match=f"contains {name}; extract"):
+            SnapshotDisk(str(path), 0).open(str(path), read_only=True)
+
+
+def test_unusable_temporary_directory_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = tmp_path / "backup.gz"
+    path.write_bytes(gzip.compress(b"a"))
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+    with pytest.raises(BackupError, match="set TMPDIR"):
+        SnapshotDisk(str(path), 0).open(str(path), read_only=True)
+
+
+def test_restore_onto_a_new_volume(pair: Pair) -> None:
+    pair.snapshot()
+    pair.put("bad.db", b"hello")
+    folder = pair.folders["ours"]
+    (folder / "volume/lost+found").mkdir(parents=True)
+    assert ours(folder, "snapshot", "restore", "bad.db", "--data-dir=volume").code == 1
+    assert ours(folder, "snapshot", "restore", "snap.db", "--data-dir=volume").code == 0
+    assert sorted(each.name for each in (folder / "volume").iterdir()) == ["lost+found", "member"]
+    assert "not empty" in ours(folder, "snapshot", "restore", "snap.db", "--data-dir=volume").errors
+
+
+def test_restore_with_the_wal_on_a_new_volume(pair: Pair) -> None:
+    class FailingDisk(OsDisk):
+        def rename(self, old: str, new: str) -> None:
+            if new.endswith("/member"):  # the last step, after the WAL was written
+                raise OSError("injected")
+            super().rename(old, new)
+
+    pair.snapshot()
+    folder = pair.folders["ours"]
+    (folder / "wal/lost+found").mkdir(parents=True)
+    options = RestoreOptions(str(folder / "snap.db"), data_dir=str(folder / "d"), wal_dir=str(folder / "wal"))
+    with pytest.raises(OSError, match="injected"):
+        restore(FailingDisk(), options, NullLog())
+    assert [each.name for each in (folder / "wal").iterdir()] == ["lost+found"]
+    restore(OsDisk(), options, NullLog())
+    assert ours(folder, "verify", "--data-dir=d", "--wal-dir=wal").code == 0
+    assert (folder / "wal/lost+found").is_dir()
+
+
+@pytest.mark.parametrize(
+    ("advertised", "listed", "code"),
+    [
+        ("[::1]:2380", "[0:0:0:0:0:0:0:1]:2380", 0),
+        ("[2001:DB8::1]:2380", "[2001:db8:0::1]:2380", 0),
+        ("127.0.0.1:2380", "[::ffff:127.0.0.1]:2380", 0),
+        ("127.0.0.1:2380", "127.0.0.1:02380", 0),
+        ("127.0.0.1:2380", "LOCALHOST:2380", 0),  # only "localhost" in lower case is exempt from the lookup
+        ("127.0.0.1:2380", "localhost:2380", 1),
+        ("[::1]:2380", "[0::2]:2380", 1),
+    ],
+)
+def test_peer_url_spellings(pair: Pair, advertised: str, listed: str, code: int) -> None:
+    pair.snapshot()
+    flags = [f"--initial-advertise-peer-urls=http://{advertised}", f"--initial-cluster=default=http://{listed}"]
+    found = pair.run("snapshot", "restore", "snap.db", *flags)
+    assert [(each.code, each.errors) for each in found] == [(code, found[1].errors)] * 2
+    members = [[fields for _, message, fields in each.log if message == "added member"] for each in found]
+    assert members[0] == members[1]
+
+
+def test_equal_addresses_need_no_lookup() -> None:
+    urls = ["http://name.test:1", "http://[::1]:1"]
+    assert difference(urls, ["http://[0::1]:1", "http://name.test:1"], no_address) == ""

@@ -1,0 +1,356 @@
+"""A call through the gateway: long answers, and those that cannot be made into JSON."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode
+from itertools import pairwise
+
+import pytest
+
+from quorate.api.lease import LeaseService
+from quorate.api.watch import WatchService
+from quorate.base.protowire import message_field
+from quorate.gateway import lines as lines_module
+from quorate.gateway.call import GatewayCall, Places, Shared
+from quorate.gateway.encode import to_json
+from quorate.gateway.lines import STEP_BYTES
+from quorate.gateway.routes import ROUTES, Route
+from quorate.proto.kv_pb2 import Event, KeyValue
+from quorate.proto.rpc_pb2 import (
+    LeaseTimeToLiveRequest,
+    RangeRequest,
+    RangeResponse,
+    RequestOp,
+    ResponseHeader,
+    ResponseOp,
+    TxnRequest,
+    TxnResponse,
+    WatchCreateRequest,
+    WatchRequest,
+    WatchResponse,
+)
+from quorate.sched.budget import Budgets
+from quorate.server.shared.config import ServerConfig
+from quorate.wire.rpc import Method, ServerCall
+from quorate.wire.web import Field, HttpReply
+from tests.unit.server.world import MS, SECOND, FakeLoop, Node
+
+
+class Reply(HttpReply):
+    """Keeps what is answered."""
+
+    def __init__(self) -> None:
+        self.ended = False
+        self.on_end = None
+        self.on_drain = None
+        self.said: list[object] = []
+        self.waiting = 0
+        self.full = False
+
+    def respond(self, status: int, headers: list[Field], body: bytes) -> None:
+        self.said += [status, body]
+
+    def start(self, status: int, headers: list[Field]) -> None:
+        self.said.append(status)
+
+    def write(self, chunk: bytes) -> None:
+        self.said.append(chunk)
+        self.waiting += len(chunk)
+
+    def queued_bytes(self) -> int:
+        return self.waiting
+
+    def backpressured(self) -> bool:
+        return self.full
+
+    def read(self) -> None:
+        self.waiting = 0
+        if self.on_drain is not None:
+            self.on_drain()
+
+    def end(self) -> None:
+        self.ended = True
+
+    def abort(self) -> None:
+        self.ended = True
+
+
+LOOP = FakeLoop()
+
+
+def call_of(
+    route: Route, loop: FakeLoop = LOOP, peer: str = "somebody", places: Places | None = None
+) -> tuple[GatewayCall, Reply, list[Exception]]:
+    reply, failures = Reply(), []
+    method = Method(route.rpc_path, "unary", None, None)
+    shared = Shared(loop, Budgets(), places or Places(1), lambda path, error: failures.append(error))
+    return GatewayCall(route, method, reply, [], {}, peer, shared), reply, failures
+
+
+def deep_response(levels: int) -> bytes:
+    """Return a TxnResponse in a TxnResponse, and so on."""
+    inner = b""
+    for _ in range(levels):
+        for tag in (b"\x22", b"\x1a"):
+            size = len(inner)
+            inner = tag + (bytes([size]) if size < 128 else bytes([size & 127 | 128, size >> 7])) + inner
+    return inner
+
+
+def test_an_answer_that_is_no_json_is_an_internal_error() -> None:
+    call, reply, failures = call_of(ROUTES["/v3/kv/txn"])
+    call.resolve(deep_response(60))
+    assert reply.said == [500, b'{"code":13,"message":"internal error"}']
+    assert len(failures) == 1
+    call, reply, failures = call_of(ROUTES["/v3/kv/txn"])
+    call.resolve(deep_response(3))
+    assert reply.said[0] == 200
+    assert not failures
+
+
+def test_a_stream_ends_with_the_error() -> None:
+    call, reply, failures = call_of(ROUTES["/v3/watch"])
+    call.guarded(call.send)(b"\xff")
+    assert reply.said[0] == 500
+    assert call.ended
+    assert len(failures) == 1
+
+
+def records(count: int) -> list[KeyValue]:
+    return [KeyValue(key=b"k%d" % number, value=b"v" * 100, mod_revision=number, version=1) for number in range(count)]
+
+
+def test_a_long_answer_is_written_as_it_is_read() -> None:
+    listed = RangeResponse(header=ResponseHeader(revision=7), kvs=records(5000), count=5000)
+    response = TxnResponse(succeeded=True, responses=[ResponseOp(response_range=listed), ResponseOp()])
+    call, reply, _ = call_of(ROUTES["/v3/kv/txn"])
+    call.complete(response.SerializeToString())
+    writes = 0
+    while not reply.ended:
+        LOOP.settle()
+        assert reply.waiting < 300_000
+        reply.read()
+        writes += 1
+    assert writes > 5
+    assert reply.said[0] == 200
+    assert b"".join(reply.said[1:]) == to_json(response).encode()  # type: ignore[arg-type]
+
+
+def test_a_range_may_come_in_parts() -> None:
+    parts = [
+        RangeResponse(header=ResponseHeader(revision=7)),
+        RangeResponse(kvs=records(3)),
+        RangeResponse(kvs=records(2)),
+        RangeResponse(more=True, count=9),
+    ]
+    call, reply, _ = call_of(ROUTES["/v3/kv/range"])
+    call.start_response(0)
+    for part in parts:
+        call.send_part(part.SerializeToString())
+    call.end_response()
+    whole = RangeResponse.FromString(b"".join(part.SerializeToString() for part in parts))
+    assert b"".join(reply.said[1:]) == to_json(whole).encode()  # type: ignore[arg-type]
+
+
+def test_the_keys_of_a_lease_take_less_and_less_memory_while_they_are_read() -> None:
+    node = Node().start()
+    node.grant(7, 600)
+    keys = [b"%02d" % number + b"k" * 50_000 for number in range(40)]
+    for key in keys:
+        node.put(key, b"", lease=7)
+    call, reply, _ = call_of(ROUTES["/v3/lease/timetolive"], node.loop)
+    LeaseService(node.server).time_to_live(call, LeaseTimeToLiveRequest(ID=7, keys=True))
+    node.loop.advance(SECOND)
+    held = []
+    while not reply.ended:
+        held.append(node.server.reads.responses.memory.used)
+        reply.read()
+        node.loop.advance(SECOND)
+    assert held == sorted(held, reverse=True)
+    assert len(set(held)) > 5
+    answer = json.loads(b"".join(reply.said[1:]))  # type: ignore[arg-type]
+    assert [b64decode(key) for key in answer["keys"]] == keys
+    assert answer["grantedTTL"] == "600"
+
+
+def test_a_transaction_has_its_memory_until_the_client_has_read_it() -> None:
+    node = Node(config=ServerConfig(max_response_memory_bytes=400_000)).start()
+    for number in range(40):
+        node.put(b"k%02d" % number, b"v" * 10_000)
+    request = TxnRequest(success=[RequestOp(request_range=RangeRequest(key=b"k", range_end=b"l"))])
+    calls = [call_of(ROUTES["/v3/kv/txn"], node.loop, f"c:{number}") for number in range(5)]
+    for call, _, _ in calls:
+        node.server.reads.txn(request, call)
+        node.loop.advance(SECOND)
+    assert [reply.said[0] for _, reply, _ in calls] == [200, 200, 429, 429, 429]
+    assert len(node.server.store.pins) == 0
+    calls[0][0].lost()
+    while not calls[1][0].ended:
+        calls[1][1].read()
+        node.loop.advance(MS)
+    node.loop.advance(SECOND)
+    assert node.server.reads.responses.memory.used == 0
+
+
+def test_calls_wait_for_their_places() -> None:
+    """As on the one connection of etcd's gateway, with --max-concurrent-streams."""
+    places = Places(2)
+    calls = [call_of(ROUTES["/v3/watch"], places=places)[0] for _ in range(5)]
+    heard: list[list[bytes]] = []
+    for number, call in enumerate(calls):
+        told: list[bytes] = []
+
+        def serve(call: ServerCall, told: list[bytes] = told) -> None:
+            told.append(b"begun")
+            call.on_message = told.append
+            call.on_half_close = lambda: told.append(b"half closed")
+
+        call._method = Method(call.path, "bidi_stream", None, serve)
+        heard.append(told)
+        call.begin(None)
+        call.take(b"%d" % number)
+        call.half_close()
+    whole = [[b"begun", b"%d" % number, b"half closed"] for number in range(5)]
+    assert heard == [*whole[:2], [], [], []]
+    calls[2].lost()
+    calls[0].finish()
+    assert heard == [*whole[:2], [], whole[3], []]
+    calls[1].lost()
+    assert heard == [*whole[:2], [], *whole[3:]]
+
+
+@pytest.mark.parametrize(("count", "size"), [(5, 1 << 20), (20_000, 0)])
+def test_who_waits_for_a_place_may_not_send_without_end(count: int, size: int) -> None:
+    places = Places(1)
+    call_of(ROUTES["/v3/watch"], places=places)[0].begin(None)
+    call, reply, _ = call_of(ROUTES["/v3/watch"], places=places)
+    call.begin(None)
+    for _ in range(count):
+        call.take(bytes(size))
+    assert call.ended
+    assert reply.said[0] == 429
+
+
+def test_calls_that_end_at_once_let_any_number_in() -> None:
+    places = Places(1)
+    first = call_of(ROUTES["/v3/kv/range"], places=places)[0]
+    first._method = Method(first.path, "unary", lambda call, message: None, None)
+    first.begin(b"")
+    others = [call_of(ROUTES["/v3/kv/range"], places=places)[0] for _ in range(3000)]
+    for call in others:
+        call._method = Method(call.path, "unary", lambda call, message: call.complete(b""), None)
+        call.begin(b"")
+    assert not any(call.ended for call in others)
+    first.complete(b"")
+    assert all(call.ended for call in others)
+
+
+def watch_through(node: Node, count: int, **fields: object) -> list[tuple[GatewayCall, Reply]]:
+    """Start so many watches, each with a call of its own, and read their `created`."""
+    method = Method(b"", "", None, WatchService(node.server).watch)
+    shared = Shared(node.loop, node.server.budgets, Places(0))
+    calls = []
+    for number in range(count):
+        reply = Reply()
+        call = GatewayCall(ROUTES["/v3/watch"], method, reply, [], {}, f"c:{number}", shared)
+        call.begin(None)
+        call.take(WatchRequest(create_request=WatchCreateRequest(**fields)).SerializeToString())
+        reply.read()
+        reply.said.clear()
+        calls.append((call, reply))
+    return calls
+
+
+@pytest.mark.parametrize("size", [1, 40_000, 1_400_000])
+@pytest.mark.parametrize("count", [1, 5])
+def test_each_message_is_one_write(size: int, count: int) -> None:
+    node = Node().start()
+    for number in range(count):
+        node.put(b"<k%d>" % number, b"v" * size)
+    ((_, reply),) = watch_through(node, 1, key=b"<", range_end=b"=", prev_kv=True)
+    txn = node.server.store.begin()
+    txn.delete_range(b"<", b"=", False)
+    txn.end()
+    node.loop.advance(SECOND)
+    (line,) = reply.said
+    assert line.count(b"\n") == 1
+    assert [len(b64decode(event["prev_kv"]["value"])) for event in json.loads(line)["result"]["events"]] == [
+        size
+    ] * count
+    assert (node.server.budgets.unsent.used, node.server.budgets.watch_revisions.used) == (0, 0)
+
+
+def test_events_that_many_watchers_get_are_translated_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Node().start()
+    calls = watch_through(node, 6, key=b"k")
+    translated = []
+    monkeypatch.setattr(lines_module, "to_json", lambda message: translated.append(message) or to_json(message))
+    node.put(b"k", b"v" * 800_000)
+    node.loop.advance(SECOND)
+    assert [len(reply.said) for _, reply in calls] == [1] * 6
+    assert sum(len(message.events) for message in translated) == 1
+
+
+def test_messages_that_wait_for_translation_are_charged_once_and_freed_with_their_calls() -> None:
+    node = Node().start()
+    txn = node.server.store.begin()
+    for number in range(6):
+        txn.put(b"k%d" % number, b"v" * 1_000_000, 0, False)
+    txn.end()
+    calls = watch_through(node, 8, key=b"k", range_end=b"l", start_revision=1)
+    budget = node.server.budgets.watch_revisions
+    while not all(call.queued_bytes() > 6_000_000 for call, _ in calls):
+        assert node.loop.step()
+    assert 6_000_000 < budget.used < 15_000_000
+    for call, _ in calls:
+        call.lost()
+    assert budget.used == 0
+
+
+def test_watchers_of_long_values_take_turns() -> None:
+    node = Node().start()
+    replies = [reply for _, reply in watch_through(node, 40, key=b"k")]
+    node.put(b"k", b"v" * 300_000)
+    told = [0]
+    while told[-1] < len(replies):
+        assert node.loop.step()
+        told.append(sum(reply.waiting > 400_000 for reply in replies))
+    assert max(after - before for before, after in pairwise(told)) < 35
+
+
+def test_a_very_long_message_of_a_stream_is_translated_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    events = [Event(type="DELETE", prev_kv=KeyValue(key=b"%d" % number, value=b"v" * 9000)) for number in range(500)]
+    responses = [
+        WatchResponse(header=ResponseHeader(revision=2), events=events),
+        WatchResponse(watch_id=3, canceled=True),
+    ]
+    sizes = []
+    monkeypatch.setattr(lines_module, "to_json", lambda message: sizes.append(message.ByteSize()) or to_json(message))
+    call, reply, _ = call_of(ROUTES["/v3/watch"])
+    for response in responses:
+        call.send(response.SerializeToString())
+    assert call.queued_bytes() > 4_500_000
+    call.finish()
+    call.send(b"")
+    assert not reply.ended
+    LOOP.settle()
+    assert reply.ended
+    assert reply.said[0] == 200
+    assert max(sizes) < STEP_BYTES + 10_000
+    assert reply.said[1:] == [b'{"result":%s}\n' % to_json(response).encode() for response in responses]
+
+
+def test_a_very_long_message_that_is_no_json_ends_its_stream() -> None:
+    call, reply, failures = call_of(ROUTES["/v3/watch"])
+    call.send(message_field(WatchResponse.EVENTS_FIELD_NUMBER, bytes(3 << 20)))
+    LOOP.settle()
+    assert (call.ended, reply.said[0]) == (True, 500)
+    assert len(failures) == 1
+
+
+def test_a_stream_is_backpressured_when_its_connection_is() -> None:
+    call, reply, _ = call_of(ROUTES["/v3/watch"])
+    assert not call.backpressured()
+    reply.full = True
+    assert call.backpressured()

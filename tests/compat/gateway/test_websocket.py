@@ -1,0 +1,180 @@
+"""The gateway over WebSockets, with the library websocket-client, on Quorate and on upstream etcd."""
+
+from __future__ import annotations
+
+import json
+import urllib.request
+from base64 import b64decode
+from contextlib import closing
+
+import pytest
+import websocket
+
+from quorate.client import BlockingClient
+from tests.compat.gateway.recorded import b64
+from tests.support.oracle import running, today_only
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+KINDS = ["ours", pytest.param("real", marks=[pytest.mark.oracle, today_only("3.5.1 has another gateway")])]
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def member(request):
+    with running(request.param) as member:
+        yield member
+
+
+def connect(member, path="/v3/watch", **options):
+    url = f"ws://{member.endpoint}{path}"
+    return closing(websocket.create_connection(url, timeout=30, skip_utf8_validation=True, **options))
+
+
+def ask(socket, **request):
+    socket.send(json.dumps(request))
+    return receive(socket)
+
+
+def receive(socket):
+    """Return the next message, which must be one text frame without a newline."""
+    frame = socket.recv_frame()
+    assert (frame.opcode, frame.fin) == (websocket.ABNF.OPCODE_TEXT, 1)
+    assert not frame.data.endswith(b"\n")
+    return json.loads(frame.data)
+
+
+def post(member, path, **request):
+    with urllib.request.urlopen(member.url + path, json.dumps(request).encode(), timeout=30) as response:
+        return json.load(response)
+
+
+@pytest.mark.parametrize("size", [0, 200, 70_000, 1_400_000])
+def test_watch_create_event_cancel(member, client, size):
+    with connect(member) as socket:
+        assert ask(socket, create_request={"key": b64("k"), "watch_id": 7})["result"]["created"]
+        client.put("k", b"v" * size)
+        (event,) = receive(socket)["result"]["events"]
+        assert b64decode(event["kv"].get("value", "")) == b"v" * size
+        assert ask(socket, progress_request={})["result"]["watch_id"] == "-1"
+        assert ask(socket, cancel_request={"watch_id": 7})["result"]["canceled"]
+
+
+def test_a_large_revision_is_one_message(member, client):
+    for number in range(6):
+        client.put(f"k{number}", b"v" * 1_000_000)
+    with connect(member) as socket:
+        ask(socket, create_request={"key": b64("k"), "range_end": b64("l"), "prev_kv": True})
+        client.delete("k", prefix=True)
+        assert len(receive(socket)["result"]["events"]) == 6
+
+
+def test_keepalive(member):
+    lease = post(member, "/v3/lease/grant", TTL=60)["ID"]
+    with connect(member, "/v3/lease/keepalive") as socket:
+        for _ in range(3):
+            assert ask(socket, ID=lease)["result"]["TTL"] == "60"
+
+
+def test_requests_may_be_binary_fragmented_or_several_in_a_message(member):
+    create = json.dumps({"create_request": {"key": b64("k")}})
+    with connect(member) as socket:
+        socket.send_binary(create.encode())
+        socket.send_frame(websocket.ABNF.create_frame(create[:9], websocket.ABNF.OPCODE_TEXT, 0))
+        socket.send_frame(websocket.ABNF.create_frame(create[9:], websocket.ABNF.OPCODE_CONT, 1))
+        socket.send(create + create)
+        assert [receive(socket)["result"].get("watch_id") for _ in range(4)] == [None, "1", "2", "3"]
+
+
+@pytest.mark.parametrize("clean", [True, False])
+def test_pings_are_answered_and_closing_ends_the_watch(member, clean):
+    until(lambda: member.metric("etcd_debugging_mvcc_watcher_total") == 0)
+    with connect(member) as socket:
+        ask(socket, create_request={"key": b64("k")})
+        assert member.metric("etcd_debugging_mvcc_watcher_total") == 1
+        socket.ping("hello")
+        frame = socket.recv_frame()
+        assert (frame.opcode, frame.data) == (websocket.ABNF.OPCODE_PONG, b"hello")
+        if not clean:
+            socket.shutdown()
+    until(lambda: member.metric("etcd_debugging_mvcc_watcher_total") == 0)
+
+
+def test_an_unknown_path_is_reported_as_a_message(member):
+    with connect(member, "/v3/nothing") as socket:
+        assert receive(socket) == {"code": 5, "message": "Not Found"}
+
+
+def test_another_protocol_version_is_refused(member):
+    with pytest.raises(websocket.WebSocketBadStatusException) as refused:
+        connect(member, header={"Sec-WebSocket-Version": "8"})
+    assert (refused.value.status_code, refused.value.resp_headers["sec-websocket-version"]) == (400, "13")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_token_comes_as_a_subprotocol_or_a_cookie(kind):
+    with running(kind, flags=["--bcrypt-cost=4"]) as member:
+        post(member, "/v3/auth/user/add", name="root", password="r")
+        post(member, "/v3/auth/role/add", name="root")
+        post(member, "/v3/auth/user/grant", user="root", role="root")
+        post(member, "/v3/auth/enable")
+        token = post(member, "/v3/auth/authenticate", name="root", password="r")["token"]
+        protocol = {"header": [f"Sec-WebSocket-Protocol: Bearer, {token}"]}
+        for options in ({}, protocol, {"cookie": f"a=b; token={token}"}):
+            with connect(member, **options) as socket:
+                assert ask(socket, create_request={"key": b64("k")})["result"].get("canceled", False) == (not options)
+                assert socket.getheaders().get("sec-websocket-protocol") == ("Bearer" if options is protocol else None)
+
+
+def test_the_host_and_origin_checks_apply():
+    """Upstream etcd checks only the host."""
+    with running("ours", flags=["--cors=http://good.example:81", "--host-whitelist=127.0.0.1"]) as member:
+        for options in ({}, {"suppress_origin": True}, {"origin": "http://good.example:81"}):
+            with connect(member, **options) as socket:
+                assert ask(socket, create_request={"key": b64("k")})["result"]["created"]
+        for options, status in (({"origin": "http://evil.example"}, 403), ({"host": "evil.example"}, 421)):
+            with pytest.raises(websocket.WebSocketBadStatusException) as refused:
+                connect(member, **options)
+            assert refused.value.status_code == status
+
+
+def test_methods_with_one_request_start_at_the_first_message():
+    with running("ours") as member, BlockingClient(member.endpoint) as client:
+        client.put("k", b"v" * 100_000)
+        with connect(member, "/v3/kv/range") as socket:
+            socket.send(json.dumps({"key": b64("k"), "range_end": b64("l")}))
+            assert b64decode(json.loads(socket.recv())["kvs"][0]["value"]) == b"v" * 100_000
+            assert socket.recv_frame().opcode == websocket.ABNF.OPCODE_CLOSE
+        with connect(member, "/v3/election/observe") as socket:
+            lease = post(member, "/v3/lease/grant", TTL=60)["ID"]
+            post(member, "/v3/election/campaign", name=b64("e"), lease=lease, value=b64("first"))
+            assert ask(socket, name=b64("e"))["result"]["kv"]["value"] == b64("first")
+
+
+def test_an_invalid_frame_closes_the_connection():
+    with running("ours") as member, connect(member) as socket:
+        socket.sock.sendall(b"\x81\x02{}")  # a client must mask its frames
+        frame = socket.recv_frame()
+        assert (frame.opcode, frame.data[:2]) == (websocket.ABNF.OPCODE_CLOSE, (1002).to_bytes(2, "big"))
+
+
+def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
+    """A slow client's ping would otherwise reset the connection before it has read the response."""
+    with running("ours") as member, connect(member, "/v3/kv/range") as socket:
+        assert "header" in ask(socket, key=b64("k"))
+        assert socket.recv_frame().opcode == websocket.ABNF.OPCODE_CLOSE
+        socket.ping("late")
+        socket.sock.settimeout(0.5)
+        with pytest.raises(TimeoutError):
+            socket.sock.recv(1)
+        socket.sock.settimeout(30)
+        socket.send_close()
+        assert socket.sock.recv(1) == b""
+
+
+@pytest.mark.parametrize("path", ["/v3/watch", "/v3/kv/range"])
+def test_a_member_that_stops_says_that_it_is_going_away(path):
+    with running("ours") as member, connect(member, path) as socket:
+        member.process.terminate()
+        frame = socket.recv_frame()
+        assert (frame.opcode, frame.data) == (websocket.ABNF.OPCODE_CLOSE, (1001).to_bytes(2, "big"))

@@ -1,0 +1,169 @@
+"""Kubernetes without machines: an API server, and if wanted the controllers, on an etcd that a test runs.
+
+`make kubernetes` builds the commands once; $QUORATE_KUBERNETES names another folder that has them.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Sequence
+from http import HTTPStatus
+from pathlib import Path
+from ssl import _create_unverified_context as unverified
+from typing import Any
+
+import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import rsa
+
+from tests.support.oracle import free_port
+
+VERSION = "1.37"
+TOKEN = "a-token-of-the-tests"
+
+
+def command(name: str) -> str:
+    """Return the path of one of Kubernetes' commands; skip the test where there is none."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "quorate", f"kubernetes-{VERSION}")
+    found = Path(os.environ.get("QUORATE_KUBERNETES") or cache, name)
+    if not found.exists():
+        pytest.skip("Kubernetes is not at hand (make kubernetes builds it, which needs Go 1.26)")
+    return str(found)
+
+
+class Plane:
+    """An API server over some endpoints of etcd, for the length of a `with` block. Whoever has the token may do all."""
+
+    def __init__(self, endpoints: str, *flags: str, controllers: bool = False) -> None:
+        self.url = f"https://127.0.0.1:{free_port()}"
+        self.folder = Path(tempfile.mkdtemp(prefix="quorate-kubernetes-"))
+        self._endpoints = endpoints
+        self._flags = flags
+        self._controllers = controllers
+        self._running: list[subprocess.Popen[bytes]] = []
+
+    def __enter__(self) -> Plane:
+        key = rsa.generate_private_key(65537, 2048)
+        private = key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
+        )
+        (self.folder / "sa.key").write_bytes(private)
+        (self.folder / "tokens.csv").write_text(f"{TOKEN},admin,admin,system:masters\n")
+        (self.folder / "config").write_text(CONFIG % (self.url, TOKEN))
+        try:
+            self.start()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+        subprocess.run(["rm", "-r", self.folder], check=True)
+
+    def start(self) -> None:
+        """Start what is to run, and wait until it serves."""
+        self._run(
+            "kube-apiserver",
+            f"--etcd-servers={self._endpoints}",
+            f"--secure-port={self.url.rpartition(':')[2]}",
+            "--bind-address=127.0.0.1",
+            f"--cert-dir={self.folder}",
+            f"--token-auth-file={self.folder}/tokens.csv",
+            f"--service-account-key-file={self.folder}/sa.key",
+            f"--service-account-signing-key-file={self.folder}/sa.key",
+            "--service-account-issuer=https://kubernetes.default.svc",
+            "--service-cluster-ip-range=10.0.0.0/16",
+            "--authorization-mode=RBAC",
+            "--disable-admission-plugins=ServiceAccount",  # there is nobody who makes them, unless controllers run
+            "--endpoint-reconciler-type=none",
+            *self._flags,
+        )
+        self._wait_ready()
+        if self._controllers:
+            self._run(
+                "kube-controller-manager",
+                f"--kubeconfig={self.folder}/config",
+                f"--service-account-private-key-file={self.folder}/sa.key",
+                "--use-service-account-credentials=false",
+                "--leader-elect=false",
+                "--bind-address=127.0.0.1",
+                f"--secure-port={free_port()}",
+                f"--cert-dir={self.folder}",
+            )
+
+    def stop(self, sig: int = signal.SIGTERM) -> None:
+        """End all, the API server last."""
+        while self._running:
+            process = self._running.pop()
+            process.send_signal(sig)
+            try:
+                process.wait(20)
+            except subprocess.TimeoutExpired:
+                process.kill()
+                process.wait()
+
+    def _run(self, name: str, *flags: str) -> None:
+        with open(self.folder / f"{name}.log", "ab") as log:
+            self._running.append(subprocess.Popen([command(name), *flags], stdout=log, stderr=log))
+
+    def log(self, name: str = "kube-apiserver") -> str:
+        """Return what a command has said."""
+        return (self.folder / f"{name}.log").read_text(errors="replace")
+
+    def _wait_ready(self, limit_s: float = 120) -> None:
+        deadline = time.monotonic() + limit_s
+        request = urllib.request.Request(f"{self.url}/readyz", headers={"Authorization": f"Bearer {TOKEN}"})
+        while True:
+            assert self._running[0].poll() is None, self.log()[-4000:]
+            assert time.monotonic() < deadline, self.log()[-4000:]
+            try:
+                with urllib.request.urlopen(request, timeout=5, context=unverified()):
+                    return
+            except OSError:  # HTTPError is one
+                time.sleep(0.1)
+
+    def text(self, method: str, path: str, body: Any = None, status: int | None = HTTPStatus.OK) -> str:
+        """Ask the API server, and return its answer; `status` None takes any."""
+        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(f"{self.url}{path}", data, headers, method=method)
+        try:
+            with urllib.request.urlopen(request, timeout=60, context=unverified()) as answer:
+                found, text = answer.status, answer.read().decode()
+        except urllib.error.HTTPError as error:
+            found, text = error.code, error.read().decode()
+        assert status is None or found == status or (status == HTTPStatus.OK and found == HTTPStatus.CREATED), text
+        return text
+
+    def api(self, method: str, path: str, body: Any = None, status: int | None = HTTPStatus.OK) -> Any:
+        """Return the same as an object."""
+        return json.loads(self.text(method, path, body, status))
+
+    def kubectl(self, *words: str, stdin: str | None = None, status: int = 0) -> str:
+        """Run kubectl and return what it prints."""
+        told = [command("kubectl"), f"--kubeconfig={self.folder}/config", f"--cache-dir={self.folder}/cache", *words]
+        done = subprocess.run(told, input=stdin, capture_output=True, text=True, check=False)
+        assert done.returncode == status, f"kubectl {' '.join(words)}: {done.stderr}"
+        return done.stdout
+
+    def create(self, manifests: Sequence[str]) -> None:
+        """Create objects from YAML documents."""
+        self.kubectl("create", "--validate=strict", "-f", "-", stdin="\n---\n".join(manifests))
+
+
+CONFIG = """
+apiVersion: v1
+kind: Config
+current-context: test
+clusters: [{name: test, cluster: {server: "%s", insecure-skip-tls-verify: true}}]
+users: [{name: test, user: {token: "%s"}}]
+contexts: [{name: test, context: {cluster: test, user: test}}]
+"""

@@ -1,0 +1,248 @@
+"""What operators do with Kubernetes, on three of our members and on three of real etcd: both must go alike."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import re
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorate.client import BlockingClient, TlsOptions
+from quorate.ops.keys.rendering import document
+from quorate.ops.probe.metrics import Metrics
+from tests.compat.kubernetes.plane import Plane
+from tests.compat.kubernetes.record import OBJECTS
+from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.world import TlsCluster, client_context, https_get, tls_cluster
+from tests.support.oracle import Member, environment, real_release
+from tests.support.waiting import until as until_soon
+
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.oracle]
+
+# What the API server says of any etcd, when a leader has gone, when history is compacted so soon, and when it ends.
+KNOWN_TROUBLE = re.compile(
+    "grpc: addrConn.createTransport failed to connect|connection refused|error reading from server: EOF|"
+    "etcdserver: request timed out|required revision has been compacted|compact failed: context canceled"
+)
+MANIFEST = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web, namespace: default}
+spec:
+  replicas: 5
+  selector: {matchLabels: {app: web}}
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: "a:1"}]}}
+"""
+ENCRYPTION = """
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+  - resources: [secrets]
+    providers: [{secretbox: {keys: [{name: k1, secret: AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=}]}}, {identity: {}}]
+"""
+
+
+# Those of kubeadm, which TlsCluster adds certificates to.
+ETCD_FLAGS = [
+    "--feature-gates=InitialCorruptCheck=true",
+    "--watch-progress-notify-interval=5s",
+    "--snapshot-count=10000",
+]
+
+
+@pytest.fixture(scope="module", params=["ours", "3.7"])
+def members(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsCluster]:
+    authority = Authority(tmp_path_factory.mktemp("certificates"))
+    server, client = authority.issue("server", "etcd"), authority.issue("client", "client", uses=("client",))
+    with tls_cluster([request.param] * 3, authority, server, client, ETCD_FLAGS) as members:
+        assert isinstance(members, TlsCluster)
+        yield members
+
+
+@pytest.fixture(scope="module")
+def flags(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    """What the API server is told beside its etcd."""
+    encryption = tmp_path_factory.mktemp("kubernetes") / "encryption.yaml"
+    encryption.write_text(ENCRYPTION)
+    return ["--etcd-compaction-interval=10s", "--event-ttl=10s", f"--encryption-provider-config={encryption}"]
+
+
+@pytest.fixture(scope="module")
+def plane(members: TlsCluster, flags: list[str]) -> Iterator[Plane]:
+    endpoints = ",".join([member.url for member in members.members])
+    keys = [f"--etcd-certfile={members.client.cert}", f"--etcd-keyfile={members.client.key}"]
+    with Plane(endpoints, *flags, f"--etcd-cafile={members.authority.cert}", *keys, controllers=True) as plane:
+        yield plane
+
+
+def until(condition: Callable[[], bool]) -> None:
+    """Wait for what controllers do in their own time."""
+    until_soon(condition, 120)
+
+
+def names(plane: Plane, path: str) -> list[str]:
+    return [each["metadata"]["name"] for each in plane.api("GET", path)["items"]]
+
+
+def settings(namespace: str, name: str, **data: str) -> dict[str, Any]:
+    return {"kind": "ConfigMap", "metadata": {"name": name, "namespace": namespace}, "data": data}
+
+
+def test_a_deployment_is_rolled_out_and_cleared_away(plane: Plane) -> None:
+    pods = "/api/v1/namespaces/default/pods"
+    plane.create([MANIFEST])
+    until(lambda: len(names(plane, pods)) == 5)
+    plane.kubectl("set", "image", "deployment/web", "a=a:2")
+    until(lambda: len(names(plane, "/apis/apps/v1/namespaces/default/replicasets")) == 2)
+    plane.kubectl("scale", "deployment/web", "--replicas=2")
+    plane.kubectl("delete", "deployment/web")
+    until(lambda: not names(plane, pods))
+
+
+def test_two_who_apply_the_same_field_are_told(plane: Plane) -> None:
+    first, second = (json.dumps({"apiVersion": "v1", **settings("default", "shared", a=value)}) for value in "12")
+    apply = ("apply", "--server-side", "-f", "-")
+    plane.kubectl(*apply, "--field-manager=one", stdin=first)
+    plane.kubectl(*apply, "--field-manager=two", stdin=second, status=1)
+    plane.kubectl(*apply, "--field-manager=two", "--force-conflicts", stdin=second)
+    assert plane.api("GET", "/api/v1/namespaces/default/configmaps/shared")["data"] == {"a": "2"}
+
+
+def test_a_custom_resource_is_watched_from_a_revision(plane: Plane) -> None:
+    definition = next(part for part in OBJECTS.read_text().split("\n---\n") if "widgets.example.com" in part)
+    plane.create([definition])
+    plane.kubectl("wait", "--for=condition=Established", "crd/widgets.example.com")
+    path = "/apis/example.com/v1/namespaces/default/widgets"
+    until(lambda: "items" in plane.api("GET", path, status=None))
+    revision = plane.api("GET", path)["metadata"]["resourceVersion"]
+    widget = {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "a"}, "spec": {}}
+    made = plane.api("POST", path, widget)
+    assert made["spec"] == {"size": 3}
+    plane.api("PUT", f"{path}/a", {**made, "spec": {"size": 4}})
+    plane.api("DELETE", f"{path}/a")
+    seen = plane.text("GET", f"{path}?watch=1&timeoutSeconds=3&resourceVersion={revision}").splitlines()
+    assert [json.loads(line)["type"] for line in seen] == ["ADDED", "MODIFIED", "DELETED"]
+
+
+def test_pages_are_of_one_revision(plane: Plane) -> None:
+    plane.api("POST", "/api/v1/namespaces", {"metadata": {"name": "pages"}})
+    path = "/api/v1/namespaces/pages/configmaps"
+    for number in range(120):
+        plane.api("POST", path, settings("pages", f"c-{number:03}"))
+    page = plane.api("GET", f"{path}?limit=50")
+    found = page["items"]
+    plane.api("DELETE", f"{path}/c-119")
+    while token := page["metadata"].get("continue"):
+        page = plane.api("GET", f"{path}?limit=50&continue={token}")
+        found += page["items"]
+    listed = [each["metadata"]["name"] for each in found]
+    assert [name for name in listed if name[:2] == "c-"] == [f"c-{number:03}" for number in range(120)]
+
+
+def test_the_api_server_reads_what_there_is_as_a_stream(plane: Plane, members: TlsCluster) -> None:
+    """As etcd 3.7 offers it and Kubernetes 1.37 asks for it, where it fills its caches at a start."""
+    if "EtcdRangeStream" not in plane.text("GET", "/metrics"):
+        pytest.skip("this Kubernetes does not ask for streams")
+    begun = 0.0
+    context = client_context(members.authority, members.client)
+    for member in members.running():
+        found = Metrics(https_get(member.client_port, "/metrics", context)[1].decode())
+        begun += found.value("grpc_server_started_total", 'grpc_method="RangeStream"')
+    assert begun
+
+
+def test_secrets_are_encrypted_and_events_expire(plane: Plane, members: TlsCluster) -> None:
+    namespace = "/api/v1/namespaces/default"
+    plane.api("POST", f"{namespace}/events", {"metadata": {"name": "e"}, "involvedObject": {"namespace": "default"}})
+    plane.api("POST", f"{namespace}/secrets", {"metadata": {"name": "s"}, "stringData": {"a": "lovelace"}})
+    tls = TlsOptions(*map(str, (members.authority.cert, members.client.cert, members.client.key)))
+    with BlockingClient(members.leader().endpoint, tls=tls) as client:
+        (pair,) = client.range("/registry/secrets/default/s").kvs
+        assert document(pair.value) == "# encrypted by the API server: provider secretbox v1, key k1\n"
+        assert plane.api("GET", f"{namespace}/secrets/s")["data"] == {"a": "bG92ZWxhY2U="}
+        until(lambda: not client.range("/registry/events/default/e").kvs)
+
+
+def test_a_namespace_ends_with_all_that_is_in_it(plane: Plane) -> None:
+    plane.api("DELETE", "/api/v1/namespaces/pages")
+    until(lambda: plane.api("GET", "/api/v1/namespaces/pages", status=None).get("reason") == "NotFound")
+    assert names(plane, "/api/v1/namespaces/pages/configmaps") == []
+
+
+def test_nothing_is_lost_with_a_leader(plane: Plane, members: TlsCluster) -> None:
+    path = "/api/v1/namespaces/default/configmaps"
+    made: list[str] = []
+    ended = threading.Event()
+
+    def create(worker: int) -> None:
+        for number in itertools.count():
+            if ended.is_set():
+                return
+            name = f"under-load-{worker}-{number}"
+            if plane.api("POST", path, settings("default", name, a="x" * 500), status=None)["kind"] == "ConfigMap":
+                made.append(name)
+
+    workers = [threading.Thread(target=create, args=(number,)) for number in range(4)]
+    for worker in workers:
+        worker.start()
+    try:
+        until(lambda: len(made) > 50)
+        leader = members.leader()
+        leader.kill()
+        before = len(made)
+        until(lambda: len(made) > before + 100)
+        leader.start()
+    finally:
+        ended.set()
+        for worker in workers:
+            worker.join()
+    assert set(made) <= set(names(plane, path))
+
+
+def contents(plane: Plane) -> dict[str, str]:
+    """Return what there is of some kinds, with revisions."""
+    found = {}
+    for path in ("/api/v1/configmaps", "/apis/rbac.authorization.k8s.io/v1/clusterroles", "/api/v1/namespaces"):
+        for each in plane.api("GET", path)["items"]:
+            found[each["metadata"]["uid"]] = each["metadata"]["resourceVersion"]
+    return found
+
+
+def test_an_api_server_starts_again_with_what_there_was(plane: Plane) -> None:
+    before = contents(plane)
+    plane.stop()
+    plane.start()
+    assert contents(plane) == before
+
+
+def test_all_of_it_comes_back_from_a_snapshot(
+    plane: Plane, members: TlsCluster, flags: list[str], tmp_path: Path
+) -> None:
+    before = contents(plane)
+    member = members.leader()
+    members.ctl(member, "snapshot", "save", f"{tmp_path}/snapshot")
+    restored = Member(member.kind)
+    words = ["snapshot", "restore", f"{tmp_path}/snapshot", f"--data-dir={restored.data_dir}", "--name=m1"]
+    words += [f"--initial-cluster=m1={restored.peer_url}", f"--initial-advertise-peer-urls={restored.peer_url}"]
+    ours = [sys.executable, "-m", "quorate.cli.etcdutl.main"]
+    command = ours if member.kind == "ours" else [real_release(member.kind, "etcdutl")]
+    subprocess.run([*command, *words], check=True, capture_output=True, env=environment())
+    try:
+        restored.start()
+        with Plane(restored.url, *flags) as other:
+            assert contents(other) == before
+    finally:
+        restored.close()
+
+
+def test_the_api_server_complains_of_nothing_else(plane: Plane) -> None:
+    lines = [line for line in plane.log().splitlines() if line[:1] in "WE" and re.search(r"etcd|storage/|grpc", line)]
+    unknown = [line for line in lines if not KNOWN_TROUBLE.search(line)]
+    assert not unknown, "\n".join(unknown)

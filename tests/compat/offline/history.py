@@ -1,0 +1,56 @@
+"""Snapshot files with something of everything in them, made once a process by a real server and by ours."""
+
+from __future__ import annotations
+
+import functools
+import tempfile
+from pathlib import Path
+
+from quorate.proto.raft_pb2 import Entry
+from quorate.proto.wal_pb2 import Record
+from quorate.raft.codec import decode_conf_change
+from quorate.storage.wal_record import ENTRY, FRAME_BYTES, SNAPSHOT, decode_wal_snapshot
+from tests.compat.interchange.visible import Client, View
+from tests.support.oracle import Member, real_binary
+
+UTL = real_binary("etcdutl")
+_kept: list[tempfile.TemporaryDirectory[str]] = []
+
+
+def records(log: Path) -> list[tuple[int, str]]:
+    """Return what the log of a restored member says: its writers differ in which zeros they leave out."""
+    data, at, found = log.read_bytes(), 0, []
+    while word := int.from_bytes(data[at : at + FRAME_BYTES], "little"):
+        size, padding = word & (1 << 56) - 1, word >> 56 & 7
+        record = Record.FromString(data[at + FRAME_BYTES : at + FRAME_BYTES + size])
+        at += FRAME_BYTES + size + padding
+        text = record.data.hex()
+        if record.type == ENTRY:
+            entry = Entry.FromString(record.data)
+            text = repr((entry.Type, entry.Term, entry.Index, decode_conf_change(entry.Data)))
+        elif record.type == SNAPSHOT:
+            text = repr(decode_wal_snapshot(record.data))
+        found.append((record.type, text))
+    return found
+
+
+@functools.cache
+def saved(kind: str) -> tuple[Path, View]:
+    """Return a snapshot that a member of the kind has sent, and what its clients saw then."""
+    folder = tempfile.TemporaryDirectory(prefix="quorate-snapshot-")
+    _kept.append(folder)
+    path = Path(folder.name, "saved.db")
+    member = Member(kind, flags=["--snapshot-count=25"])
+    member.health_path = "/health?exclude=NOSPACE"
+    try:
+        member.start()
+        with Client(member) as client:
+            for number in range(2):
+                client.write_history(number)
+            client.alarm(2, client.range_all().header.member_id)
+            view = client.view()
+        assert member.etcdctl("snapshot", "save", str(path)).returncode == 0
+        member.stop()
+    finally:
+        member.close()
+    return path, view

@@ -1,0 +1,52 @@
+"""Data directories and snapshots that released commits wrote still open, with the same content (see record.py)."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from quorate.proto import rpc_pb2 as pb
+from tests.compat.released.record import DATA, as_root, state
+from tests.support.oracle import OUR_ETCDUTL, run, running
+from tests.support.rpc import Client
+
+pytestmark = pytest.mark.process
+
+RELEASES = ["069af7c", "d2785e6b"]
+
+
+@pytest.fixture(scope="module", params=RELEASES)
+def recorded(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    folder = tmp_path_factory.mktemp(request.param)
+    with tarfile.open(DATA / f"{request.param}.tar.xz") as tar:
+        tar.extractall(folder, filter="data")
+    yield folder
+    shutil.rmtree(folder)  # WAL segments are large
+
+
+def assert_opens(data_dir: Path, recorded: Path) -> None:
+    verified = run(*OUR_ETCDUTL, "verify", f"--data-dir={data_dir}")
+    assert verified.returncode == 0, verified.stdout + verified.stderr
+    expected = json.loads((recorded / "state.json").read_text())
+    with running("ours", str(data_dir)) as member, Client(member.endpoint) as rpc:
+        assert state(member.endpoint) == expected
+        written = rpc.call("KV/Put", pb.PutRequest(key=b"/new"), metadata=as_root(rpc))
+        assert written.header.revision == int(expected["keys"]["header"]) + 1
+
+
+@pytest.mark.parametrize("name", ["stopped", "killed"])
+def test_data_directory(recorded: Path, name: str) -> None:
+    assert_opens(recorded / name, recorded)
+
+
+def test_snapshot(recorded: Path) -> None:
+    restored = run(
+        *OUR_ETCDUTL, "snapshot", "restore", str(recorded / "snapshot.db"), f"--data-dir={recorded}/restored"
+    )
+    assert restored.returncode == 0, restored.stderr
+    assert_opens(recorded / "restored", recorded)

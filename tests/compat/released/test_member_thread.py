@@ -1,0 +1,19 @@
+"""`MemberThread` works under its released name."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from quorate.runtime.log.zap import ZapLog
+from quorate.runtime.member import MemberThread
+from quorate.testing import EmbeddedMember
+
+
+def test_start_returns_when_clients_are_served(tmp_path: Path) -> None:
+    etcd = EmbeddedMember(tmp_path / "data")
+    thread = MemberThread(etcd.settings(), ZapLog(level="fatal")).start()
+    try:
+        with etcd.client() as client:
+            assert client.put("k", "v").header.revision == 2
+    finally:
+        thread.stop()

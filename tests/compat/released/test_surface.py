@@ -1,0 +1,45 @@
+"""The public surface equals the checked-in listing."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.compat.released.surface import LISTING, Surface, incompatibilities, parse
+from tests.support.oracle import ROOT, environment
+
+
+@pytest.fixture(scope="module")
+def current() -> Surface:
+    """The surface of the source tree, even if this process has loaded the compiled package."""
+    command = [sys.executable, "-m", "tests.compat.released.surface"]
+    return parse(subprocess.check_output(command, cwd=ROOT, env=environment(), text=True, timeout=100))
+
+
+def test_nothing_listed_is_gone(current: Surface) -> None:
+    assert list(incompatibilities(parse(LISTING.read_text()), current)) == []
+
+
+def test_the_listing_is_complete(current: Surface) -> None:
+    listed = parse(LISTING.read_text())
+    assert [name for name, words in current.items() if listed.get(name) != words] == [], "run make surface"
+
+
+@pytest.mark.parametrize(
+    ("now", "problem"),
+    [
+        ("f: a b= * c=", ""),
+        ("f: a= b= new= * c= d= **kwargs", ""),
+        ("f: a b= c=", ""),
+        ("g: a b= * c=", "f is gone"),
+        ("f: a b= * **kwargs", "f: parameter c is gone or has lost its default"),
+        ("f: a b * c=", "f: parameter b is gone or has lost its default"),
+        ("f: a b= * c= d", "f: new parameter d has no default"),
+        ("f: a new= b= * c=", "f: positional parameters have moved"),
+        ("f: a * b= c=", "f: positional parameters have moved"),
+    ],
+)
+def test_incompatible_changes_are_detected(now: str, problem: str) -> None:
+    assert "".join(incompatibilities(parse("f: a b= * c="), parse(now))) == problem

@@ -1,0 +1,121 @@
+"""Many clients that each list everything, again and again, while a probe writes.
+
+    python -m tests.e2e.attacks.crowd [--members 1] [--clients 100] [--keys 300000] [--value 1000] [--minutes 0]
+
+Every client must get its whole list; with --minutes they ask anew until the time is up. It prints how much was read,
+the probe's waits, the largest member's memory, and how often a leader changed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import selectors
+import time
+
+import psutil
+
+from quorate.wire import frames
+from tests.e2e.attacks.rig import KV, MB, Raw, call
+from tests.e2e.attacks.table import ALL, LEADERS, Probe, fill
+from tests.e2e.cluster.harness import cluster
+
+WINDOW = (1 << 31) - 1
+ROOM = 1 << 30  # of the connection: what is granted anew counts heads of frames, too, and may not go beyond WINDOW
+HEAD = 9  # bytes before each frame
+
+
+class Lister:
+    """A client that lists everything and reads as fast as it can."""
+
+    def __init__(self, port: int) -> None:
+        self.raw = Raw(port)
+        self.raw.send(
+            frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, WINDOW)])
+            + frames.window_update(0, ROOM - frames.DEFAULT_WINDOW)
+        )
+        self.raw.socket.setblocking(False)
+        self.stream = 1
+        self.read = 0  # of the present answer
+        self.lists = 0
+        self._head = b""
+        self._rest = 0
+
+    def ask(self) -> None:
+        """Ask for the list; the connection's window is opened again by what was read."""
+        grant = frames.window_update(0, self.read) if self.read else b""
+        self.read = 0
+        self.raw.send(grant + call(self.stream, KV + b"Range", ALL.SerializeToString()))
+        self.raw.socket.setblocking(False)
+        self.stream += 2
+
+    def take(self, buffer: bytearray) -> bool:
+        """Read what there is; True when the answer is complete."""
+        size = self.raw.socket.recv_into(buffer)
+        assert size, f"the connection was closed after {self.read} bytes"
+        self.read += size
+        at = self._rest  # of the frame under way
+        ended = False
+        while at < size:
+            head = self._head + bytes(buffer[at : at + HEAD - len(self._head)])
+            at += len(head) - len(self._head)
+            self._head = head
+            if len(head) < HEAD:
+                break
+            assert head[3] not in (frames.RST_STREAM, frames.GOAWAY), "refused"
+            ended = ended or (head[3] == frames.HEADERS and head[4] & frames.FLAG_END_STREAM != 0)
+            at += int.from_bytes(head[:3], "big")
+            self._head = b""
+        self._rest = at - size
+        self.lists += ended
+        return ended
+
+
+def main() -> None:
+    """Run it."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--kind", default="ours")
+    parser.add_argument("--members", type=int, default=1)
+    parser.add_argument("--clients", type=int, default=100)
+    parser.add_argument("--keys", type=int, default=300_000)
+    parser.add_argument("--value", type=int, default=1000)
+    parser.add_argument("--minutes", type=float, default=0)
+    chosen = parser.parse_args()
+    with cluster([chosen.kind] * chosen.members) as running:
+        members = running.members
+        fill(members[0], chosen.keys, chosen.value)
+        processes = [psutil.Process(member.process.pid) for member in members if member.process is not None]
+        before = [member.metric(LEADERS) for member in members]
+        listers = [Lister(members[number % len(members)].client_port) for number in range(chosen.clients)]
+        buffer = bytearray(1 << 20)
+        read, peak, began = 0, 0, time.monotonic()
+        with Probe(members[0].client_port) as probe, selectors.DefaultSelector() as selector:
+            for lister in listers:
+                selector.register(lister.raw.socket, selectors.EVENT_READ, lister)
+                lister.ask()
+            checked = began
+            while selector.get_map():
+                for key, _ in selector.select(1):
+                    lister = key.data
+                    if not lister.take(buffer):
+                        continue
+                    read += lister.read
+                    if time.monotonic() - began < chosen.minutes * 60:
+                        lister.ask()
+                    else:
+                        selector.unregister(lister.raw.socket)
+                if time.monotonic() - checked > 0.2:
+                    checked = time.monotonic()
+                    peak = max(peak, *[process.memory_info().rss for process in processes])
+        changes = sum(member.metric(LEADERS) - seen for member, seen in zip(members, before, strict=True))
+        print(
+            f"{chosen.kind}, {chosen.members} members: {chosen.clients} clients read {read / 1e9:.1f} GB in "
+            f"{sum(lister.lists for lister in listers)} lists, {time.monotonic() - began:.0f} s; probe p50 "
+            f"{probe.at(0.5):.0f} ms, p99 {probe.at(0.99):.0f} ms, worst {max(probe.waits_ms):.0f} ms; memory "
+            f"{peak / MB:.0f} MB; leader changes seen {changes:.0f}"
+        )
+        for lister in listers:
+            lister.raw.close()
+
+
+if __name__ == "__main__":
+    main()

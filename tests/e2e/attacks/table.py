@@ -1,0 +1,295 @@
+"""What everybody else waits while one client asks for much or sends rubbish: ours beside real etcd.
+
+    python -m tests.e2e.attacks.table [--keys 150000] [--seconds 5] [--reader-seconds 15]
+        [--kind ours --kind real] [ROW ...]
+
+A probe puts a small key every 5 ms through the JSON gateway, on a connection of its own. Meanwhile the row's clients
+go on for some seconds, in a process of their own. Shown are the probe's waits, what the member's memory grew by, and
+whether its leader changed.
+
+A second table has the rows of tests/e2e/attacks/slow_readers.py: slow and stalled watchers of one 150 MB revision.
+"""
+
+from __future__ import annotations
+
+import argparse
+import base64
+import http.client
+import json
+import multiprocessing
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+import grpc
+import psutil
+
+from quorate.proto import rpc_pb2 as pb
+from quorate.proto.v3election_pb2 import LeaderRequest
+from quorate.wire import frames
+from tests.e2e.attacks import slow_readers
+from tests.e2e.attacks.rig import KV, MB, OPTIONS, Raw, call
+from tests.support import rpc
+from tests.support.oracle import Member
+
+PROBE_EVERY_S = 0.005
+LEADERS = "etcd_server_leader_changes_seen_total"
+VALUE_BYTES = 200
+ALL = pb.RangeRequest(key=b"/list/", range_end=b"/list0")
+PROCLAIMED = pb.PutRequest(key=b"lead/1", value=b"v" * 1_000_000)
+
+
+def b64(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+def post(port: int, path: str, body: object, timeout_s: float = 120) -> int:
+    """Ask the gateway and read the whole answer; return its length."""
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout_s)
+    data = body if isinstance(body, bytes) else json.dumps(body).encode()
+    connection.request("POST", path, data, {"Content-Type": "application/json"})
+    size = 0
+    answer = connection.getresponse()
+    while part := answer.read(1 << 20):
+        size += len(part)
+    connection.close()
+    return size
+
+
+def unary(port: int, method: str, request: object, timeout_s: float = 120) -> None:
+    """Ask by gRPC and read the whole answer."""
+    with grpc.insecure_channel(f"127.0.0.1:{port}", options=OPTIONS) as channel:
+        rpc.unary(channel, method)(request, timeout=timeout_s)
+
+
+def at_once(count: int, act: Callable[[], object]) -> None:
+    """Do the same in several threads."""
+    threads = [threading.Thread(target=act) for _ in range(count)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+
+
+EVERYTHING = {"key": b64(ALL.key), "range_end": b64(ALL.range_end)}
+
+
+def nothing(port: int) -> None:
+    time.sleep(1)
+
+
+def lists_in_a_transaction(port: int) -> None:
+    keys_only = {"request_range": {**EVERYTHING, "keys_only": True}}
+    post(port, "/v3/kv/txn", {"success": [keys_only] * 8})
+
+
+def lists_as_json(port: int) -> None:
+    at_once(2, lambda: post(port, "/v3/kv/range", EVERYTHING))
+
+
+def lists(port: int) -> None:
+    at_once(2, lambda: unary(port, "KV/Range", ALL))
+
+
+def best_values(port: int) -> None:
+    unary(port, "KV/Range", pb.RangeRequest(key=ALL.key, range_end=ALL.range_end, sort_target=4, limit=10))
+
+
+def numbers(port: int) -> None:
+    post(port, "/v3/kv/put", b'{"key":[' + b"1," * 700_000 + b"1]}")
+
+
+def dribbled_put(port: int) -> None:
+    body = json.dumps({"key": b64(b"dribble"), "value": b64(b"v" * 1_000_000)}).encode()
+    client = Raw(port, b"POST /v3/kv/put HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % len(body))
+    for at in range(0, len(body), 1000):
+        client.send(body[at : at + 1000])
+    client.read()
+    client.close()
+
+
+def nobody_reads(port: int) -> None:
+    clients = [Raw(port, receive_buffer=4096) for _ in range(12)]
+    for client in clients:
+        client.send(frames.window_update(0, 1 << 30) + call(1, KV + b"Range", ALL.SerializeToString()))
+    time.sleep(3)
+    for client in clients:
+        client.close()
+
+
+def wrong_logins(port: int) -> None:
+    request = pb.AuthenticateRequest(name="nobody", password="wrong").SerializeToString()
+    client = Raw(port)
+    for number in range(1000):
+        client.send(call(2 * number + 1, b"/etcdserverpb.Auth/Authenticate", request))
+    time.sleep(1)
+    client.close()
+
+
+def deletion(port: int) -> None:
+    with grpc.insecure_channel(f"127.0.0.1:{port}", options=OPTIONS) as channel:
+        txn = rpc.unary(channel, "KV/Txn")
+        for number in range(0, 50_000, 100):
+            puts = [pb.PutRequest(key=b"/gone/%06d" % key, value=b"v") for key in range(number, number + 100)]
+            txn(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]), timeout=60)
+    unary(port, "KV/DeleteRange", pb.DeleteRangeRequest(key=b"/gone/", range_end=b"/gone0"))
+
+
+def hashes(port: int) -> None:
+    at_once(3, lambda: unary(port, "Maintenance/HashKV", pb.HashKVRequest()))
+
+
+def unread_streams(port: int, path: bytes, request: bytes) -> None:
+    client = Raw(port)
+    for number in range(1000):
+        client.send(call(2 * number + 1, path, request))
+    unary(port, "KV/Put", PROCLAIMED)
+    client.close()
+
+
+def observers(port: int) -> None:
+    unread_streams(port, b"/v3electionpb.Election/Observe", LeaderRequest(name=b"lead").SerializeToString())
+
+
+def snapshots(port: int) -> None:
+    unread_streams(port, b"/etcdserverpb.Maintenance/Snapshot", b"")
+
+
+def json_watchers(port: int) -> None:
+    body = json.dumps({"create_request": {"key": b64(PROCLAIMED.key)}}).encode()
+    head = b"POST /v3/watch HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % len(body)
+    clients = [Raw(port, head + body) for _ in range(100)]
+    for client in clients:
+        client.socket.recv(1)
+    unary(port, "KV/Put", PROCLAIMED)
+    for client in clients:
+        client.close()
+
+
+ROWS: dict[str, tuple[str, Callable[[int], None]]] = {
+    "nothing": ("nobody else", nothing),
+    "txn": ("one transaction of 8 keys-only lists, as JSON", lists_in_a_transaction),
+    "json": ("two lists of everything, as JSON", lists_as_json),
+    "lists": ("two lists of everything", lists),
+    "sort": ("the 10 smallest values", best_values),
+    "numbers": ("1.4 MB of numbers in a JSON array", numbers),
+    "dribble": ("a put of 1 MB as JSON in pieces of 1 kB", dribbled_put),
+    "unread": ("12 clients that ask for everything and do not read", nobody_reads),
+    "logins": ("1,000 wrong logins at once", wrong_logins),
+    "delete": ("a prefix of 50,000 keys written and deleted", deletion),
+    "hash": ("three HashKV", hashes),
+    "observe": ("1,000 observers of an election who do not read, and a value of 1 MB", observers),
+    "snapshots": ("1,000 snapshots that nobody reads", snapshots),
+    "watchers": ("100 watchers of a value of 1 MB through the JSON gateway", json_watchers),
+}
+
+
+class Probe:
+    """A client that wants little."""
+
+    def __init__(self, port: int) -> None:
+        self.waits_ms: list[float] = []
+        self._port = port
+        self._over = threading.Event()
+        self._thread = threading.Thread(target=self._work)
+
+    def __enter__(self) -> Probe:
+        self._thread.start()
+        return self
+
+    def _work(self) -> None:
+        connection = http.client.HTTPConnection("127.0.0.1", self._port, timeout=120)
+        body = json.dumps({"key": b64(b"probe"), "value": b64(b"v")})
+        while not self._over.is_set():
+            began = time.perf_counter()
+            connection.request("POST", "/v3/kv/put", body)
+            connection.getresponse().read()
+            took = time.perf_counter() - began
+            self.waits_ms.append(took * 1000)
+            time.sleep(max(0.0, PROBE_EVERY_S - took))
+        connection.close()
+
+    def __exit__(self, *_: object) -> None:
+        self._over.set()
+        self._thread.join()
+
+    def at(self, share: float) -> float:
+        """Return the wait that so many are not above, in milliseconds."""
+        ordered = sorted(self.waits_ms)
+        return ordered[min(len(ordered) - 1, int(share * len(ordered)))]
+
+
+def fill(member: Member, keys: int, value_bytes: int = VALUE_BYTES) -> None:
+    """Write what is listed."""
+    with grpc.insecure_channel(member.endpoint, options=OPTIONS) as channel:
+        txn = rpc.unary(channel, "KV/Txn")
+        for first in range(0, keys, 100):
+            puts = [
+                pb.PutRequest(key=b"/list/%08d" % key, value=b"v" * value_bytes) for key in range(first, first + 100)
+            ]
+            txn(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]), timeout=60)
+
+
+def repeat(row: str, port: int, seconds: float) -> None:
+    """Attack again and again for some time."""
+    act = ROWS[row][1]
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        with suppress(grpc.RpcError, OSError, http.client.HTTPException):
+            act(port)
+
+
+def measure(member: Member, row: str, seconds: float) -> tuple[Probe, float, bool]:
+    """Run one row: the probe, how many MB memory has grown by, and whether the leader changed."""
+    assert member.process is not None
+    process = psutil.Process(member.process.pid)
+    base, peak, before = process.memory_info().rss, 0, member.metric(LEADERS)
+    attacker = multiprocessing.get_context("spawn").Process(target=repeat, args=(row, member.client_port, seconds))
+    with Probe(member.client_port) as probe:
+        time.sleep(0.2)
+        attacker.start()
+        while attacker.is_alive():
+            peak = max(peak, process.memory_info().rss)
+            attacker.join(0.05)
+        time.sleep(0.3)
+    return probe, max(0, peak - base) / MB, member.metric(LEADERS) != before
+
+
+def print_table(rows: list[str], kinds: list[str], keys: int, seconds: float) -> None:
+    print("| meanwhile | member | p50 ms | p99 ms | worst ms | memory MB | leader |\n|---|---|---|---|---|---|---|")
+    for kind in kinds:
+        member = Member(kind)
+        try:
+            member.start()
+            fill(member, keys)
+            for name in rows:
+                probe, grown, changed = measure(member, name, seconds)
+                waits = f"{probe.at(0.5):.1f} | {probe.at(0.99):.1f} | {max(probe.waits_ms):.0f}"
+                print(
+                    f"| {ROWS[name][0]} | {kind} | {waits} | {grown:.0f} | {'changed' if changed else 'same'} |",
+                    flush=True,
+                )
+        finally:
+            member.close()
+
+
+def main() -> None:
+    """Print the tables."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--keys", type=int, default=150_000)
+    parser.add_argument("--seconds", type=float, default=5)
+    parser.add_argument("--reader-seconds", type=float, default=15, help="duration of each row of the second table")
+    parser.add_argument("--kind", action="append", choices=["ours", "real"])
+    parser.add_argument("rows", nargs="*", choices=[*ROWS, *slow_readers.ROWS, []])
+    chosen = parser.parse_args()
+    kinds, names = chosen.kind or ["ours", "real"], chosen.rows or [*ROWS, *slow_readers.ROWS]
+    if rows := [name for name in names if name in ROWS]:
+        print_table(rows, kinds, chosen.keys, chosen.seconds)
+        print()
+    if rows := [name for name in names if name in slow_readers.ROWS]:
+        slow_readers.print_table(rows, kinds, chosen.reader_seconds)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,126 @@
+"""`quorate-certs`: what a renewal keeps, and the form for one member."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+
+from quorate.cli.certs.command import CertsError, make, parse, told
+
+LOOPBACK = ["localhost", "127.0.0.1", "::1"]
+
+
+@pytest.fixture(autouse=True)
+def in_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def certs(*words: str) -> str:
+    wanted = parse(words)
+    return told(wanted, make(wanted))
+
+
+def load(path: str) -> x509.Certificate:
+    return x509.load_pem_x509_certificate(Path(path).read_bytes())
+
+
+def hosts(path: str) -> list[str]:
+    return [
+        str(each.value) for each in load(path).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    ]
+
+
+@pytest.mark.parametrize(
+    ("layout", "suffix", "client"), [("separate", "pem", "client"), ("kubeadm", "crt", "healthcheck-client")]
+)
+def test_renewal_keeps_hosts_and_client_cn(layout: str, suffix: str, client: str) -> None:
+    certs(f"--layout={layout}", "--client-cn=root", "m1=192.0.2.7,m1.example")
+    before = load(f"pki/m1/server.{suffix}")
+    assert "Warning" not in certs(f"--layout={layout}", "m1", "m2")
+    assert load(f"pki/m1/server.{suffix}") != before
+    for purpose in ("server", "peer"):
+        assert hosts(f"pki/m1/{purpose}.{suffix}") == ["m1", "192.0.2.7", "m1.example", *LOOPBACK]
+    assert "CN=root" in load(f"pki/m1/{client}.{suffix}").subject.rfc4514_string()
+    assert "CN=client" in load(f"pki/m2/{client}.{suffix}").subject.rfc4514_string()
+
+
+@pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
+def test_renewal_keeps_the_layout(layout: str) -> None:
+    certs(f"--layout={layout}", "m1")
+    before = sorted(Path("pki").rglob("*"))
+    assert "m1, renewed" in certs("m1")
+    assert sorted(Path("pki").rglob("*")) == before
+
+
+@pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
+def test_renewal_of_one_member_keeps_the_layout(layout: str) -> None:
+    certs(f"--layout={layout}", "--hosts=a")
+    (peer,) = Path().glob("peer.[cp]*")
+    before, files = load(str(peer)), sorted(Path().iterdir())
+    certs("--hosts=a")
+    assert sorted(Path().iterdir()) == files
+    assert load(str(peer)) != before
+    assert load(str(peer)).issuer == before.issuer
+
+
+def test_renewal_refuses_to_guess_between_layouts() -> None:
+    certs("--layout=kubeadm", "m1")
+    certs("--layout=cfssl", "m1")
+    with pytest.raises(CertsError, match="choose one with --layout"):
+        certs("m1")
+
+
+def test_renewal_keeps_an_appended_ca() -> None:
+    certs("m1")
+    bundle = Path("pki/m1/ca.pem").read_bytes() + Path("pki/m1/peer-ca.pem").read_bytes()
+    Path("pki/m1/ca.pem").write_bytes(bundle)
+    certs("m1")
+    assert Path("pki/m1/ca.pem").read_bytes() == bundle
+
+
+def test_the_form_for_one_member_reports_what_it_drops() -> None:
+    certs("--name=x", "--hosts=192.0.2.7", "--client-cn=root")
+    said = certs("--name=x")
+    assert "x is no longer valid for 192.0.2.7" in said
+    assert "now for user 'client', not 'root'" in said
+
+
+def test_renewal_with_new_values_reports_what_it_drops() -> None:
+    certs("--client-cn=root", "m1=192.0.2.7,m1.example")
+    output = certs("--client-cn=backup", "m1=192.0.2.8,m1.example")
+    assert hosts("pki/m1/peer.pem") == ["m1", "192.0.2.8", "m1.example", *LOOPBACK]
+    assert "Warning: m1 is no longer valid for 192.0.2.7\n" in output
+    assert "now for user 'backup', not 'root'" in output
+    certs("m1=")
+    assert hosts("pki/m1/server.pem") == ["m1", *LOOPBACK]
+
+
+def test_unreadable_earlier_certificate_stops_the_renewal_of_all_members() -> None:
+    certs("m1", "m2")
+    before = load("pki/m1/server.pem")
+    Path("pki/m2/peer.pem").write_text("not a certificate")
+    with pytest.raises(CertsError, match=r"pki/m2/peer\.pem is not a valid certificate"):
+        certs("m1", "m2")
+    assert load("pki/m1/server.pem") == before
+
+
+def test_name_and_hosts_write_one_member_into_the_directory() -> None:
+    certs("--name=master01", "--hosts=192.0.2.7,localhost", "--ca-cn=our CA")
+    names = {f"{name}{suffix}.pem" for name in ("ca", "server", "peer", "client") for suffix in ("", "-key")}
+    assert {path.name for path in Path().iterdir()} == names
+    authority = load("ca.pem")
+    assert authority.subject.rfc4514_string() == "CN=our CA"
+    assert hosts("server.pem") == ["192.0.2.7", "localhost"]
+    certs("--name=master02")
+    load("peer.pem").verify_directly_issued_by(authority)
+    assert load("peer.pem").subject.rfc4514_string() == "CN=master02"
+    assert hosts("peer.pem") == LOOPBACK
+
+
+@pytest.mark.parametrize("words", [["--name=m2", "m1"], [], ["--dir=pki"]])
+def test_ambiguous_commands_are_refused(words: list[str]) -> None:
+    certs("m1")
+    with pytest.raises(SystemExit, match="2"):
+        parse(words)

@@ -1,0 +1,254 @@
+"""make client-faults: what becomes of watches, locks and reads when things go wrong, with each Python client of etcd.
+
+Prints a table for docs/client.md. Each cell is one run against a member of its own; CLIENTS is a folder with a folder
+for each client that pip could install. Arguments: kind of member ("real" or "ours"), then clients; none means all.
+ROWS chooses rows by the beginning of their names, "lock" for one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from quorate.client import Client
+from tests.e2e.client.others import READS, TTL_S, WORK_S
+from tests.e2e.client.proxy import Proxy
+from tests.support.oracle import ROOT, Member
+
+CLIENTS = Path(os.environ.get("CLIENTS", "clients"))
+EVENTS = 1000
+QUIET_S = 6.0  # so long without a line means that no more will come
+
+
+class Program:
+    """One of the programs in `others`, and what it has written."""
+
+    def __init__(self, client: str, what: str, endpoints: str) -> None:
+        paths = [str(ROOT / "src"), str(ROOT)] if client == "quorate" else [str(CLIENTS / client), str(ROOT)]
+        self.process = subprocess.Popen(
+            [sys.executable, "-m", "tests.e2e.client.others", client, what, endpoints],
+            env={**os.environ, "PYTHONPATH": ":".join(paths), "GRPC_VERBOSITY": "NONE"},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        self.lines: list[str] = []
+        self._reading = asyncio.get_running_loop().run_in_executor(None, self._read)
+
+    def _read(self) -> None:
+        assert self.process.stdout is not None
+        for line in self.process.stdout:
+            self.lines.append(line.strip())
+
+    async def begins(self, limit_s: float = 60.0) -> bool:
+        """Wait for the first line; False when it ends without, or takes too long."""
+        until_s = time.monotonic() + limit_s
+        while not self.lines and self.process.poll() is None and time.monotonic() < until_s:
+            await asyncio.sleep(0.01)
+        return bool(self.lines)
+
+    async def wait(self, lines: int) -> bool:
+        """Wait for so many lines; False when it ended or fell silent before."""
+        seen, since_s = -1, time.monotonic()
+        while len(self.lines) < lines:
+            if len(self.lines) != seen:
+                seen, since_s = len(self.lines), time.monotonic()
+            if self.process.poll() is not None or time.monotonic() - since_s > QUIET_S * 2:
+                return False
+            await asyncio.sleep(0.01)
+        return True
+
+    async def end(self) -> str:
+        """Stop it; return why it had ended before, in one line."""
+        ended = self.process.poll() is not None
+        self.process.kill()
+        self.process.wait()
+        await self._reading
+        assert self.process.stderr is not None
+        words = self.process.stderr.read().strip().splitlines()[-1:]
+        return (words[0] if words else "without a word") if ended else ""
+
+
+async def watch(name: str, member: Member, trouble: Callable[[int, Client, Proxy], Awaitable[None]]) -> str:
+    """Write events through trouble, and tell how many a watch has seen."""
+    proxy = await Proxy(member.client_port).start()
+    program = Program(name, "watch", proxy.endpoint)
+    try:
+        if not await program.begins():
+            return "does not begin: " + (await program.end())[:60]
+        await asyncio.sleep(0.5)  # not each of them can say when the server has the watch
+        async with Client(member.endpoint, timeout_s=30) as writer:
+            for number in range(EVENTS):
+                await writer.put(f"w/{number:05}", "x")
+                await trouble(number, writer, proxy)
+        whole = await program.wait(1 + EVENTS)
+        await asyncio.sleep(0.2)
+        seen = program.lines[1:]
+        said = await program.end()
+        if whole and seen == sorted(set(seen)):
+            return "all events, once, in order"
+        if said:
+            return f"ends after {len(seen)} of {EVENTS}, and says so"
+        if seen and seen[-1] == f"w/{EVENTS - 1:05}":
+            return f"**loses {EVENTS - len(set(seen))} of {EVENTS} silently**"
+        return f"**hangs after {len(seen)} of {EVENTS}**"
+    finally:
+        await program.end()
+        await proxy.close()
+
+
+async def watch_cuts(name: str, member: Member) -> str:
+    """A watch, its connection cut ten times."""
+
+    async def trouble(number: int, _: Client, proxy: Proxy) -> None:
+        if number % 100 == 50:
+            proxy.cut(reset=number % 200 == 50)
+
+    return await watch(name, member, trouble)
+
+
+async def watch_restart(name: str, member: Member) -> str:
+    """A watch, its member killed and started."""
+
+    async def trouble(number: int, _: Client, __: Proxy) -> None:
+        if number == EVENTS // 2:
+            await asyncio.to_thread(member.stop, signal.SIGKILL)
+            await asyncio.to_thread(member.start)
+
+    return await watch(name, member, trouble)
+
+
+async def watch_compaction(name: str, member: Member) -> str:
+    """A watch that was away while history was compacted. It cannot have everything, and must say so."""
+
+    async def trouble(number: int, writer: Client, proxy: Proxy) -> None:
+        if number == 500:
+            proxy.refusing = True
+            proxy.cut()
+        elif number == 700:
+            await writer.compact((await writer.put("elsewhere", "x")).header.revision)
+            proxy.refusing = False
+
+    return await watch(name, member, trouble)
+
+
+async def lock(name: str, member: Member, trouble: Callable[[Program, Proxy, Client], Awaitable[None]]) -> str:
+    """Have one program at work and another one wait; tell how long both are at work."""
+    proxy = await Proxy(member.client_port).start()
+    first = Program(name, "lock", proxy.endpoint)
+    second = None
+    try:
+        if not await first.begins():
+            return "does not begin: " + (await first.end())[:60]
+        second = Program(name, "lock", member.endpoint)
+        await asyncio.sleep(1.0)
+        async with Client(member.endpoint) as client:
+            await trouble(first, proxy, client)
+        if not await second.begins():
+            said = await second.end()
+            return f"the next one fails ({said[:60]})" if said else "the next one waits in vain"
+        while first.process.poll() is None and time.monotonic() - float(first.lines[-1]) < QUIET_S:
+            await asyncio.sleep(0.1)
+        together_s = float(first.lines[-1]) - float(second.lines[0])
+        return "one at a time" if together_s <= 0 else f"**both at work for {together_s:.1f} s**"
+    finally:
+        await first.end()
+        if second is not None:
+            await second.end()
+        await proxy.close()
+
+
+async def lock_undisturbed(name: str, member: Member) -> str:
+    """A lock that is held for longer than its TTL."""
+
+    async def trouble(first: Program, _: Proxy, __: Client) -> None:
+        while time.monotonic() - float(first.lines[0]) < TTL_S + 2:
+            await asyncio.sleep(0.1)
+
+    assert WORK_S > TTL_S + 2
+    return await lock(name, member, trouble)
+
+
+async def lock_stopped(name: str, member: Member) -> str:
+    """A lock whose holder is stopped (SIGSTOP) for longer than its TTL."""
+
+    async def trouble(first: Program, _: Proxy, __: Client) -> None:
+        first.process.send_signal(signal.SIGSTOP)
+        await asyncio.sleep(TTL_S + 2)
+        first.process.send_signal(signal.SIGCONT)
+
+    return await lock(name, member, trouble)
+
+
+async def lock_revoked(name: str, member: Member) -> str:
+    """A lock whose holder's lease is revoked."""
+
+    async def trouble(_: Program, __: Proxy, client: Client) -> None:
+        found = await client.range("", prefix=True, order="ascend", sort_by="create")
+        held = [kv.lease for kv in found.kvs if kv.lease]
+        if held:
+            await client.lease_revoke(held[0])
+
+    return await lock(name, member, trouble)
+
+
+async def lock_cut_off(name: str, member: Member) -> str:
+    """A lock whose holder is cut off."""
+
+    async def trouble(_: Program, proxy: Proxy, __: Client) -> None:
+        proxy.swallow_answers(True)
+        proxy.refusing = True
+
+    return await lock(name, member, trouble)
+
+
+async def hung_member(name: str, member: Member) -> str:
+    """20 reads of 1 s each, one of two endpoints hung."""
+    with socket.socket() as hung:
+        hung.bind(("127.0.0.1", 0))
+        hung.listen()
+        program = Program(name, "read", f"127.0.0.1:{hung.getsockname()[1]},{member.endpoint}")
+        begun = await program.begins()
+        await program.wait(READS)
+        said = await program.end()
+        if "KeyError" in said:
+            return "takes one endpoint only"
+        if not begun:
+            return "does not begin: " + said[:60]
+        return f"{program.lines.count('ok')} of {READS} succeed"
+
+
+ROWS = [
+    watch_cuts, watch_restart, watch_compaction,
+    lock_undisturbed, lock_stopped, lock_revoked, lock_cut_off,
+    hung_member,
+]  # fmt: skip
+
+
+async def main(kind: str, names: list[str]) -> None:
+    """Print the table."""
+    names = names or ["quorate", *sorted(each.name for each in CLIENTS.iterdir())]
+    print("| |", " | ".join(names), "|")
+    print("|---" * (len(names) + 1) + "|")
+    for row in [each for each in ROWS if each.__name__.startswith(os.environ.get("ROWS", ""))]:
+        cells = []
+        for name in names:
+            member = Member(kind).start()
+            try:
+                cells.append(await asyncio.wait_for(row(name, member), 180))
+            except Exception as error:
+                cells.append(f"? {error!r}"[:80])
+            finally:
+                member.close()
+        print(f"| {(row.__doc__ or '').strip()} |", " | ".join(cells), "|", flush=True)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(sys.argv[1], sys.argv[2:]))

@@ -1,0 +1,106 @@
+"""Many cancellations, closings and reconnects at random moments leave nothing behind.
+
+No task, thread, descriptor, lease or key. QUORATE_CHURN sets how many (make client-churn: 100,000), QUORATE_SEED
+repeats a run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import time
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from quorate.client import BlockingClient, Client, EtcdError
+from tests.e2e.client.resources import resources
+from tests.support.oracle import Member
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+ROUNDS = int(os.environ.get("QUORATE_CHURN", "1000"))
+SEED = int(os.environ.get("QUORATE_SEED", "0")) or random.randrange(1, 10**6)
+AT_ONCE = 10
+TTL_S = 600  # what is left behind stays to be seen
+
+
+async def locked(client: Client) -> None:
+    async with client.lock("churn", ttl_s=TTL_S):
+        await asyncio.sleep(0.001)
+
+
+async def leading(client: Client) -> None:
+    async with client.lead("churn", "me", ttl_s=TTL_S) as election:
+        await election.proclaim("still me")
+
+
+async def leased(client: Client) -> None:
+    async with await client.lease(TTL_S) as lease:
+        await client.put("leased", "x", lease=lease.id)
+
+
+async def watched(client: Client) -> None:
+    async with client.watch("churn", prefix=True) as watcher:
+        await watcher.next()
+
+
+async def mirrored(client: Client) -> None:
+    async with client.mirror("churn") as live:
+        await live.wait_for(live.revision + 1)
+
+
+async def plain(client: Client) -> None:
+    await client.get("churn")
+    await client.put("plain", "x")
+
+
+WORK: list[Callable[[Client], Awaitable[None]]] = [locked, leading, leased, watched, mirrored, plain, plain]
+
+
+async def churn(endpoint: str, dice: random.Random, rounds: int) -> None:
+    """Begin work and cancel it; now and then cut the connection, or close the client under it all."""
+    client = Client(endpoint, timeout_s=20)
+    left = rounds
+
+    async def one() -> None:
+        nonlocal client, left
+        while left > 0:
+            left -= 1
+            task = asyncio.ensure_future(dice.choice(WORK)(client))
+            await asyncio.sleep(dice.random() ** 2 * 0.02)
+            fate = dice.random()
+            link = client.channel.present()
+            if fate < 0.02 and link is not None:
+                link.abort()
+            elif fate < 0.03:
+                closing, client = client, Client(endpoint, timeout_s=20)
+                await closing.close()
+            task.cancel()
+            await asyncio.wait({task}, timeout=60)
+            assert task.done()
+            error = None if task.cancelled() else task.exception()
+            assert error is None or isinstance(error, EtcdError), repr(error)
+
+    await asyncio.gather(*[one() for _ in range(AT_ONCE)])
+    await client.close()
+    await asyncio.sleep(0)
+    assert asyncio.all_tasks() == {asyncio.current_task()}
+
+
+def test_churn_leaves_nothing(member: Member) -> None:
+    with BlockingClient(member.endpoint) as client:
+        client.delete("", prefix=True)
+        assert client.leases() == []
+    before = resources()
+    begun_s = time.monotonic()
+    asyncio.run(churn(member.endpoint, random.Random(SEED), ROUNDS))
+    with BlockingClient(member.endpoint) as client:
+        assert client.leases() == [], f"seed {SEED}"
+        assert {kv.key for kv in client.range("", prefix=True, keys_only=True).kvs} <= {b"plain"}
+    for _ in range(ROUNDS // 100):
+        blocking = BlockingClient(member.endpoint)
+        blocking.lock("churn", ttl_s=TTL_S).acquire(20)
+        blocking.close()
+    assert not resources() - before, f"seed {SEED}"
+    print(f"{ROUNDS} rounds in {time.monotonic() - begun_s:.0f} s, nothing left")

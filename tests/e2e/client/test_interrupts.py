@@ -1,0 +1,231 @@
+"""Whatever is interrupted or cancelled, at whichever moment, leaves no lease, key, task or thread behind."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from quorate.client import BlockingClient, Client, ClosedError, EtcdError, link
+from tests.e2e.client.moments import Moments, canceled_at, interrupt
+from tests.support.oracle import Member
+from tests.support.waiting import until
+
+pytestmark = [
+    pytest.mark.oracle,
+    pytest.mark.process,
+    # Python says so of what an interrupt has kept from beginning, and that is all that comes of it.
+    pytest.mark.filterwarnings("ignore:coroutine .* was never awaited"),
+]
+TTL_S = 600  # what is left behind stays to be seen
+LIMIT_S = 20
+Work = Callable[[Client], Coroutine[Any, Any, None]]
+
+
+def nothing_left(client: BlockingClient) -> None:
+    assert client.range("", prefix=True, keys_only=True).count == 0
+    until(lambda: not client.leases(), LIMIT_S)  # a revocation may go on behind a call
+
+
+def clear(member: Member) -> None:
+    """Take away every key and lease."""
+    with BlockingClient(member.endpoint) as client:
+        client.delete("", prefix=True)
+        for lease in client.leases():
+            with suppress(EtcdError):  # it may run out by itself
+                client.lease_revoke(lease)
+
+
+@pytest.fixture
+def bare(member: Member) -> Iterator[Member]:
+    """The room's member with nothing in it, neither before nor afterwards."""
+    clear(member)
+    yield member
+    clear(member)
+
+
+@pytest.fixture
+def client(bare: Member) -> Iterator[BlockingClient]:
+    with BlockingClient(bare.endpoint) as client:
+        yield client
+
+
+def each_moment(handler: Callable[[], object]) -> Iterator[Moments]:
+    """Yield the first moment, the second one, ..., until one does not come any more."""
+    for at in count():
+        moment = Moments(at, handler)
+        yield moment
+        if not moment.has_come:
+            assert at > 20
+            return
+
+
+BEGINNINGS: dict[str, Callable[[BlockingClient], object]] = {
+    "acquire": lambda client: client.lock("moment", ttl_s=TTL_S).acquire(),
+    "with lock": lambda client: client.lock("moment", ttl_s=TTL_S).__enter__(),
+    "campaign": lambda client: client.election("moment", ttl_s=TTL_S).campaign("me"),
+    "with lead": lambda client: client.lead("moment", "me", ttl_s=TTL_S).__enter__(),
+    "lease": lambda client: client.lease(TTL_S),  # which outlives the client
+}
+
+
+@pytest.mark.parametrize("what", BEGINNINGS)
+def test_what_an_interrupt_hinders_has_not_begun(client: BlockingClient, what: str) -> None:
+    for moment in each_moment(interrupt):
+        with suppress(KeyboardInterrupt), moment:
+            BEGINNINGS[what](client)
+        if moment.has_come:
+            nothing_left(client)
+
+
+@pytest.mark.parametrize("block", [False, True])
+def test_an_interrupted_release_can_be_repeated(client: BlockingClient, block: bool) -> None:
+    for moment in each_moment(interrupt):
+        lock = client.lock("moment", ttl_s=TTL_S)
+        if block:
+            lock.__enter__()
+        else:
+            lock.acquire()
+        with suppress(KeyboardInterrupt), moment:
+            if block:
+                lock.__exit__(None, None, None)
+            else:
+                lock.release()
+        lock.release()
+        nothing_left(client)
+
+
+def test_a_signal_handler_closes_the_client(bare: Member) -> None:
+    threads = {*threading.enumerate()}
+    for at in count():
+        client = BlockingClient(bare.endpoint)
+        client.get("k")
+        moment = Moments(at, client.close)
+        with suppress(EtcdError, RuntimeError), moment:
+            client.lock("moment", ttl_s=TTL_S).acquire()
+        client.close()
+        assert threads.issuperset(threading.enumerate())
+        if not moment.has_come:
+            break
+    with BlockingClient(bare.endpoint) as client:
+        nothing_left(client)
+
+
+async def held(client: Client) -> None:
+    async with client.lock("step", ttl_s=TTL_S):
+        await client.put("under the lock", "x")
+
+
+async def waited(client: Client) -> None:
+    """Wait for a lock that another one gives back meanwhile."""
+    first = client.lock("step", ttl_s=TTL_S)
+    await first.acquire()
+    releasing = asyncio.get_running_loop().call_later(0.005, lambda: asyncio.ensure_future(first.release()))
+    try:
+        async with client.lock("step", ttl_s=TTL_S):
+            pass
+    finally:
+        releasing.cancel()
+        await first.release()
+
+
+async def led(client: Client) -> None:
+    async with client.lead("step", "me", ttl_s=TTL_S) as election:
+        await election.proclaim("still me")
+
+
+async def leased(client: Client) -> None:
+    async with await client.lease(TTL_S) as lease:
+        await client.put("leased", "x", lease=lease.id)
+
+
+async def watched(client: Client) -> None:
+    async with client.watch("step", prefix=True) as watcher:
+        await client.put("step", "x")
+        await watcher.next()
+
+
+async def mirrored(client: Client) -> None:
+    async with client.mirror("step") as live:
+        written = await client.put("step", "x")
+        await live.wait_for(written.header.revision)
+
+
+@pytest.mark.parametrize("late", [False, True])
+@pytest.mark.parametrize("work", [held, waited, led, leased, watched, mirrored], ids=lambda work: work.__name__)
+def test_cancelled_at_each_step(bare: Member, work: Work, late: bool) -> None:
+    async def main() -> None:
+        async with Client(bare.endpoint) as client:
+            for at in count():
+                before = asyncio.all_tasks()
+                try:
+                    if not await canceled_at(work(client), at, late):
+                        break
+                except asyncio.CancelledError:
+                    pass
+                async with asyncio.timeout(LIMIT_S):
+                    while asyncio.all_tasks() != before or await client.leases():
+                        await asyncio.sleep(0)
+                found = await client.range("", prefix=True, keys_only=True)
+                assert {kv.key for kv in found.kvs} <= {b"step", b"under the lock"}
+            assert at > 1
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("late", [False, True])
+def test_a_connection_that_nobody_gets_is_cut(late: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The second address answers while the first one is still silent, and the call is given up."""
+    monkeypatch.setattr(link, "STAGGER_S", 0.001)
+    made: list[Mock] = []
+
+    async def connect(pause_s: float) -> Any:
+        await asyncio.sleep(pause_s)
+        made.append(Mock())
+        return made[-1]
+
+    async def work() -> None:
+        winner, _ = await link.race([partial(connect, LIMIT_S), partial(connect, 0.001)])
+        assert winner is not None
+        winner.abort()
+
+    async def main() -> None:
+        for at in count():
+            with suppress(asyncio.CancelledError):
+                if not await canceled_at(work(), at, late):
+                    break
+            assert all(each.abort.called for each in made)
+        assert at > 2
+        assert made
+
+    asyncio.run(main())
+
+
+def test_a_mirror_whose_end_is_cancelled_is_not_read_any_more(bare: Member) -> None:
+    async def main() -> None:
+        async with Client(bare.endpoint) as client:
+            live = client.mirror("ended")
+            await live.__aenter__()
+            with pytest.raises(asyncio.CancelledError):
+                await canceled_at(live.__aexit__(), 0, late=False)
+            with pytest.raises(ClosedError):
+                live.get("ended")
+
+    asyncio.run(main())
+
+
+def test_an_interrupted_watch_gives_its_events_out_all_the_same(client: BlockingClient) -> None:
+    with client.watch("watched") as watcher:
+        for moment in each_moment(interrupt):
+            client.put("watched", "x")
+            with suppress(KeyboardInterrupt), moment:
+                watcher.next(LIMIT_S)
+            if moment.has_come:
+                assert watcher.next(LIMIT_S) is not None

@@ -1,0 +1,70 @@
+"""Calls that a server has certainly not executed are made again.
+
+Who is named by a certificate has no token to renew when users change under a call. And a server that found no leader
+within its own limit says DeadlineExceeded, while the caller may have time left.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+from quorate import errors
+from quorate.client import Client
+from quorate.proto import rpc_pb2 as pb
+from tests.support.oracle import OUR_ETCDCTL, run
+
+REFUSALS = 4
+USERS_CHANGED = (grpc.StatusCode.INVALID_ARGUMENT, errors.AUTH_OLD_REVISION.text)
+NO_LEADER = (grpc.StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded")
+
+
+class Puts(grpc.GenericRpcHandler):
+    """A server that refuses the first puts."""
+
+    def __init__(self, refusal: tuple[grpc.StatusCode, str]) -> None:
+        self.calls = 0
+        self._refusal = refusal
+
+    def service(self, _: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler:
+        return grpc.unary_unary_rpc_method_handler(
+            self._put, pb.PutRequest.FromString, pb.PutResponse.SerializeToString
+        )
+
+    def _put(self, _: pb.PutRequest, context: grpc.ServicerContext) -> pb.PutResponse:
+        self.calls += 1
+        if self.calls <= REFUSALS:
+            context.abort(*self._refusal)
+        return pb.PutResponse()
+
+
+@pytest.fixture(params=[USERS_CHANGED, NO_LEADER], ids=["users changed", "no leader"])
+def server(request: pytest.FixtureRequest) -> Iterator[tuple[Puts, str]]:
+    puts = Puts(request.param)
+    running = grpc.server(ThreadPoolExecutor(2), handlers=[puts])
+    port = running.add_insecure_port("127.0.0.1:0")
+    running.start()
+    yield puts, f"127.0.0.1:{port}"
+    running.stop(None)
+
+
+def test_the_client_tries_again(server: tuple[Puts, str]) -> None:
+    puts, endpoint = server
+
+    async def put() -> None:
+        async with Client(endpoint, timeout_s=30) as client:
+            await client.put("k", "v")
+
+    asyncio.run(put())
+    assert puts.calls == REFUSALS + 1
+
+
+def test_etcdctl_tries_again(server: tuple[Puts, str]) -> None:
+    puts, endpoint = server
+    done = run(*OUR_ETCDCTL, f"--endpoints={endpoint}", "--command-timeout=30s", "put", "k", "v")
+    assert (done.returncode, done.stdout) == (0, "OK\n"), done.stderr
+    assert puts.calls == REFUSALS + 1

@@ -1,0 +1,63 @@
+"""SIGTERM gives locks and leaderships back before it ends the process."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+import textwrap
+
+import pytest
+
+from quorate.client import BlockingClient
+from tests.support.oracle import ROOT, Member
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+
+BLOCKING = """
+    import sys, time
+    from quorate.client import BlockingClient
+    with BlockingClient(sys.argv[1]) as client:
+        {before}
+        with client.{what}:
+            {ready}
+            time.sleep(60)
+"""
+ASYNCIO = """
+    import asyncio, sys
+    from quorate.client import Client
+    async def main():
+        async with Client(sys.argv[1]) as client:
+            {before}
+            async with client.{what}:
+                {ready}
+                await asyncio.sleep(60)
+    asyncio.run(main())
+"""
+READY = 'print("ready", flush=True)'
+
+
+@pytest.mark.parametrize("program", [BLOCKING, ASYNCIO], ids=["blocking", "asyncio"])
+@pytest.mark.parametrize("waits", [False, True])
+def test_sigterm(member: Member, program: str, waits: bool) -> None:
+    text = textwrap.dedent(program).format(
+        what='lead("end", "me")' if waits else 'lock("end")',
+        before=READY if waits else "pass",
+        ready="pass" if waits else READY,
+    )
+    with BlockingClient(member.endpoint) as client:
+        holder = client.lock("end")
+        if waits:
+            holder.acquire()
+        process = subprocess.Popen(
+            [sys.executable, "-c", text, member.endpoint], stdout=subprocess.PIPE, env={"PYTHONPATH": str(ROOT / "src")}
+        )
+        assert process.stdout is not None
+        assert process.stdout.readline() == b"ready\n"
+        while client.range("end/", prefix=True).count != 1 + waits:
+            pass
+        process.send_signal(signal.SIGTERM)
+        assert process.wait(30) == -signal.SIGTERM
+        process.stdout.close()
+        assert client.range("end/", prefix=True).count == int(waits)
+        holder.release()

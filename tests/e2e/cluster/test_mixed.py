@@ -1,0 +1,163 @@
+"""Our members and real etcd in one cluster: either kind joins the other, leads, and sends snapshots."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.e2e.cluster.harness import Cluster, cluster, peer_get
+from tests.support.oracle import Member, old_real
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.oracle]
+
+SMALL_LOGS = ["--snapshot-count=40"]
+RELAXED = "--strict-reconfig-check=false"  # else a new member has to wait until the others have been in touch for 5 s
+
+
+def fill(made: Cluster, member: Member, count: int, prefix: str) -> None:
+    """Write `count` keys in a few requests."""
+    for first in range(0, count, 50):
+        puts = "".join(f"put {prefix}{number} {'v' * 50}{number}\n" for number in range(first, min(first + 50, count)))
+        done = member.etcdctl("txn", stdin=f"\n{puts}\n\n")
+        assert done.returncode == 0, done.stderr
+
+
+def single_puts(made: Cluster, member: Member, count: int, prefix: str) -> None:
+    """Write keys one entry each, so that the log grows."""
+    made.puts(member, [f"{prefix}{number}" for number in range(count)])
+
+
+def lead(made: Cluster, member: Member) -> None:
+    """Make this member the leader."""
+    if made.leader() is not member:
+        made.ctl(made.leader(), "move-leader", made.id_of(member))
+        assert made.leader() is member
+
+
+@pytest.mark.parametrize("kinds", [["real", "real", "ours"], ["ours", "ours", "real"]])
+def test_a_mixed_cluster_with_either_kind_leading(kinds: list[str]) -> None:
+    with cluster(kinds) as made:
+        for kind in ("ours", "real"):
+            lead(made, next(member for member in made.members if member.kind == kind))
+            for member in made.members:
+                made.ctl(member, "put", f"{kind}/{member.name}", "x")
+                assert made.ctl(member, "get", f"{kind}/{member.name}", "--print-value-only").strip() == "x"
+                lease = made.ctl(member, "lease", "grant", "100").split()[1]
+                made.ctl(member, "lease", "keep-alive", "--once", lease)
+                assert "remaining" in made.ctl(member, "lease", "timetolive", lease)
+                made.ctl(member, "put", f"leased/{kind}/{member.name}", "1", f"--lease={lease}")
+                made.ctl(member, "lease", "revoke", lease)
+        assert made.ctl(made.members[0], "get", "leased", "--prefix") == ""
+        revision = made.agree()
+        made.ctl(made.members[0], "compact", str(revision - 3), "--physical")
+        made.agree()
+        for member in made.members:
+            level = "3.5.0" if old_real() else "3.7.0"
+            assert json.loads(peer_get(member, "/version")[2])["etcdcluster"] == level
+
+
+def test_ours_joins_two_real_ones_and_gets_a_snapshot() -> None:
+    with cluster(["real", "real"], SMALL_LOGS) as made:
+        fill(made, made.members[0], 200, "a")
+        single_puts(made, made.members[0], 100, "b")
+        ours = made.join("ours")
+        made.agree()
+        made.retry(ours, "put", "c", "1")
+        ours.kill()
+        single_puts(made, made.members[0], 20, "d")
+        ours.start()
+        made.agree()
+        assert len(made.ctl_json(ours, "member", "list")["members"]) == 3
+
+
+def test_a_real_one_joins_ours_and_gets_a_snapshot() -> None:
+    made = Cluster(["ours", "ours", "real"], [*SMALL_LOGS, RELAXED])
+    for member in made.members[:2]:
+        member.flags.append("--snapshot-catchup-entries=10")
+    try:
+        made.start()
+        lead(made, made.members[0])
+        fill(made, made.members[0], 200, "a")
+        single_puts(made, made.members[0], 100, "b")
+        real = made.join("real")
+        made.agree()
+        assert "applied snapshot" in real.log_tail(1 << 20)
+        made.retry(real, "put", "c", "1")
+        lead(made, real)
+        made.ctl(made.members[0], "put", "d", "1")
+        made.agree()
+    finally:
+        made.close()
+
+
+def test_a_lagging_member_of_either_kind_gets_a_snapshot_of_the_other() -> None:
+    ours_flags = [*SMALL_LOGS, "--snapshot-catchup-entries=10"]
+    made = Cluster(["ours", "ours", "real"], SMALL_LOGS)
+    for member in made.members[:2]:
+        member.flags = ours_flags
+    try:
+        made.start()
+        single_puts(made, made.members[0], 20, "a")
+        lead(made, made.members[0])
+        real = made.members[2]
+        real.kill()
+        single_puts(made, made.members[0], 120, "b")
+        real.start()
+        until(lambda: "applied snapshot" in real.log_tail(1 << 20))
+        made.agree()
+        lead(made, made.members[1])
+        lagging = made.members[0]
+        lagging.kill()
+        single_puts(made, made.members[1], 120, "c")
+        lagging.start()
+        until(lambda: "applied snapshot" in lagging.log_tail(1 << 20))
+        made.agree()
+        lagging.kill()
+        lagging.start()
+        made.agree()
+    finally:
+        made.close()
+
+
+def test_members_are_replaced_one_by_one_and_back() -> None:
+    """From 3.5 to ours, and on to real 3.7."""
+    with cluster(["3.5"] * 3, [RELAXED]) as made:
+        for kind in ("ours", "3.7"):
+            for old in [member for member in made.members if member.kind != kind]:
+                fill(made, made.running()[0], 20, f"{kind}/{old.name}/")
+                made.join(kind)
+                made.leave(old)
+                until(lambda old=old: old.process is None or old.process.poll() is not None, 20)
+                assert old.stop() == 0, old.log_tail()
+                old.close()
+                made.agree()
+        assert {member.kind for member in made.members} == {"3.7"}
+        assert len(made.ctl(made.members[0], "get", "", "--prefix", "--keys-only").split()) == 120
+
+
+def test_who_takes_a_place_knows_where_clients_find_the_others() -> None:
+    """3.5 writes the client URLs of members that were there from the beginning to its log alone."""
+    with cluster(["3.5"] * 3, [RELAXED]) as made:
+        fill(made, made.members[0], 20, "a")
+        swapped = made.members[1]
+        swapped.stop()
+        swapped.kind = "ours"
+        swapped.start()
+        listed = json.loads(made.ctl(swapped, "member", "list", "-w", "json"))["members"]
+        assert {each.get("clientURLs", [""])[0] for each in listed} == {each.url for each in made.members}
+
+
+def test_delete_with_an_explicitly_empty_range_end_deletes_one_key_on_every_member() -> None:
+    # etcd before 3.7.5 can read such a range end as "all following keys", so it must not reach the Raft log.
+    delete = b"\x0a\x01a\x12\x00"  # key: "a", range_end: ""
+    txn = b"\x12\x07\x1a\x05" + delete.replace(b"a", b"b")  # success { request_delete_range { ... } }
+    with cluster(["ours", "real"]) as made:
+        ours = made.running()[0]
+        made.puts(ours, ["a", "b", "c"])
+        with made.channel(ours) as channel:
+            channel.unary_unary("/etcdserverpb.KV/DeleteRange")(delete, timeout=20)
+            channel.unary_unary("/etcdserverpb.KV/Txn")(txn, timeout=20)
+        for member in made.running():
+            assert made.ctl(member, "get", "", "--prefix", "--keys-only").split() == ["c"]

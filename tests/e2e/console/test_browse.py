@@ -1,0 +1,378 @@
+"""The tree of keys: each level has what a full listing would give, whatever there is below it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock, patch
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from quorate.client import BlockingClient, Client, EtcdError
+from quorate.client.channel import Channel
+from quorate.client.link import Link
+from quorate.client.ops import put
+from quorate.client.target import Target
+from quorate.console import api, browse
+from quorate.console.browse import READ_KEYS, Entry, Manner, entry, manner_for, read_level
+from quorate.console.health import Health
+from quorate.console.security import Session
+from quorate.errors import UNIMPLEMENTED
+from quorate.ops.probe.access import Access
+from quorate.proto import rpc_pb2 as pb
+from quorate.testing import EmbeddedMember
+from tests.e2e.cluster.harness import cluster
+from tests.e2e.cluster.partition import CuttableCluster
+from tests.support.oracle import running
+from tests.support.waiting import until
+
+KEYS = st.lists(
+    st.text("ab/\x1f~\x7f", min_size=1, max_size=7).map(str.encode) | st.binary(min_size=1, max_size=3), max_size=60
+)
+
+
+async def walk(endpoint: str, prefix: bytes, wanted: int, manner: Manner) -> list[Entry]:
+    """Read a level, page by page."""
+    found: list[Entry] = []
+    start = b""
+    async with Client(endpoint) as client:
+        while True:
+            page = await read_level(client, manner, prefix, start, wanted)
+            assert len(page.entries) <= wanted
+            found += page.entries
+            if not page.next:
+                return found
+            assert page.entries, "a page without entries would be asked for again and again"
+            start = page.next
+
+
+def write(client: BlockingClient, keys: list[bytes]) -> None:
+    for at in range(0, len(keys), 100):
+        client.txn([], [put(key, b"") for key in keys[at : at + 100]])
+
+
+@settings(max_examples=50)
+@given(
+    keys=KEYS,
+    prefix=st.sampled_from([b"", b"a", b"a/", b"/a/"]),
+    wanted=st.integers(1, 9),
+    limit=st.integers(1, 4),
+    longest=st.sampled_from([1, 3, 99]),
+    manner=st.builds(Manner, st.integers(1, 99), st.booleans()),
+)
+def test_a_level_is_what_a_listing_gives(
+    etcd_session: EmbeddedMember,
+    keys: list[bytes],
+    prefix: bytes,
+    wanted: int,
+    limit: int,
+    longest: int,
+    manner: Manner,
+) -> None:
+    etcd_session.clear()
+    keys = sorted(set(keys))
+    with etcd_session.client() as client:
+        write(client, keys)
+    small = {"FIRST_KEYS": limit, "MORE_KEYS": limit, "FEW": 3 * limit, "NAME_BYTES": longest}
+    with patch.multiple(browse, **small):
+        expected = list(dict.fromkeys([entry(prefix, key) for key in keys if key.startswith(prefix)]))
+        assert asyncio.run(walk(etcd_session.endpoint, prefix, wanted, manner)) == expected
+
+
+@pytest.mark.parametrize(
+    ("names", "keys", "most"),
+    [
+        ([f"{number:03}" for number in range(40)], 150, 5),
+        ([f"{number:03}" for number in range(200)], 30, 6),
+        ([chr(0x4E00 + 89 * number) for number in range(200)], 30, 7),
+    ],
+)
+def test_what_is_below_a_level_is_passed_over(etcd: EmbeddedMember, names: list[str], keys: int, most: int) -> None:
+    """Many levels with many keys each take a few round trips, for the cluster may be far away."""
+    with etcd.client() as client:
+        write(client, [f"/registry/{name}/{key}".encode() for name in names for key in range(keys)])
+
+    async def read() -> list[Entry]:
+        async with Client(etcd.endpoint) as client:
+            return (await read_level(client, await manner_for(client), b"/registry/")).entries
+
+    with patch.object(browse, "_ask", wraps=browse._ask) as asked:
+        assert len(asyncio.run(read())) == len(names)
+    assert asked.await_count <= most
+
+
+def test_a_member_that_takes_small_transactions_has_a_tree() -> None:
+    with running("ours", flags=["--max-txn-ops=32"]) as member, BlockingClient(member.endpoint) as client:
+        client.put("/a/b", "")
+
+        async def read() -> list[Entry]:
+            async with Client(member.endpoint) as client:
+                return (await read_level(client, Manner(together=True), b"/")).entries
+
+        assert asyncio.run(read()) == [Entry(b"/a/", is_level=True)]
+
+
+def test_a_learner_has_a_tree() -> None:
+    """Which takes no transactions."""
+    with cluster(["ours"]) as made:
+        made.puts(made.members[0], ["/a/b"])
+        learner = made.join("ours", "--learner")
+
+        async def read() -> list[Entry]:
+            async with Client(learner.endpoint) as client:
+                return (await read_level(client, Manner(together=True), b"/")).entries
+
+        until(lambda: asyncio.run(read()) == [Entry(b"/a/", is_level=True)])
+
+
+def test_ranges_are_read_side_by_side_and_as_of_one_revision(etcd: EmbeddedMember) -> None:
+    """Not in a transaction, which ends real members before 3.5.7 when it is cancelled."""
+    asked: list[int] = []
+    asking = most = 0
+
+    async def read(meanwhile: Callable[[], object]) -> list[bytes]:
+        class Disturbed(Client):
+            async def txn(self, *_, **__):  # type: ignore[no-untyped-def]
+                raise AssertionError
+
+            async def range(self, *words, revision=0, **options):  # type: ignore[no-untyped-def]
+                nonlocal asking, most
+                asked.append(revision)
+                asking += 1
+                most = max(most, asking)
+                found = await super().range(*words, revision=revision, **options)
+                asking -= 1
+                if len(asked) == 2:  # the first one of those that are read together
+                    meanwhile()
+                return found
+
+        async with Disturbed(etcd.endpoint) as client:
+            with patch.multiple(browse, FIRST_KEYS=2, FEW=1):
+                return [each.name for each in (await read_level(client, Manner(), b"/")).entries]
+
+    with etcd.client() as client:
+        write(client, [b"/a/1", b"/a/2", b"/b", b"/z"])
+        before = client.get("/z").mod_revision  # type: ignore[union-attr]
+        assert asyncio.run(read(lambda: client.delete("/z"))) == [b"/a/", b"/b", b"/z"]
+        assert set(asked[2:]) == {before}
+        assert 1 < most <= browse.SIDE_BY_SIDE
+        asked.clear()
+        assert asyncio.run(read(lambda: client.compact(client.put("/y", "").header.revision))) == [b"/a/", b"/b", b"/y"]
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize(("kind", "most"), [("3.6", 100), ("3.7", READ_KEYS), ("ours", READ_KEYS)])
+def test_who_reads_values_is_asked_for_few_keys(kind: str, most: int) -> None:
+    """Until 3.7, etcd reads values even where names are asked."""
+    asked = [0]  # at the same time
+
+    class Counting(Client):
+        async def range(self, *words, limit=0, **options):  # type: ignore[no-untyped-def]
+            asked.append(asked[-1] + limit)
+            try:
+                return await super().range(*words, limit=limit, **options)
+            finally:
+                asked.append(asked[-1] - limit)
+
+        async def txn(self, compare, success, *words, **options):  # type: ignore[no-untyped-def]
+            asked.extend([sum(each.request_range.limit for each in success), 0])
+            return await super().txn(compare, success, *words, **options)
+
+    async def work(endpoint: str) -> browse.Matches:
+        async with Counting(endpoint) as client:
+            manner = await manner_for(client)
+            assert len((await read_level(client, manner, b"/")).entries) == 40
+            return await browse.search(client, manner, b"missing")
+
+    with running(kind) as member:
+        with BlockingClient(member.endpoint) as client:
+            for number in range(400):
+                client.put(f"/{number % 40}/{number}", "x" * 10_000)
+            until(lambda: client.status().dbSizeInUse > 4_000_000)  # they are in the file
+        with patch.object(browse, "READ_BYTES", 500_000):
+            assert asyncio.run(work(member.endpoint)).searched == 400
+    assert max(asked) <= most
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize(("kinds", "together"), [(["3.5"], False), (["3.6", "3.5"], False), (["3.6"], True)])
+def test_transactions_ask_only_where_all_members_are_new(kinds: list[str], together: bool) -> None:
+    """Also when the one that was asked is."""
+    with cluster(kinds) as made:
+        made.agree()
+
+        async def find() -> Manner:
+            async with Client(made.members[0].endpoint) as client:
+                return await manner_for(client)
+
+        if together:
+            until(lambda: asyncio.run(find()).together)
+        else:
+            assert not asyncio.run(find()).together
+
+
+def test_no_transaction_asks_once_a_downgrade_has_begun() -> None:
+    """A console may be open for weeks."""
+    client = AsyncMock(spec=Client)
+    client.times_of.side_effect = EtcdError(UNIMPLEMENTED, "unknown method")
+    access = Access(["127.0.0.1:1"])
+    session = Session(access, client, Health(access))
+
+    def together(**status: object) -> bool:
+        client.status.return_value = pb.StatusResponse(version="3.7.4", **status)
+        return asyncio.run(api.manner_for(session)).together
+
+    assert together(storageVersion="3.6.0")
+    assert together(storageVersion="3.6.0")
+    assert not together(storageVersion="3.6.0", downgradeInfo=pb.DowngradeInfo(enabled=True, targetVersion="3.5.0"))
+    session.manner = None
+    assert together(storageVersion="3.6.0")
+    assert not together(storageVersion="3.5.0")
+
+
+def test_who_is_cut_off_is_left_for_another_member() -> None:
+    """Such a member answers reads that need no other one, and knows nothing new."""
+    made = CuttableCluster(["ours"] * 3)
+
+    async def work() -> None:
+        cut, other = made.followers()
+        access = Access([cut.endpoint])
+        session = Session(access, access.client(), Health(access))
+
+        async def names() -> tuple[list[str], bool]:
+            request: Any = SimpleNamespace(scope={"query_string": b""}, state=SimpleNamespace(session=session))
+            found = json.loads(bytes((await api.level(request)).body))
+            return [each["name"] for each in found["entries"]], found.get("sure")
+
+        made.puts(other, ["/old"])
+        while await names() != (["/old"], True):
+            await asyncio.sleep(0.05)
+        made.network.cut_off([cut])
+        made.puts(other, ["/new"])
+        assert await names() == (["/old"], False)
+        session.client.channel.set_endpoints([cut.endpoint, other.endpoint])
+        while await names() != (["/new", "/old"], True):
+            await asyncio.sleep(0.05)
+        await session.close()
+
+    try:
+        made.start()
+        asyncio.run(asyncio.wait_for(work(), 60))
+    finally:
+        made.close()
+
+
+def test_who_is_far_away_answers(etcd: EmbeddedMember) -> None:
+    """However long it takes to connect."""
+    connect = Channel._connect
+
+    async def connect_late(channel: Channel, target: Target) -> Link:
+        await asyncio.sleep(1.5 * browse.ANSWER_S)
+        return await connect(channel, target)
+
+    async def work() -> tuple[bytes, bool]:
+        async with Client(etcd.endpoint) as client:
+            return await browse.from_quorum(client, AsyncMock(return_value=b"told"))
+
+    with patch.object(Channel, "_connect", autospec=True, side_effect=connect_late) as connecting:
+        assert asyncio.run(work()) == (b"told", True)
+    assert connecting.call_count == 1
+
+
+def test_who_hangs_holds_up_no_answer_of_another_member(etcd: EmbeddedMember) -> None:
+    asked = []
+
+    async def read() -> str:
+        asked.append(asyncio.current_task())
+        if len(asked) == 1:
+            await asyncio.Event().wait()
+        return "told"
+
+    async def work() -> None:
+        async with asyncio.timeout(20), Client([etcd.endpoint, etcd.endpoint]) as client:
+            with patch.object(browse, "agrees", side_effect=[False, True]):
+                assert await browse.from_quorum(client, read) == ("told", True)
+            assert asked[0] is not None
+            assert asked[0].cancelled()
+
+    asyncio.run(work())
+
+
+def test_a_search_is_as_of_one_revision(etcd: EmbeddedMember) -> None:
+    with etcd.client() as client:
+        for number in range(6):
+            revision = client.put(f"/{number}", "").header.revision
+
+        async def find(start: bytes = b"", at: int = 0) -> browse.Matches:
+            async with Client(etcd.endpoint) as asking:
+                return await browse.search(asking, Manner(at_once=2), b"/", start, at)
+
+        with patch.object(browse, "MATCHES", 4):
+            first = asyncio.run(find())
+            assert (len(first.keys), first.revision) == (4, revision)
+            client.delete("/4")
+            assert asyncio.run(find(first.next, first.revision)).keys == [b"/4", b"/5"]
+            client.compact(client.put("/9", "").header.revision)
+            assert asyncio.run(find(first.next, first.revision)).keys == [b"/5", b"/9"]
+
+
+def test_a_search_looks_at_names_alone(etcd: EmbeddedMember) -> None:
+    with etcd.client() as client:
+        write(client, [f"/a/{number}/Cart".encode() for number in range(300)] + [b"/b/cart\xff", b"/c/other"])
+
+    async def find(text: bytes, permitted: browse.Ranges = browse.EVERYTHING) -> browse.Matches:
+        async with Client(etcd.endpoint) as client:
+            return await browse.search(client, Manner(), text, permitted=permitted)
+
+    first = asyncio.run(find(b"cART"))
+    assert len(first.keys) == browse.MATCHES
+    assert first.next > first.keys[-1]
+    assert asyncio.run(find(b"cart", [(b"/b/", b"/b0")])).keys == [b"/b/cart\xff"]
+    last = asyncio.run(find(b"missing"))
+    assert (last.keys, last.next, last.searched) == ([], b"", 302)
+
+
+def test_a_search_lets_members_count_few_keys_twice(etcd: EmbeddedMember) -> None:
+    """Real ones count all keys of a range for each page of it."""
+    with etcd.client() as client:
+        write(client, [f"/{level:02}/{key:02}".encode() for level in range(50) for key in range(40)])
+    counted = 0
+
+    class Counting(Client):
+        async def range(self, *words, **options):  # type: ignore[no-untyped-def]
+            nonlocal counted
+            found = await super().range(*words, **options)
+            counted += found.count
+            return found
+
+    async def find() -> browse.Matches:
+        async with Counting(etcd.endpoint) as client:
+            return await browse.search(client, Manner(at_once=10), b"missing")
+
+    with patch.object(browse, "SEARCH_S", 60):
+        assert asyncio.run(find()).searched == 2000
+    assert counted < 20 * 2000
+
+
+def test_a_search_of_many_ranges_takes_a_moment(etcd: EmbeddedMember) -> None:
+    """Whoever has many permissions goes on as others do."""
+    ranges = [(f"/{level}/".encode(), f"/{level}0".encode()) for level in range(5)]
+    with etcd.client() as client:
+        write(client, [start + b"key" for start, _ in ranges])
+
+    async def find(start: bytes) -> browse.Matches:
+        async with Client(etcd.endpoint) as client:
+            return await browse.search(client, Manner(), b"key", start, permitted=ranges)
+
+    found, start = [], b""
+    with patch.object(browse, "SEARCH_S", -1):
+        while not found or start:
+            one = asyncio.run(find(start))
+            found.append(one.keys)
+            start = one.next
+    assert found == [[start + b"key"] for start, _ in ranges]

@@ -1,0 +1,30 @@
+"""How long the console watches over a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from quorate.console import health
+from quorate.console.health import Health
+from quorate.ops.probe import recorder
+from quorate.ops.probe.access import Access
+from quorate.testing import EmbeddedMember
+
+
+def test_members_are_asked_for_as_long_as_somebody_looks(etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else each sign-in would cost the cluster until the console ends."""
+    monkeypatch.setattr(health, "UNASKED_S", 0.01)
+    monkeypatch.setattr(recorder, "SOON_S", 0.01)
+
+    async def work() -> None:
+        watching = Health(Access([etcd.endpoint]))
+        for _ in range(2):
+            assert len((await watching.pulse())["members"]) == 1
+            others = asyncio.all_tasks() - {asyncio.current_task()}
+            assert others
+            await asyncio.wait(others)
+        await watching.close()
+
+    asyncio.run(work())

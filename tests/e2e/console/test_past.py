@@ -1,0 +1,54 @@
+"""A cluster that is restored from a backup while pages are open."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from quorate.client import BlockingClient
+from tests.e2e.console.serving import console
+from tests.support.oracle import OUR_ETCDUTL, Member, run, running
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+
+def restore(member: Member, backup: Path) -> None:
+    """Let a member begin anew with what a backup has."""
+    member.stop()
+    shutil.rmtree(member.data_dir)
+    name, url = member.name, member.peer_url
+    flags = [f"--data-dir={member.data_dir}", f"--name={name}", f"--initial-cluster={name}={url}"]
+    done = run(*OUR_ETCDUTL, "snapshot", "restore", str(backup), *flags, f"--initial-advertise-peer-urls={url}")
+    assert done.returncode == 0, done.stderr
+    member.start()
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_what_was_asked_before_a_restore_changes_nothing_behind_it(kind: str, tmp_path: Path) -> None:
+    """Neither a deletion nor its undoing, also once the log is as long as it was; and Live says that it lacks some."""
+    with running(kind) as member, console(member.endpoint, "--write") as served:
+        with BlockingClient(member.endpoint) as client:
+            for number in range(9):
+                client.put(f"/app/{number}", "old")
+            client.snapshot(tmp_path / "backup")
+            client.put("/gone", "old")
+            gone = served.delete("/gone")[1]["id"]
+            for number in range(9):
+                client.put("/tick", str(number))
+            live = served.get("changes?in=/app/")
+            asked = served.get("doomed?key=/app/&prefix=1")["what"]
+        restore(member, tmp_path / "backup")
+        with BlockingClient(member.endpoint) as client:
+            client.put("/app/new", "")
+            assert served.post("delete", **asked)[0] == 409
+            for number in range(40):
+                client.put("/tick", str(number))
+            assert served.post("delete", **asked)[0] == 409
+            assert served.post("bring-back", id=gone)[0] == 410
+            assert client.range("/app/", prefix=True).count == 10
+            assert client.get("/gone") is None
+        assert until(lambda: served.get(f"changes?in=/app/&feed={live['feed']}&after={live['after']}")["lost"])

@@ -1,0 +1,238 @@
+"""Which parts of a value are hidden until somebody asks to see them."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from quorate.base.protowire import bytes_field
+from quorate.client import KeyValue
+from quorate.console import api
+from quorate.console.redact import masked, names_secret, redact
+from quorate.ops.keys.kubernetes import PROTOBUF, read_json
+from quorate.ops.keys.rendering import render
+
+LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+
+
+def check(found: Any) -> None:
+    """Assert that nothing is left of what is called "hidden", and all of what is called "open"."""
+    shown = json.dumps(redact(found, "/app/a"))
+    assert "hidden" not in shown
+    assert shown.count("open") == json.dumps(found).count("open")
+
+
+@pytest.mark.parametrize(
+    "found",
+    [
+        {"password": "hidden", "host": "open"},
+        {"host": "open", "secret": {"value": "hidden", "name": "open", "other": ["hidden"]}},
+        {"credentials": {"user": "hidden", "pass": "hidden"}, "DB_PASS": "hidden", "bypass": "open"},
+        {"dbPass": "hidden", "PGPASS": "hidden", "BYPASS": "open", "compassRose": "open", "PASSENGER": "open"},
+        {"headers": {"Authorization": "hidden", "Set-Cookie": "hidden"}, "authorization": {"mode": "open"}},
+        {"name": "API_TOKEN", "value": {"a": "hidden"}, "note": "open"},
+        {"config": '{"password": "hidden", "host": "open"}'},
+        {"config": '{"password": "hidden", "password": ""}'},
+        {"credentials": {"account": "hidden", "oauthProfile": "hidden", "secretName": "open", "TOKEN_TTL": "open"}},
+        {"config": '\n{"password": "hidden", "host": "open"}'},
+        {"config": json.dumps('{"password": "hidden", "host": "open"}')},
+        {"url": "postgres://user:hidden@open/a"},
+        {"url": "postgres://user:hid/hidden@hidden@open/a", "other": "http://open:80/open@open"},
+        {"key": "-----BEGIN PGP PRIVATE KEY BLOCK-----\n\nhidden\n-----END PGP PRIVATE KEY BLOCK-----\nopen"},
+        {"apiVersion": "v1", "kind": "SecretList", "items": [{"metadata": {"name": "open"}, "data": {"a": "hidden"}}]},
+        {"apiVersion": 1, "kind": "Secret", "data": {"a": "hidden"}, "type": "open"},
+        {"apiVersion": "example.com/v1", "kind": "Store", "spec": {"secret": {"value": "hidden", "path": "open"}}},
+    ],
+)
+def test_secrets_are_hidden_and_nothing_else(found: Any) -> None:
+    check(found)
+
+
+@pytest.mark.parametrize(
+    ("key", "hidden"),
+    [
+        ("/secrets/db-account", True),
+        ("/secrets/prod/oauth-profile", True),
+        ("/secrets/prod/name", True),
+        ("/private/key", True),
+        ("/app/db-password", True),
+        ("/app/db-password-file", False),
+        ("/secrets/tokenTTL", False),
+        ("/app/account", False),
+    ],
+)
+def test_what_a_key_says_of_its_value(key: str, hidden: bool) -> None:
+    assert (redact("value", key) == masked("value")) is hidden
+
+
+def test_numbers_are_secrets_too() -> None:
+    shown = redact({"password": 123456, "port": 5432, "token": True, "token_ttl": 60, "secret": None}, "/app/a")
+    assert "123456" not in str(shown)
+    assert {**shown, "password": ""} == {"password": "", "port": 5432, "token": True, "token_ttl": 60, "secret": None}
+
+
+def test_where_kubernetes_keeps_a_secret_is_none() -> None:
+    volume = {"secret": {"secretName": "db", "defaultMode": 420, "items": [{"key": "tls.crt", "path": "a"}]}}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {}, "spec": {"volumes": [volume], "nodeName": "a"}}
+    assert redact(pod, "/registry/pods/a/b") == pod
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "Secret"])
+def test_what_kubectl_apply_leaves_beside_an_object(kind: str) -> None:
+    found: dict[str, Any] = {"apiVersion": "v1", "kind": kind, "metadata": {"name": "open"}, "data": {"a": "hidden"}}
+    if kind != "Secret":
+        found |= {"apiVersion": "apps/v1", "data": {"env": [{"name": "DB_PASSWORD", "value": "hidden"}]}}
+    check({**found, "metadata": {"name": "open", "annotations": {LAST_APPLIED: json.dumps(found) + "\n"}}})
+
+
+def test_nobody_can_tell_what_is_secret_in_a_value_that_cannot_be_read() -> None:
+    names = bytes_field(1, b"v1") + bytes_field(2, b"Secret")
+    entry = bytes_field(1, b"password") + bytes_field(2, b"hidden")
+    secret = PROTOBUF + bytes_field(1, names) + bytes_field(2, bytes_field(2, entry))
+    deep = b'{"password":"hidden","a":' + b"[" * 200 + b"]" * 200 + b"}"
+    for value, note in (
+        (secret + b"\x1a\x7f", "damaged"),
+        (secret.replace(b"v1", b"v9"), "not known"),
+        (deep, "nested"),
+    ):
+        shown = api.shown(KeyValue(key=b"/a", value=value), reveal=False, whole=False)
+        assert (shown["veiled"], note in shown["note"]) == (True, True)
+        assert shown["text"] == masked(value) + "\n"
+        assert "hidden" in api.shown(KeyValue(key=b"/a", value=value), reveal=True, whole=False)["text"]
+    encrypted = api.shown(KeyValue(key=b"/a", value=b"k8s:enc:aescbc:v1:key1:\xff"), reveal=False, whole=False)
+    assert (encrypted["veiled"], encrypted["form"]) == (False, "hex")
+
+
+@pytest.mark.parametrize("text", ['{"price": 1.10, "big": 1e400}', '{"a": 1, "a": 2}'])
+def test_json_that_would_change_is_shown_as_it_is(text: str) -> None:
+    def show(value: str, reveal: bool = False) -> dict[str, Any]:
+        return api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=reveal, whole=False)
+
+    shown = show(text)
+    assert (shown["text"], shown["veiled"]) == (text + "\n", False)
+    for secret in ('"password": "hidden", "password": ""', '"name": "API_TOKEN", "value": "hidden"'):
+        value = f"{text[:-1]}, {secret}}}"
+        shown = show(value)
+        assert "hidden" not in shown["text"]
+        assert (shown["veiled"], "look different" in shown["note"]) == (True, True)
+        assert show(value, reveal=True)["text"] == value + "\n"
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        '\n {"password": "hidden", "host": "open"}',
+        '{"password": "hidden", "host": "open"}\n{"password": "hidden", "host": "open"}',
+        '{"path": "open\\\\", "password" : "hid\\"hidden", "host": "open",}',
+        '{"token": [1, "hidden"], "credentials": {"pass": "hidden"}, "a": "{\\"token\\":\\"hidden\\"}", "b": open}',
+        f'{{"password": "hidden", "count": {"1" * 5000}, "host": "open"}}',
+        '"{\\"password\\": \\"hidden\\", \\"host\\": \\"open\\"}"',
+    ],
+)
+def test_json_that_is_not_quite_json_has_secrets_too(value: str) -> None:
+    shown = api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
+    assert ("hidden" in shown["text"], shown["text"].count("open"), shown["veiled"]) == (
+        False,
+        value.count("open"),
+        True,
+    )
+
+
+@pytest.mark.parametrize("value", ['{"deny": "\u202e0/0"}', '{"deny": "\u202e0/0", "price": 1.10}'])
+def test_letters_that_turn_the_direction_of_writing_are_escaped(value: str) -> None:
+    shown = api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
+    assert json.loads(shown["text"]) == json.loads(value)
+    assert shown["text"].isascii()
+
+
+def test_secrets_among_bytes_are_hidden() -> None:
+    value, secret = b'{"password":"hunter2"}', b"hunter2".hex()
+    for odd in (value + b"\xff", b"\xef\xbb\xbf" + value):  # no text, and a mark that begins one
+        shown, open_ = [api.shown(KeyValue(key=b"/a", value=odd), reveal, whole=False) for reveal in (False, True)]
+        assert (shown["form"], shown["veiled"]) == ("hex", True)
+        assert (secret in _digits(shown), secret in _digits(open_)) == (False, True)
+
+
+@pytest.mark.parametrize(
+    "text", ["# Schlüssel\nurl=postgres://app:hiddenä@db/x\n", '{"user":"u","password":"hiddenä"}']
+)
+def test_secrets_in_other_encodings_are_hidden(text: str) -> None:
+    shown = api.shown(KeyValue(key=b"/a", value=text.encode("latin-1")), reveal=False, whole=False)
+    assert (shown["form"], shown["note"], b"hidden".hex() in _digits(shown)) == ("hex", "", False)
+
+
+def test_a_field_that_is_repeated_a_thousand_times() -> None:
+    value = "{" + ",".join(['"a":1'] * 1200) + "}"
+    shown = api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
+    assert (shown["text"], shown["note"]) == (value + "\n", "")
+
+
+def test_a_value_that_cannot_be_shown_is_masked(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(text: str) -> Any:
+        raise RecursionError(text)
+
+    monkeypatch.setattr(api, "_exact", fail)
+    pair = KeyValue(key=b"/a", value=b'{"a":"hidden"}')
+    shown = api.shown(pair, reveal=False, whole=False)
+    assert (shown["text"], shown["veiled"]) == (masked(pair.value) + "\n", True)
+    assert shown["note"].endswith(": RecursionError")
+    assert _digits(api.shown(pair, reveal=True, whole=False)) == pair.value.hex()
+
+
+def test_no_note_has_what_an_error_says() -> None:
+    def fail(found: Any) -> Any:
+        raise ValueError(found)
+
+    assert render(b"hidden", fail).note == "not what it seems to be: ValueError"
+
+
+def _digits(shown: dict[str, Any]) -> str:
+    """Return the bytes that a dump shows."""
+    return "".join(line[10:49].replace(" ", "") for line in shown["text"].splitlines())
+
+
+def test_each_name_is_looked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a long one with much below it keeps the console busy for hours."""
+    found = {"password" + "x" * 1000: {str(number): ["hidden"] * 3 for number in range(100)}}
+    seen = []
+
+    def noting(name: str, *rest: Any) -> bool:
+        seen.append(name)
+        return names_secret(name, *rest)
+
+    monkeypatch.setattr("quorate.console.redact.names_secret", noting)
+    assert "hidden" not in str(redact(found, "/app/a"))
+    assert seen == ["a", *found, *next(iter(found.values()))]
+
+
+def test_texts_in_one_another_are_read_a_few_times(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each level took twice the time of the one in it, and a small value kept the console busy for ever."""
+    text = '{"password":"hidden"}'
+    for _ in range(12):
+        text = '"' + text.replace("\\", "\\u005c").replace('"', "\\u0022") + '"'
+    read = []
+
+    def noting(*given: Any) -> Any:
+        read.append(given)
+        return read_json(*given)
+
+    monkeypatch.setattr("quorate.console.redact.read_json", noting)
+    shown = redact(text, "/app/a")
+    assert "hidden" not in shown
+    assert (len(read) < 20, len(shown) < len(text)) == (True, True)
+
+
+@pytest.mark.parametrize("mark", ["\u0301", "\u0e48", "\u05b0", "\u20dd", "\U000e0100"])
+def test_letters_above_one_another_are_escaped_where_they_are_many(mark: str) -> None:
+    """A browser takes seconds to draw a few ten thousand."""
+    for value in ("a" + mark * 1000, json.dumps({"a": mark * 1000}, ensure_ascii=False)):
+        shown = api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
+        assert (shown["text"].count(ascii(mark)[1:-1]), shown["text"].isascii(), shown["veiled"]) == (1000, True, False)
+        assert not shown["editable"]
+
+
+def test_few_letters_above_one_another_stay() -> None:
+    shown = api.shown(KeyValue(key=b"/a", value="Vie\u0323\u0302t".encode()), reveal=False, whole=False)
+    assert shown["text"] == "Vie\u0323\u0302t\n"

@@ -1,0 +1,110 @@
+"""`etcd --listen-console-url`: the console beside a member."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import socket
+import subprocess
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.ops.terminal import Terminal
+from tests.support.oracle import Member, environment, free_port, our_command, our_path, run
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+
+def address_of(member: Member) -> str:
+    """Return the address from the file that the member's log names, which nobody else can read."""
+    (path,) = until(lambda: re.findall(r"address is in a file.*\"path\":\"(.+?)\"", member.log_tail()))
+    file = Path(path)
+    address = until(lambda: file.exists() and file.read_text().strip(), why=member.log_tail)
+    assert file.stat().st_mode & 0o777 == 0o600
+    return str(address)
+
+
+def is_served(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_it_lives_as_long_as_the_member(number: signal.Signals) -> None:
+    """What the member advertises need not lead back to it from its own machine."""
+    flags = ["--listen-console-url=http://127.0.0.1:0", "--advertise-client-urls=http://member.invalid:2379"]
+    member = Member("ours", flags=flags)
+    try:
+        address = address_of(member.start())
+        opener = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+        entered = opener.open(address)
+        assert b"etcd console" in entered.read()
+        opener.addheaders = [("X-Console-Key", entered.url.partition("#key=")[2])]
+        base = address.partition("?")[0]
+        assert b'"write":false' in opener.open(f"{base}api/session").read()
+        assert b'"entries":[]' in opener.open(f"{base}api/level?in=").read()
+        port = int(base.rpartition(":")[2].strip("/"))
+        assert address_of(member) != address
+        assert "token=" not in member.log_tail()
+        member.stop(number)
+        until(lambda: not is_served(port), 10, "the console outlives its member")
+        assert sorted(os.listdir(f"{member.data_dir}/member")) == ["snap", "wal"]
+    finally:
+        member.close()
+
+
+def test_it_is_started_again_when_something_has_killed_it() -> None:
+    """A value that takes all memory, for example."""
+    member = Member("ours", flags=["--listen-console-url=http://127.0.0.1:0"])
+    try:
+        address = address_of(member.start())
+        assert member.process is not None
+        found = run("pgrep", "-P", str(member.process.pid), "-f", "quorate.console.sidecar")
+        os.kill(int(found.stdout), signal.SIGKILL)
+        path = Path(member.data_dir, "member/console")
+        until(lambda: path.exists() and path.read_text().strip() not in ("", address), why=member.log_tail)
+        assert '"msg":"the console has ended","status":-9' in member.log_tail()
+    finally:
+        member.close()
+
+
+def test_it_runs_nothing_of_the_folder_that_the_member_was_started_in() -> None:
+    member = Member("ours", flags=["--listen-console-url=http://127.0.0.1:0"])
+    try:
+        Path(member.owned, "starlette.py").write_text("raise SystemExit('a stranger has written this')")
+        address_of(member.start())
+    finally:
+        member.close()
+
+
+def test_a_terminal_shows_the_address(tmp_path: Path) -> None:
+    """Whoever has started the member there may read its data anyway."""
+    client, peer = [f"http://127.0.0.1:{free_port()}" for _ in range(2)]
+    flags = [f"--data-dir={tmp_path}/data", "--listen-console-url=http://127.0.0.1:0"]
+    flags += [
+        f"--initial-cluster=default={peer}",
+        f"--initial-advertise-peer-urls={peer}",
+        f"--listen-peer-urls={peer}",
+    ]
+    flags += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
+    with Terminal([*our_command(), *flags], environment({"PYTHONPATH": our_path()})) as terminal:
+        terminal.until(lambda: re.search(rb"^console: http://127.0.0.1:\d+/\?token=\S+\r$", terminal.raw, re.M))
+
+
+@pytest.mark.parametrize(
+    ("url", "problem"),
+    [
+        ("http://127.0.0.1:1,http://127.0.0.1:2", "takes one http or https URL"),
+        ("https://127.0.0.1:0", "must be provided for console url https://127.0.0.1:0 with HTTPS scheme"),
+    ],
+)
+def test_urls_that_cannot_be(url: str, problem: str, tmp_path: Path) -> None:
+    command = [*our_command(), f"--listen-console-url={url}"]
+    env = {"PYTHONPATH": our_path()}
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=tmp_path, env=env)
+    assert done.returncode == 1
+    assert problem in done.stderr

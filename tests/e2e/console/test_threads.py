@@ -1,0 +1,91 @@
+"""A long value holds up nobody: while one is read or compared, the console answers others."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from quorate.client import KeyValue
+from quorate.console import api
+from quorate.ops.keys.history import PUT, History, Revision
+
+PAIR = KeyValue(key=b"a", value=b"value", mod_revision=2, version=2)
+FOUND = SimpleNamespace(kvs=[PAIR], events=[SimpleNamespace(type=0, DELETE=1, kv=PAIR, prev_kv=PAIR)])
+FOUND.header = SimpleNamespace(revision=2)
+
+
+async def found(*_: Any, **__: Any) -> Any:
+    return FOUND
+
+
+async def pair(*_: Any) -> KeyValue:
+    return PAIR
+
+
+async def history(*_: Any, **__: Any) -> History:
+    return History([Revision(PUT, revision, value=b"%d" % revision) for revision in (3, 2)])
+
+
+async def times(*_: Any) -> list[None]:
+    return [None, None]
+
+
+async def body() -> dict[str, str]:
+    return {"key": "a", "text": "new", "mod": 1}
+
+
+async def answers() -> bool:
+    return True
+
+
+FEED = SimpleNamespace(take=lambda: (FOUND.events, 0, False), told=2, ready=threading.Event(), problem="")
+FEED.answers = answers
+
+
+async def feed(*_: Any) -> tuple[int, Any]:
+    return 1, FEED
+
+
+CLIENT = SimpleNamespace(range=found, get=pair)
+REQUEST: Any = SimpleNamespace(
+    scope={"query_string": b"key=a"},
+    state=SimpleNamespace(session=SimpleNamespace(client=CLIENT)),
+    app=SimpleNamespace(state=SimpleNamespace(feeds=SimpleNamespace(get=feed))),
+    json=body,
+)
+
+
+@pytest.mark.parametrize(
+    "call", [api.value, api.revisions, api.preview, api.live], ids=["value", "history", "preview", "live"]
+)
+def test_others_are_answered_meanwhile(call: Callable[[Any], Awaitable[Any]], monkeypatch: pytest.MonkeyPatch) -> None:
+    waited = []
+
+    async def work() -> None:
+        loop = asyncio.get_running_loop()
+
+        def slow(do: Callable[..., Any]) -> Callable[..., Any]:
+            """Let something take until the loop has done something else."""
+
+            def act(*given: Any) -> Any:
+                others = threading.Event()
+                loop.call_soon_threadsafe(others.set)
+                waited.append(others.wait(5))
+                return do(*given)
+
+            return act
+
+        for name in ("render", "changes"):
+            monkeypatch.setattr(api, name, slow(getattr(api, name)))
+        await call(REQUEST)
+
+    monkeypatch.setattr(api, "history", history)
+    monkeypatch.setattr(api, "times_of", times)
+    asyncio.run(work())
+    assert waited
+    assert all(waited)

@@ -1,0 +1,138 @@
+"""What must be true of a cluster once nothing is done to it, asked of every member."""
+
+from __future__ import annotations
+
+import re
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import grpc
+
+from quorate.proto import rpc_pb2 as pb
+from quorate.proto.kv_pb2 import Event
+from tests.e2e.crash.fleet import RECOVERY_S, Fleet
+from tests.e2e.crash.history import History
+from tests.e2e.crash.writers import Client, passing
+from tests.support.oracle import Member
+
+ANSWER_S = 60.0
+CONFIGURATION = re.compile(r"switched to configuration ([^\"]*)")
+
+
+def check(fleet: Fleet, history: History) -> None:
+    """Check all, and take the writers' record into the history; nobody writes meanwhile."""
+    fleet.leader()
+    revision = common_revision(fleet)
+    assert revision >= fleet.record.revision, f"at revision {revision}, and {fleet.record.revision} was acknowledged"
+    fleet.check_running()
+    check_membership(fleet)
+    history.learn(fleet.record)
+    check_history(fleet, history, revision)
+    for member in fleet.members:
+        check_state(member, history)
+    check_hashes(fleet, revision)
+
+
+def common_revision(fleet: Fleet) -> int:
+    """Return the revision of all members, once requests that were still under way are applied."""
+    deadline = time.monotonic() + RECOVERY_S
+    while True:
+        revisions = {member.name: read_index(fleet, member) for member in fleet.members}
+        if len(set(revisions.values())) == 1:
+            return revisions.popitem()[1]
+        assert time.monotonic() < deadline, f"the members stay at different revisions: {revisions}"
+        time.sleep(0.1)
+
+
+def read_index(fleet: Fleet, member: Member) -> int:
+    """Wait until a member answers a linearizable read; return its revision."""
+    deadline = time.monotonic() + RECOVERY_S
+    refusal = None
+    while time.monotonic() < deadline:
+        fleet.check_running()
+        try:
+            with Client(member.endpoint) as client:
+                answer = client.call("KV/Range", pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True))
+                return int(answer.header.revision)
+        except grpc.RpcError as error:
+            if not passing(error):
+                raise
+            refusal = error.details()
+        time.sleep(0.05)
+    raise AssertionError(f"{member.name} answers no reads: {refusal}: {member.log_tail()}")
+
+
+def check_membership(fleet: Fleet) -> None:
+    """Each member's list, and the configuration by which its raft counts, are what was done to the cluster."""
+    wanted = {(fleet.ids[member.name], member.peer_url, False) for member in fleet.members}
+    ids = sorted(fleet.ids[member.name] for member in fleet.members)
+    # Raft of etcd 3.7 writes ids in hexadecimal, that of 3.6 did not.
+    configurations = [f"voters=({' '.join(format(one, base) for one in ids)})" for base in "dx"]
+    for member in fleet.members:
+        with Client(member.endpoint) as client:
+            listed = client.call("Cluster/MemberList", pb.MemberListRequest()).members
+        found = {(entry.ID, *entry.peerURLs, entry.isLearner) for entry in listed}
+        assert found == wanted, f"{member.name} lists {found}, not {wanted}"
+        *_, configuration = CONFIGURATION.findall(Path(member.log_path).read_text(errors="replace"))
+        assert configuration in configurations, f"{member.name}'s raft has {configuration}, not {configurations}"
+
+
+def check_history(fleet: Fleet, history: History, revision: int) -> None:
+    """Each member's watch replays the same changes, among them all that was acknowledged, in order."""
+    first = history.revision + 1
+    if revision < first:
+        return
+    replays = [list(replay(member, first, revision)) for member in fleet.members]
+    for member, events in zip(fleet.members, replays, strict=True):
+        assert events == replays[0], f"{member.name} and {fleet.members[0].name} replay other changes"
+    history.replay(replays[0], revision)
+
+
+def replay(member: Member, first: int, last: int) -> Iterator[Event]:
+    """Yield the events of these revisions, from a watch."""
+    over = threading.Event()
+    create = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=first)
+
+    def requests() -> Iterator[pb.WatchRequest]:
+        yield pb.WatchRequest(create_request=create)
+        over.wait()
+
+    with Client(member.endpoint) as client:
+        call = client.stream("Watch/Watch", requests(), ANSWER_S)
+        try:
+            at = 0
+            while at < last:
+                response = next(call)
+                assert not response.canceled, response
+                for event in response.events:
+                    at = event.kv.mod_revision
+                    if at <= last:
+                        yield event
+        finally:
+            over.set()
+            call.cancel()
+
+
+def check_state(member: Member, history: History) -> None:
+    """The member's own data are what the history adds up to, and it has all leases."""
+    with Client(member.endpoint) as client:
+        request = pb.RangeRequest(key=b"\0", range_end=b"\0", revision=history.revision, serializable=True)
+        found = {kv.key: kv for kv in client.call("KV/Range", request, ANSWER_S).kvs}
+        for key in found.keys() | history.state.keys():
+            assert found.get(key) == history.state.get(key), (
+                f"{member.name} has {found.get(key)}, its history {history.state.get(key)}"
+            )
+        leases = {lease.ID for lease in client.call("Lease/LeaseLeases", pb.LeaseLeasesRequest(), ANSWER_S).leases}
+        assert history.leases <= leases, f"{member.name} has lost leases: {history.leases - leases}"
+
+
+def check_hashes(fleet: Fleet, revision: int) -> None:
+    """All members have the same data at the same revision."""
+    hashes = {}
+    for member in fleet.members:
+        with Client(member.endpoint) as client:
+            answer = client.call("Maintenance/HashKV", pb.HashKVRequest(revision=revision), ANSWER_S)
+        hashes[member.name] = (answer.compact_revision, answer.hash)
+    assert len(set(hashes.values())) == 1, f"at revision {revision} the members differ: {hashes}"

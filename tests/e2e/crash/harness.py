@@ -1,0 +1,139 @@
+"""Disturb members under load, and check after each time that nothing acknowledged is lost and all members agree.
+
+    python -m tests.e2e.crash.harness [--members 3] [--steps 100] [--seed N] [--kind real] [--plan] [--keep]
+
+A seed stands for a plan: which disturbances in which order, each with a seed of its own for its instants, victims and
+settings. What the members make of it depends on the machine as well, so a fault may need a few runs of its seed. A plan
+has every kind of disturbance once before any comes again. In quiet steps nobody writes, as in a night before a power
+cut. In the end all are stopped, and real etcd goes on with their directories.
+"""
+
+from __future__ import annotations
+
+import argparse
+import random
+import time
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+from tests.e2e.crash.checks import check
+from tests.e2e.crash.disturbances import DISTURBANCES, STOPPED, Disturbance
+from tests.e2e.crash.fleet import Fleet
+from tests.e2e.crash.history import History
+from tests.e2e.crash.tools import Operator
+from tests.e2e.crash.writers import Load, Writer
+
+WRITERS = 6
+
+
+@dataclass(frozen=True)
+class Step:
+    """One disturbance of a plan."""
+
+    disturbance: Disturbance
+    quiet: bool
+    seed: int
+
+    def __str__(self) -> str:
+        return self.disturbance.name.replace("_", " ") + (", quiet" if self.quiet else "")
+
+
+def make_plan(seed: int, members: int, steps: int, only: Sequence[str] = ()) -> Iterator[Step]:
+    """Yield the steps for a cluster of so many members at first: one stays alone, more become up to one more."""
+    rng = random.Random(seed)
+    wanted = [one for one in DISTURBANCES if one.name in only or not only]
+    most = members + 1 if members > 1 else 1
+    used: Counter[str] = Counter()
+    for _ in range(steps):
+        fitting = [one for one in wanted if one.least <= members and 1 <= members + one.growth <= most]
+        assert fitting, f"none of these disturbances is for {members} members"
+        fewest = min(used[one.name] for one in fitting)
+        chosen = rng.choice([one for one in fitting if used[one.name] == fewest])
+        used[chosen.name] += 1
+        members += chosen.growth
+        yield Step(chosen, rng.random() < chosen.quiet, rng.randrange(1 << 32))
+
+
+class Run:
+    """One cluster and its history."""
+
+    def __init__(self, kind: str, members: int, seed: int) -> None:
+        self.fleet = Fleet(kind, members, random.Random(seed))
+        self.history = History()
+
+    def disturb(self, number: int, step: Step) -> None:
+        """Do one step, and check."""
+        fleet = self.fleet
+        fleet.rng = random.Random(step.seed)
+        with ExitStack() as stack:
+            if not step.quiet:
+                stack.enter_context(self._load(number, step.seed))
+            fleet.pause(1)
+            step.disturbance.act(fleet)
+            if fleet.rng.random() < 0.5:
+                fleet.leader()
+                fleet.pause(0.5)
+        check(fleet, self.history)
+
+    def _load(self, number: int, seed: int) -> Load:
+        fleet = self.fleet
+        writers = [Writer(f"w{n}-{number}", fleet.endpoints, fleet.record, seed + n) for n in range(WRITERS)]
+        return Load([*writers, Operator(f"operator-{number}", fleet.endpoints, seed, self.history.revision)])
+
+    def hand_over_to_real(self) -> None:
+        """Stop all members; real etcd must find the same in their directories."""
+        for member in self.fleet.members:
+            assert member.stop() in STOPPED, member.log_tail()
+            member.kind = "3.7"
+        self.fleet.revive(self.fleet.members)
+        check(self.fleet, self.history)
+
+
+def run(kind: str, members: int, seed: int, plan: Iterable[Step], keep: bool = False) -> Run:
+    """Carry out a plan, telling each step; return what is left of it."""
+    made = Run(kind, members, seed)
+    try:
+        made.fleet.begin()
+        for number, step in enumerate(plan, 1):
+            began = time.monotonic()
+            print(f"{number}. {step}", end="", flush=True)
+            made.disturb(number, step)
+            print(f": {len(made.fleet.members)} members, {time.monotonic() - began:.1f} s", flush=True)
+        made.hand_over_to_real()
+    finally:
+        if keep:
+            print("\n".join(f"{member.name}: {member.owned}" for member in made.fleet.members))
+            made.fleet.halt()
+        else:
+            made.fleet.close()
+    return made
+
+
+def main() -> int:
+    """Run what the arguments ask for; a failure is a traceback, below the seed and the step."""
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.e2e.crash.harness", description="Disturb members under load."
+    )
+    parser.add_argument("--members", type=int, default=3, help="how many there are at first; one stays alone")
+    parser.add_argument("--steps", type=int, default=100)
+    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32))
+    parser.add_argument("--kind", choices=["ours", "real"], default="ours")
+    names = [one.name for one in DISTURBANCES]
+    parser.add_argument("--only", nargs="+", default=[], choices=names, metavar="NAME", help=", ".join(names))
+    parser.add_argument("--plan", action="store_true", help="show the seed's plan and end")
+    parser.add_argument("--keep", action="store_true", help="leave the members' folders and logs behind")
+    options = parser.parse_args()
+    plan = list(make_plan(options.seed, options.members, options.steps, options.only))
+    print(f"seed {options.seed}, {options.members} members of kind {options.kind}")
+    if options.plan:
+        print("\n".join(f"{number}. {step}" for number, step in enumerate(plan, 1)))
+        return 0
+    made = run(options.kind, options.members, options.seed, plan, options.keep)
+    print(f"{options.steps} disturbances, {made.history.acknowledged} acknowledged writes and leases, none lost")
+    return 0
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -1,0 +1,112 @@
+"""Short forms of `make crash`, and whether its checks see what they are there for."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.proto.kv_pb2 import Event, KeyValue
+from tests.e2e.crash.disturbances import DISTURBANCES
+from tests.e2e.crash.harness import make_plan, run
+from tests.e2e.crash.history import History, Read, Record, Write
+
+SHORT = (
+    "kill_the_leader",
+    "kill_all",
+    "stop_the_leader",
+    "leave_one_behind",
+    "deafen_one",
+    "promote_a_learner",
+    "remove_one",
+    "replace_at_once",
+)
+
+
+@pytest.mark.oracle
+@pytest.mark.process
+def test_nothing_acknowledged_is_lost_by_one_member() -> None:
+    made = run("ours", 1, 1, make_plan(1, 1, 4, ("kill_one", "kill_while_starting")))
+    assert made.history.acknowledged > 100
+
+
+@pytest.mark.oracle
+@pytest.mark.process
+def test_nothing_acknowledged_is_lost_by_three_members() -> None:
+    made = run("ours", 3, 1, make_plan(1, 3, len(SHORT), SHORT))
+    assert made.history.acknowledged > 100
+
+
+def test_a_seed_is_a_plan_with_every_disturbance_in_it() -> None:
+    plan = list(make_plan(7, 3, 40))
+    assert plan == list(make_plan(7, 3, 40))
+    assert plan != list(make_plan(8, 3, 40))
+    assert len({step.disturbance.name for step in plan}) == len(DISTURBANCES)
+
+
+# -- The history's checks
+
+
+def put(key: bytes, tag: bytes, revision: int, created: int = 0, version: int = 1) -> Event:
+    kv = KeyValue(
+        key=key, value=tag + b" ", mod_revision=revision, create_revision=created or revision, version=version
+    )
+    return Event(kv=kv)
+
+
+def deleted(key: bytes, revision: int) -> Event:
+    return Event(type=Event.DELETE, kv=KeyValue(key=key, mod_revision=revision))
+
+
+def write(key: bytes, tag: bytes, revision: int, floor: int = 1) -> Write:
+    return Write((key,), tag, 0, 0, floor, revision)
+
+
+def judge(writes: list[Write], events: list[Event], reads: list[Read] | None = None) -> str:
+    """Return what the history says of these events up to revision 9; "" when all is well."""
+    history = History()
+    history.learn(Record(writes=writes, reads=reads or []))
+    try:
+        history.replay(events, 9)
+    except AssertionError as error:
+        return str(error)
+    return ""
+
+
+A, B, C, GONE = write(b"k", b"a", 2), write(b"k", b"b", 3, 2), write(b"k", b"c", 0, 3), write(b"k", b"", 4, 3)
+
+
+def again(*writes: Write) -> list[Write]:
+    return [Write(one.keys, one.tag, one.size, one.lease, one.floor, one.revision) for one in writes]
+
+
+@pytest.mark.parametrize(
+    ("events", "said"),
+    [
+        ([put(b"k", b"a", 2), put(b"k", b"b", 3, 2, 2), deleted(b"k", 4)], ""),
+        ([put(b"k", b"a", 2), put(b"k", b"b", 3, 2, 2), deleted(b"k", 4), put(b"k", b"c", 7)], ""),
+        ([put(b"k", b"a", 2), deleted(b"k", 4)], "acknowledged, and not in the history"),
+        ([put(b"k", b"a", 2), put(b"k", b"a", 3, 2, 2)], "applied twice"),
+        ([put(b"k", b"a", 2), put(b"k", b"b", 4, 2, 2)], "found at 4"),
+        ([put(b"k", b"a", 2), put(b"k", b"c", 3, 2, 2)], "before others"),
+        ([put(b"k", b"a", 2), put(b"k", b"b", 3, 2, 3)], "follows"),
+        ([put(b"k", b"x", 2)], "from nowhere"),
+        ([put(b"k", b"a", 2), deleted(b"k", 3)], "nobody asked for"),
+        ([put(b"k", b"b", 3), put(b"k", b"a", 2)], "out of order"),
+    ],
+)
+def test_the_history_is_judged(events: list[Event], said: str) -> None:
+    found = judge(again(A, B, C, GONE), events)
+    assert said in found
+    assert bool(said) == bool(found)
+
+
+def test_reads_are_judged() -> None:
+    events = [put(b"k", b"a", 2), put(b"k", b"b", 3, 2, 2), deleted(b"k", 4)]
+    for read, said in (
+        (Read(2, 2, b"k", events[0].kv), ""),
+        (Read(3, 2, b"k", events[1].kv), ""),
+        (Read(9, 2, b"k", None), ""),
+        (Read(2, 3, b"k", events[0].kv), "stale"),
+        (Read(3, 3, b"k", events[0].kv), "Read("),
+        (Read(4, 4, b"k", events[1].kv), "Read("),
+    ):
+        assert said in judge(again(A, B, GONE), events, [read])

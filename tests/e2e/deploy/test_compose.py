@@ -1,0 +1,104 @@
+"""docs/deploying.md, containers: every command typed with the real Podman, on a machine of its own.
+
+It takes Podman and podman-compose, and Debian's packages where the base image cannot be pulled: `make slow` runs it.
+The image is built here, interpreted (QUORATE_PURE=1), for a compiler's minutes show nothing more.
+"""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.deploy.files import pod
+from tests.e2e.deploy.machines import Machine, Site, missing
+from tests.e2e.deploy.page import commands, healthy
+from tests.support.oracle import ROOT
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+SERVING = [f"https://etcd{number}:2379" for number in (1, 2, 3)]
+BASE = "docker.io/library/python:3.11-slim"
+TRUST = "etc/ssl/certs/ca-certificates.crt"
+
+# Where root may not raise limits, nor make control groups, as in many sandboxes.
+SETTINGS = """
+[containers]
+cgroups = "disabled"
+default_sysctls = []
+default_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]
+[engine]
+events_logger = "file"
+[network]
+network_backend = "netavark"
+"""
+
+
+def podman(*words: str, timeout_s: float = 1200) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(["podman", *words], capture_output=True, text=True, timeout=timeout_s, check=False, cwd=ROOT)
+
+
+def make_base(folder: Path) -> None:
+    """Have an image like python:3.11-slim: pulled, or else made of Debian 12 and what this machine trusts."""
+    if podman("image", "exists", BASE).returncode == 0 or podman("pull", BASE, timeout_s=300).returncode == 0:
+        return
+    if shutil.which("debootstrap") is None:
+        pytest.skip(f"{BASE} cannot be pulled, and debootstrap is not at hand")
+    packages = "--include=python3,python3-venv,python3-dev,ca-certificates"
+    mirror = "http://deb.debian.org/debian"
+    subprocess.run(["debootstrap", "--variant=minbase", packages, "bookworm", str(folder), mirror], check=True)
+    (folder / "usr/local/bin/python").symlink_to("/usr/bin/python3")
+    shutil.copy(f"/{TRUST}", folder / TRUST)
+    (folder / "etc/pip.conf").write_text(f"[global]\ncert = /{TRUST}\n")
+    archive = folder.with_suffix(".tar")
+    subprocess.run(["tar", "-C", str(folder), "--exclude=./dev", "-cf", str(archive), "."], check=True)
+    shutil.rmtree(folder)
+    done = podman("import", str(archive), BASE)
+    archive.unlink()
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Iterator[Machine]:
+    """A machine with Podman and an empty store."""
+    absent = [name for name in ("podman", "podman-compose") if shutil.which(name) is None]
+    if reason := missing() or ", ".join(absent):
+        pytest.skip(f"not at hand: {reason}")
+    site = Site(tmp_path, {"box": "192.0.2.1"})
+    made = site.machines["box"]
+    made.run(f"mkdir -p /etc/containers; cat > /etc/containers/containers.conf <<'END'\n{SETTINGS}END")
+    yield made
+    site.close()
+
+
+def test_from_nothing_to_a_rolling_restart(machine: Machine, tmp_path: Path) -> None:
+    (_, build), (_, start), (_, restart) = commands("Containers, with compose")
+    make_base(tmp_path / "base")
+    words = build.split()
+    assert words[:2] == ["podman", "build"]
+    # Here, for only this machine reaches the packages; with chroot no rights are needed that a sandbox lacks.
+    done = podman("build", "--isolation=chroot", "--env=QUORATE_PURE=1", *words[2:])
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
+    assert podman("save", "-o", str(machine.home / "image"), "quorate").returncode == 0
+    machine.run("podman load -q -i image; rm image", 300)
+
+    assert machine.run("podman run --rm quorate id -u") == "10001\n"
+    for command in ("etcd --version", "etcdctl version", "etcdutl version"):
+        assert "3.7" in machine.run(f"podman run --rm quorate /usr/local/bin/{command}")
+    machine.run("podman run --rm quorate python -c 'import starlette, uvicorn, opentelemetry.sdk'")
+    # The image of a control plane is another target of the same file.
+    (_, image), *_ = commands("Static pods of a Kubernetes control plane")
+    words = image.splitlines()[0].split()
+    done = podman("build", "--isolation=chroot", "--env=QUORATE_PURE=1", *words[2:])
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
+    assert podman("image", "inspect", pod()["spec"]["containers"][0]["image"], "--format={{.User}}").stdout == "\n"
+    machine.run("podman run -d --name=alone quorate; until podman exec alone etcdctl endpoint health; do sleep 1; done")
+    machine.run("podman stop -t 30 alone")
+    assert machine.run("podman inspect alone --format={{.State.ExitCode}}") == "0\n"
+
+    shutil.copytree(ROOT / "deploy" / "compose", machine.home / "compose")
+    machine.run(f"cd compose\n{start}", 300)
+    assert healthy(machine.run(f"cd compose\n{restart}\n{start.splitlines()[-1]}", 300)) == SERVING

@@ -1,0 +1,211 @@
+"""The files in deploy/ say what they mean to say."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import stat
+import subprocess
+import sys
+import tomllib
+import zipfile
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from quorate.base.flag import NONE, REFUSED
+from quorate.cli.certs.command import CertsError, make, parse, told
+from quorate.cli.etcd.flags import FLAGS, OLD_NAMES, definitions
+from quorate.cli.framework.flags import GoFlagSet as FlagSet
+from quorate.cli.framework.flags import variable_of
+from tests.e2e.deploy.files import DEPLOY, image_command, image_user, pod, services, unit_settings
+from tests.support.oracle import ROOT
+
+
+def assert_in_force(names: set[str]) -> None:
+    """Every setting that a file makes is known and has its effect."""
+    for name in names:
+        assert FLAGS[OLD_NAMES.get(name, name)].state not in (NONE, REFUSED), name
+
+
+def test_variables_are_known() -> None:
+    known = {variable_of(name): name for name in (*FLAGS, *OLD_NAMES)}
+    for settings in (unit_settings("etcd1"), *(service["environment"] for service in services().values())):
+        assert_in_force({known[name] for name in settings if not name.startswith("ETCDCTL_")})
+    commented = (DEPLOY / "systemd" / "etcd.conf").read_text().replace("#ETCD", "ETCD")
+    assert {line.partition("=")[0] for line in commented.splitlines() if line.startswith("ETCD")} <= set(known)
+
+
+def test_flags_are_known() -> None:
+    command = pod()["spec"]["containers"][0]["command"]
+    assert command[0] == "etcd"
+    flags = FlagSet(definitions())
+    flags.parse(command[1:])
+    assert not flags.args
+    assert_in_force(set(flags.values))
+
+
+def test_the_package_can_be_built_of_what_the_image_copies(tmp_path: Path) -> None:
+    for line in (DEPLOY / "container" / "Containerfile").read_text().splitlines():
+        if line.startswith("COPY ") and "--from" not in line:
+            *sources, target = line.split()[1:]
+            for source in sources:
+                place = tmp_path / target.lstrip("/")
+                if (ROOT / source).is_dir():
+                    shutil.copytree(ROOT / source, place)
+                else:
+                    place.mkdir(parents=True, exist_ok=True)
+                    shutil.copy(ROOT / source, place)
+    build = [sys.executable, "-c", "import backend; backend.build_wheel('dist')"]
+    env = {**os.environ, "PYTHONPATH": "tools", "QUORATE_PURE": "1"}
+    done = subprocess.run(build, cwd=tmp_path / "source", env=env, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr[-2000:]
+    (wheel,) = (tmp_path / "source" / "dist").glob("quorate-*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        assert any(name.endswith(".dist-info/licenses/LICENSE") for name in archive.namelist())
+    assert (tmp_path / "usr/share/doc/quorate/LICENSE").exists()
+    assert os.access(tmp_path / image_command()[0].lstrip("/"), os.X_OK)
+
+
+def test_the_image_has_all_extras_and_the_paths_of_the_official_image() -> None:
+    text = (DEPLOY / "container" / "Containerfile").read_text()
+    (extras,) = re.findall(r"pip install .*/source\[(.*)\]", text)
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert set(extras.split(",")) == set(project["optional-dependencies"])
+    (linked,) = re.findall(r"ln -s (.*) /usr/local/bin/", text)
+    assert linked.split() == [f"/opt/quorate/bin/{name}" for name in ("etcd", "etcdctl", "etcdutl")]
+    assert "\nWORKDIR /var/lib/etcd\n" in text
+
+
+@pytest.mark.parametrize(
+    ("existing", "variables", "data_dir"),
+    [
+        ([], {}, "VOLUME"),
+        (["member", "default.etcd"], {}, "VOLUME"),
+        ([], {"ETCD_DATA_DIR": "/etcd-data"}, "/etcd-data"),
+        (["default.etcd"], {}, ""),  # etcd's default is NAME.etcd in the working directory
+        (["m1.etcd"], {"ETCD_NAME": "m1"}, ""),
+    ],
+)
+def test_the_data_directory_of_the_image(
+    tmp_path: Path, existing: list[str], variables: dict[str, str], data_dir: str
+) -> None:
+    (tmp_path / "etcd").write_text('#!/bin/sh\nprintf %s "$ETCD_DATA_DIR"\n')
+    (tmp_path / "etcd").chmod(0o755)
+    volume = tmp_path.resolve() / "volume"
+    for name in ["", *existing]:
+        (volume / name).mkdir()
+    script = DEPLOY / "container" / Path(image_command()[0]).name
+    env = {"PATH": str(tmp_path), **variables}
+    done = subprocess.run([script], cwd=volume, env=env, capture_output=True, text=True, check=True)
+    assert done.stdout == data_dir.replace("VOLUME", str(volume))
+
+
+@pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
+@pytest.mark.parametrize("kind", ["ecdsa:256", "rsa:2048"])
+def test_certificates(tmp_path: Path, layout: str, kind: str) -> None:
+    words = ["--dir", str(tmp_path), "--layout", layout, "--key-type", kind, "m1=m1.example,192.0.2.7", "m2"]
+    make(parse([*words, "--client-cn", "root"]))
+    client = "healthcheck-client" if layout == "kubeadm" else "client"
+    cert_suffix, key_suffix = (".crt", ".key") if layout == "kubeadm" else (".pem", "-key.pem")
+    signers = {"server": "ca", "peer": "peer-ca" if layout == "separate" else "ca", client: "ca"}
+    authorities = {name: (tmp_path / "ca" / (name + cert_suffix)).read_bytes() for name in set(signers.values())}
+    assert {path.name for path in tmp_path.iterdir()} == {"ca", "m1", "m2"}
+    kept = {name + suffix for name in authorities for suffix in (cert_suffix, key_suffix)}
+    given = {name + suffix for name in signers for suffix in (cert_suffix, key_suffix)}
+    given |= {name + cert_suffix for name in authorities}
+    assert {path.name for path in (tmp_path / "ca").iterdir()} == kept
+    for folder, names in (("ca", kept), ("m1", given), ("m2", given)):
+        assert {path.name for path in (tmp_path / folder).iterdir()} == names
+        for name in names:
+            mode = stat.S_IMODE((tmp_path / folder / name).stat().st_mode)
+            assert mode == (0o600 if name.endswith(key_suffix) else 0o644), name
+    for purpose, signer in signers.items():
+        cert = x509.load_pem_x509_certificate((tmp_path / "m1" / (purpose + cert_suffix)).read_bytes())
+        cert.verify_directly_issued_by(x509.load_pem_x509_certificate(authorities[signer]))
+        usages = cert.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+        assert ExtendedKeyUsageOID.CLIENT_AUTH in usages
+        assert (ExtendedKeyUsageOID.SERVER_AUTH in usages) == (purpose in ("server", "peer"))
+        (common_name,) = cert.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+        assert common_name.value == ("m1" if purpose in ("server", "peer") else "root")
+        if purpose in ("server", "peer"):
+            san = cert.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+            assert san.get_values_for_type(x509.DNSName) == ["m1", "m1.example", "localhost"]
+            assert [str(found) for found in san.get_values_for_type(x509.IPAddress)] == [
+                "192.0.2.7", "127.0.0.1", "::1"
+            ]  # fmt: skip
+    done = subprocess.run(
+        ["openssl", "verify", "-x509_strict", "-CAfile", f"ca{cert_suffix}", f"server{cert_suffix}"],
+        cwd=tmp_path / "m1",
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_certificates_are_renewed_and_a_member_added(tmp_path: Path) -> None:
+    def said(*words: str) -> list[list[str]]:
+        wanted = parse(["--dir", str(tmp_path), *words])
+        table = told(wanted, make(wanted)).partition("\n\n")[0]
+        return [re.split("  +", line) for line in table.splitlines()]
+
+    def end(days: int) -> str:
+        return f"until {datetime.now(UTC) + timedelta(days=days):%Y-%m-%d}"
+
+    first = said("--expiry=48h", "m1")
+    assert first == [
+        ["authority, new", f"{tmp_path}/ca/ca.pem", end(3650)],
+        ["authority for peers, new", f"{tmp_path}/ca/peer-ca.pem", end(3650)],
+        ["m1, new", f"{tmp_path}/m1", end(2)],
+    ]
+    before = {path: path.read_bytes() for path in tmp_path.rglob("*.pem")}
+    second = said("m1", "m2")
+    assert [row[0] for row in second] == ["authority, kept", "authority for peers, kept", "m1, renewed", "m2, new"]
+    assert {row[2] for row in second[2:]} == {end(43800 // 24)}
+    same = {path.relative_to(tmp_path).as_posix() for path, old in before.items() if path.read_bytes() == old}
+    assert same == {
+        "ca/ca.pem", "ca/ca-key.pem", "ca/peer-ca.pem", "ca/peer-ca-key.pem", "m1/ca.pem", "m1/peer-ca.pem"
+    }  # fmt: skip
+
+
+def test_no_certificate_outlives_its_authority(tmp_path: Path) -> None:
+    made = make(parse(["--dir", str(tmp_path), "--expiry=999999h", "m1"]))
+    assert made[-1].cert.not_valid_after_utc == min(each.cert.not_valid_after_utc for each in made[:2])
+
+
+def test_who_may_come_in() -> None:
+    """Nothing in these files opens a port to others without TLS, or the peer port to clients' certificates."""
+    pod_words = pod()["spec"]["containers"][0]["command"][1:]
+    members = [dict(word.removeprefix("--").split("=", 1) for word in pod_words)]
+    for settings in (unit_settings("etcd1"), *(service["environment"] for service in services().values())):
+        members.append({name[5:].lower().replace("_", "-"): value for name, value in settings.items()})
+    for flags in members:
+        for name in ("listen-client-urls", "listen-peer-urls", "listen-metrics-urls"):
+            assert all(url.startswith(("https://", "http://127.0.0.1:")) for url in flags[name].split(",")), name
+        assert flags["trusted-ca-file"] != flags["peer-trusted-ca-file"] or flags["peer-cert-allowed-hostname"]
+    assert image_user() == "10001"
+    assert "0.0.0.0" not in (DEPLOY / "container" / "Containerfile").read_text()
+
+
+def test_half_an_authority_is_refused(tmp_path: Path) -> None:
+    make(parse(["--dir", str(tmp_path), "m1"]))
+    (tmp_path / "ca" / "ca-key.pem").unlink()
+    with pytest.raises(CertsError, match=r"ca-key\.pem is missing"):
+        make(parse(["--dir", str(tmp_path), "m1"]))
+
+
+@pytest.mark.parametrize(
+    "words", [["--expiry=5d", "m1"], ["--key-type=dsa:1024", "m1"], ["../m1"], ["=10.0.0.1"], ["ca"]]
+)
+def test_bad_wishes_end_with_a_message(tmp_path: Path, words: list[str]) -> None:
+    command = [sys.executable, "-m", "quorate.cli.certs", "--dir", str(tmp_path), *words]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, env={"PYTHONPATH": str(ROOT / "src")})
+    assert done.returncode == 1
+    assert done.stderr.startswith("Error: ")
+    assert words[0].partition("=")[2] in done.stderr
+    assert "Traceback" not in done.stderr

@@ -1,0 +1,134 @@
+"""docs/deploying.md, static pods: every command typed on three machines, each with a stand-in for the kubelet.
+
+The stand-in runs the manifest's command as it stands there, as the image's user, with the files of the host that the
+volumes name, and asks the probes. Left out are the rest of the image, which test_compose.py builds, and the container
+around the process.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.e2e.deploy.files import image_user
+from tests.e2e.deploy.machines import Machine, Site, missing
+from tests.e2e.deploy.page import commands, healthy
+from tests.support.oracle import ROOT
+
+pytestmark = pytest.mark.process
+
+HOSTS = {f"master{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
+SERVING = [f"https://{address}:2379" for address in HOSTS.values()]
+MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
+READY_S = 60
+
+
+class Kubelet:
+    """Runs the one static pod of a machine."""
+
+    def __init__(self, machine: Machine, images: dict[str, str]) -> None:
+        """`images`: as which user each runs."""
+        self._machine = machine
+        self._images = images
+        self._manifest = ""
+        self._process: subprocess.Popen[bytes] | None = None
+        self.container: dict[str, Any] = {}
+
+    def sync(self) -> bool:
+        """Start the pod that the manifest describes; the one that runs is stopped when the manifest has changed."""
+        manifest = self._machine.run(f"cat {MANIFEST}")
+        if manifest == self._manifest:
+            return False
+        self.stop()
+        self._manifest = manifest
+        spec = yaml.safe_load(manifest)["spec"]
+        assert spec["hostNetwork"]
+        (self.container,) = spec["containers"]
+        assert "runAsUser" not in self.container["securityContext"], "kubeadm's manifest has none"
+        assert self.container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
+        places = {volume["name"]: volume["hostPath"] for volume in spec["volumes"]}
+        for mount in self.container["volumeMounts"]:
+            place = places[mount["name"]]
+            assert (place["path"], place["type"]) == (mount["mountPath"], "DirectoryOrCreate")
+            self._machine.run(f"mkdir -p {place['path']}")
+        user = self._images[self.container["image"]]
+        held = f"setpriv --reuid={user} --regid={user} --clear-groups --inh-caps=-all --bounding-set=-all".split()
+        path = ["env", "PATH=/opt/quorate/bin:/usr/bin:/bin"]
+        words = self._machine.command([*held, *path, *self.container["command"]])
+        with open(self._machine.home / "pod.log", "ab") as log:
+            self._process = subprocess.Popen(words, cwd="/", stdout=log, stderr=log)
+        return True
+
+    def stop(self) -> None:
+        """Send SIGTERM, as a container engine does; the pod must end in its 30 seconds of grace."""
+        if self._process is not None:
+            self._machine.run("pkill -TERM -f -- --name=$HOSTNAME")
+            self._process.wait(30)
+            self._process = None
+
+    def wait(self, kind: str) -> None:
+        """Ask a probe until it succeeds."""
+        probe = self.container[kind]["httpGet"]
+        url = f"{probe['scheme'].lower()}://{probe['host']}:{probe['port']}{probe['path']}"
+        ask = f"/opt/quorate/bin/python -c 'import urllib.request as u; u.urlopen(\"{url}\", timeout=15)'"
+        until = time.monotonic() + READY_S
+        words = self._machine.command(["sh", "-c", ask])
+        while subprocess.run(words, cwd="/", stderr=subprocess.DEVNULL, check=False).returncode != 0:
+            assert self._process is not None
+            assert self._process.poll() is None, self.log()
+            assert time.monotonic() < until, self.log()
+
+    def log(self) -> str:
+        """Return the end of the pod's log."""
+        return (self._machine.home / "pod.log").read_text()[-4000:]
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    """Three nodes; the first has a checkout."""
+    if reason := missing():
+        pytest.skip(reason)
+    made = Site(tmp_path, HOSTS)
+    made.machines["master1"].run(f"ln -s {ROOT}/deploy deploy")
+    yield made
+    made.close()
+
+
+def test_from_nothing_to_a_new_image(site: Site) -> None:
+    (_, image), _, (_, prepare), (_, install), (_, look), (_, update) = commands(
+        "Static pods of a Kubernetes control plane"
+    )
+    target, name = re.findall(r"podman build --target=(\w+) -t (\S+)", image)[0]
+    new = name.replace("3.7.4", "3.7.5")
+    images = dict.fromkeys((name, new), image_user(target))
+    machines = list(site.machines.values())
+    machines[0].run(prepare)
+    kubelets = [Kubelet(machine, images) for machine in machines]
+    for machine, kubelet in zip(machines, kubelets, strict=True):
+        machine.run(install)
+        assert kubelet.sync()
+    for kubelet in kubelets:
+        for kind in ("startupProbe", "livenessProbe", "readinessProbe"):
+            kubelet.wait(kind)
+    assert healthy(machines[1].run(look)) == SERVING
+
+    for machine, kubelet in zip(machines, kubelets, strict=True):
+        machine.run(update)
+        assert kubelet.sync()
+        assert kubelet.container["image"] == new
+        kubelet.wait("readinessProbe")
+    assert healthy(machines[2].run(look)) == SERVING
+
+    peer = (
+        "openssl s_client -connect master2:2380 -cert {0}.crt -key {0}.key -quiet <<< $'GET /members HTTP/1.0\\r\\n\\r'"
+    )
+    folder = "cd /etc/kubernetes/pki/etcd; "
+    assert "master3" in machines[0].run(folder + peer.format("peer") + " 2>/dev/null || true")
+    assert machines[0].run(folder + peer.format("healthcheck-client") + " 2>/dev/null || true") == ""

@@ -1,0 +1,288 @@
+"""Members behind a proxy, beside something else that is served, and before somebody who comes without a certificate."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+import ssl
+import subprocess
+from datetime import timedelta
+from itertools import repeat
+from pathlib import Path
+
+import pytest
+
+from quorate.client import Client, EtcdError
+from quorate.client.target import TlsOptions, parse_targets
+from quorate.ops.doctor.checks import CHECKS, run_checks
+from quorate.ops.keys.times import times_of
+from quorate.ops.probe import cluster, sampler
+from quorate.ops.probe.access import Access, find_endpoints
+from quorate.ops.probe.cluster import MemberState, fetch_state
+from quorate.ops.probe.recorder import Recorder
+from quorate.ops.probe.sampler import Sampler
+from quorate.ops.probe.scrape import Door, Scrape, Validity, knock
+from quorate.proto import rpc_pb2 as pb
+from quorate.testing import EmbeddedMember
+from tests.e2e.ops.front import front
+from tests.e2e.ops.test_recorder import settled
+from tests.e2e.proxy.commands import Proxy
+from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.world import tls_cluster, tls_member
+from tests.support.oracle import OUR_ETCDCTL, Member, environment, free_port, run, running
+
+PAGE = Scrape(200, "OK", "<html>\nWelcome to nginx\n</html>\n", 0.0, ())
+
+
+@pytest.mark.parametrize("served", [PAGE, ValueError("no HTTP"), ConnectionResetError(), ssl.SSLError("no protocol")])
+def test_only_what_it_answers_makes_a_member_one(
+    served: Scrape | Exception, etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Metrics may be elsewhere, behind a router that has a page in their place."""
+
+    async def scrape(*_: object) -> Scrape:
+        if isinstance(served, Exception):
+            raise served
+        return served
+
+    monkeypatch.setattr(sampler, "scrape", scrape)
+    monkeypatch.setattr(cluster, "scrape", scrape)
+
+    async def work() -> None:
+        asking = Sampler(Access([etcd.endpoint]), etcd.endpoint)
+        await asking.ask()
+        reading = asking.latest()
+        assert (reading.error, reading.leader, reading.memory) == ("", reading.id, None)
+        await asking.close()
+        (member,) = (await fetch_state(Access([etcd.endpoint]))).members
+        assert (member.error, member.metrics) == ("", None)
+        assert member.metrics_text.startswith("# ")
+
+    asyncio.run(work())
+
+
+def test_statuses_that_are_compared_are_of_one_moment(etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch) -> None:
+    """What the first members said is old by the time that the last one is given up."""
+    greet = cluster._greet
+
+    async def greet_long_ago(clients: object, state: MemberState) -> None:
+        await greet(clients, state)  # type: ignore[arg-type]
+        state.status.raftAppliedIndex = 0
+
+    monkeypatch.setattr(cluster, "_greet", greet_long_ago)
+    (member,) = asyncio.run(fetch_state(Access([etcd.endpoint]))).members
+    assert member.status.raftAppliedIndex == member.status.raftIndex > 0
+
+
+def test_a_member_without_urls_is_asked_where_it_was_found() -> None:
+    listed = [pb.Member(ID=number, name=f"m{number}") for number in (1, 2)]
+    found = asyncio.run(find_endpoints(Access(["http://10.0.0.1:2379"]), listed, {1: "http://10.0.0.1:2379"}))
+    assert found == {1: "http://10.0.0.1:2379"}
+
+
+def test_a_member_is_asked_where_it_was_named(etcd: EmbeddedMember) -> None:
+    """What it advertises may lead to another etcd with the same ids from here: all have them by default."""
+
+    async def work() -> None:
+        async with Client(etcd.endpoint) as client:
+            which = (await client.status()).header.member_id
+        named, advertised = etcd.endpoint, etcd.endpoint.replace("127.0.0.1", "localhost")
+        assert named != advertised
+        listed = [pb.Member(ID=which, clientURLs=[advertised]), pb.Member(ID=2, clientURLs=["http://a:1"])]
+        assert await find_endpoints(Access([named]), listed[:1], {which: named}) == {which: named}
+        assert await find_endpoints(Access([named]), listed, {which: named}) == {which: named, 2: "http://a:1"}
+
+    asyncio.run(work())
+
+
+def test_a_member_is_asked_where_somebody_takes_connections() -> None:
+    """Its first URL may be for an inner network; whoever hangs takes connections, too."""
+    with socket.create_server(("127.0.0.1", 0)) as port:
+        urls = [f"http://127.0.0.1:{number}" for number in (free_port(), port.getsockname()[1])]
+        listed = [pb.Member(ID=1, name="m1", clientURLs=urls), pb.Member(ID=2, name="m2", clientURLs=["http://a:1"])]
+        found = asyncio.run(find_endpoints(Access(["http://10.0.0.1:2379"]), listed, {}))
+        assert found == {1: urls[1], 2: "http://a:1"}
+
+
+@pytest.mark.parametrize("url", ["http://etcd-2..svc:2379", "http://127.0.0.1:99999", "http://localhost:99999"])
+def test_where_nobody_can_be(url: str, etcd: EmbeddedMember) -> None:
+    """Members advertise what they were told to."""
+
+    async def work() -> None:
+        listed = [pb.Member(ID=1, clientURLs=[url, etcd.endpoint]), pb.Member(ID=2, clientURLs=[f"{url}/"])]
+        found = await find_endpoints(Access([etcd.endpoint.replace("127.0.0.1", "localhost")]), listed, {})
+        assert found == {1: etcd.endpoint, 2: f"{url}/"}
+        asking = Sampler(Access([url], timeout_s=0.1), url)
+        await asking.ask()
+        assert asking.latest().error.endswith(("no such host", "invalid port"))
+        await asking.close()
+        async with Client([url, etcd.endpoint]) as client:
+            await client.status()
+        async with Client(url, timeout_s=0.1) as client:
+            with pytest.raises(EtcdError, match=r"no such host|invalid port"):
+                await client.status()
+
+    asyncio.run(work())
+
+
+def test_credentials_go_by_tls_if_a_member_has_it() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as port:
+        urls = [f"{scheme}://127.0.0.1:{port.getsockname()[1]}" for scheme in ("http", "https")]
+        listed = [pb.Member(ID=1, clientURLs=urls)]
+        for user, url in (("", urls[0]), ("root", urls[1])):
+            access = Access(["https://10.0.0.1:2379"], user=user)
+            assert asyncio.run(find_endpoints(access, listed, {})) == {1: url}
+
+
+def test_an_address_of_several_is_for_those_that_are_not_reached() -> None:
+    """Who does not answer now may do so later where it was named."""
+    listed = [pb.Member(ID=number, clientURLs=["http://shared:1"]) for number in (1, 2, 3)]
+    access = Access(["http://a:1", "http://b:1", "http://c:1"])
+    found = asyncio.run(find_endpoints(access, listed, {1: "http://c:1", 2: "http://b:1"}))
+    assert found == {1: "http://c:1", 2: "http://b:1", 3: "http://a:1"}
+    found = asyncio.run(find_endpoints(Access(["http://a:1"]), listed, {1: "http://a:1"}))
+    assert found == {1: "http://a:1", 2: "http://shared:1", 3: "http://shared:1"}
+
+
+def test_two_addresses_of_one_member_are_one_cluster(etcd: EmbeddedMember) -> None:
+    state = asyncio.run(fetch_state(Access([etcd.endpoint, f"http://{etcd.endpoint.rpartition('/')[2]}/"])))
+    (member,), (other,) = state.members, state.others
+    assert member.endpoint != other.endpoint
+    assert member.id == other.id
+    assert other.metrics is not None
+    assert "clusters-differ" not in [each.check for each in run_checks(state)]
+    assert state.unknown == []
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_who_came_by_tls_sends_no_secrets_in_clear(kind: str, tmp_path: Path) -> None:
+    """TLS ends at a balancer, and members advertise their addresses behind it."""
+    authority = Authority(tmp_path)
+    server = authority.issue("server", "etcd")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(server.cert, server.key)
+    context.set_alpn_protocols(["h2", "http/1.1"])
+    port, seen = free_port(), bytearray()
+
+    async def work(member: Member) -> None:
+        backends = repeat(member)
+        async with front(backends, port=port, seen=seen), front(backends, tls=context) as balanced:
+            tls = TlsOptions(str(authority.cert))
+            access = Access([f"https://127.0.0.1:{balanced}"], tls, user="root", password="secret")
+            async with Recorder(access, interval_s=0.1) as recording:
+                assert [each.error for each in (await settled(recording, 1)).members] == [""]
+            assert [each.error for each in (await fetch_state(access)).members] == [""]
+            asking = Sampler(access, f"http://127.0.0.1:{port}")  # as for a member that was not reached otherwise
+            await asking.ask()
+            assert asking.latest().error == "it has no TLS there, and credentials are not sent in clear"
+            await asking.close()
+            async with access.client() as client:
+                await times_of(client, [1])  # of which nobody knows, so all are asked
+        assert b"GET /metrics" in seen
+        assert b"HTTP/2" not in seen
+
+    with running(kind, flags=[f"--advertise-client-urls=http://127.0.0.1:{port}"]) as member:
+        for words in (["user", "add", "root:secret"], ["user", "grant-role", "root", "root"], ["auth", "enable"]):
+            assert member.etcdctl(*words).returncode == 0
+        asyncio.run(asyncio.wait_for(work(member), 60))
+
+
+@pytest.mark.parametrize(
+    ("named", "found", "is_safe"),
+    [
+        (["127.0.0.1:1"], "http://10.0.0.1:2379", False),
+        (["localhost:1", "unix:///etcd"], "http://10.0.0.1:2379", False),
+        (["127.0.0.1:1"], "https://10.0.0.1:2379", True),
+        (["127.0.0.1:1"], "http://localhost:2379", True),
+        (["127.0.0.1:1", "10.0.0.2:2379"], "http://10.0.0.1:2379", True),
+        (["https://127.0.0.1:1"], "http://localhost:2379", False),
+    ],
+)
+def test_where_credentials_go(named: list[str], found: str, is_safe: bool) -> None:
+    """What is named on this machine may be the end of a tunnel, by which nothing goes in clear."""
+    for credentials in ({"user": "root"}, {"token": "a.b.c"}):
+        if is_safe:
+            Access(named, **credentials).client(found)
+        else:
+            with pytest.raises(EtcdError, match="credentials are not sent in clear"):
+                Access(named, **credentials).client(found)
+    Access(named).client(found)
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_through_a_proxy(kind: str) -> None:
+    """It names itself as the only member."""
+    with running("ours") as member:
+        for words in (("put", "a", "1"), ("del", "a"), ("put", "a", "2")):
+            member.etcdctl(*words)
+        words = (f"--endpoints={member.endpoint}", "--advertise-client-url=127.0.0.1:1")
+        with Proxy(kind, "grpc-proxy", *words) as proxy:
+            ctl = [*OUR_ETCDCTL, f"--endpoints={proxy.endpoint}"]
+            found = run(*ctl, "doctor")
+            assert found.stdout == (
+                f"not known: who the members are: {proxy.endpoint} is a gRPC proxy; name a member in --endpoints\n"
+                f"1 endpoint, {len(CHECKS)} checks: nothing found\n"
+            )
+            assert found.returncode == 0
+            told = json.loads(run(*ctl, "history", "a", "-w", "json").stdout)
+            assert [each["type"] for each in told["history"]] == ["PUT", "DELETE", "PUT"]
+            assert told["searched_since"] == 0
+            with subprocess.Popen([*ctl, "top"], stdout=subprocess.PIPE, text=True, env=environment()) as top:
+                assert top.stdout is not None
+                moment = json.loads(top.stdout.readline())
+                top.terminate()
+            (shown,) = moment["members"]
+            assert (moment["leader"], moment["may_fail"], shown["error"]) == (shown["id"], None, "")
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.7"])
+def test_a_port_is_open_where_nobody_must_show_a_certificate(kind: str, tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    server = authority.issue("server", "etcd")
+    client = authority.issue("client", "client", uses=("client",))
+    asking = [f"--trusted-ca-file={authority.cert}", "--client-cert-auth"]
+    for flags, is_open in ((server.flags(), True), ([*server.flags(), *asking], False)):
+        with tls_member(kind, authority, flags, client) as member:
+            door = asyncio.run(knock(parse_targets([member.url], True)[0]))
+            assert (door.is_open, door.certificate) == (is_open, Validity.of_file(server.cert))
+            tls = TlsOptions(str(authority.cert), str(client.cert), str(client.key))
+            (seen,) = asyncio.run(fetch_state(Access([member.url], tls))).members
+            assert seen.is_open == is_open
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.7"])
+def test_what_members_show_each_other(kind: str, tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    client = authority.issue("client", "client", uses=("client",))
+    server, peer = (authority.issue(name, "etcd", valid=timedelta(days=days)) for name, days in (("s", 20), ("p", 10)))
+    flags = [*peer.flags("peer-"), f"--peer-trusted-ca-file={authority.cert}", "--peer-client-cert-auth"]
+    with tls_cluster([kind], authority, server, client, flags) as made:
+        tls = TlsOptions(str(authority.cert), str(client.cert), str(client.key))
+        (seen,) = asyncio.run(fetch_state(Access([f"https://{made.members[0].endpoint}"], tls))).members
+        assert seen.certificate == Validity.of_file(server.cert)
+        assert seen.peer_door == Door(Validity.of_file(peer.cert), is_open=False)
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.7"])
+def test_an_intermediate_authority_ends_before_what_it_has_signed(kind: str, tmp_path: Path) -> None:
+    root = Authority(tmp_path / "root", "root")
+    middle = Authority(tmp_path / "middle", "middle", parent=root, valid=timedelta(hours=2))
+    server, client = (middle.issue(name, "etcd", valid=timedelta(days=90), chain=True) for name in ("s", "c"))
+    with tls_cluster([kind], root, server, client) as made:
+        tls = TlsOptions(str(root.cert), str(client.cert), str(client.key))
+        state = asyncio.run(fetch_state(Access([f"https://{made.members[0].endpoint}"], tls)))
+    assert list(state.authorities) == ["CN=root"]
+    found = {each.check: each.text for each in run_checks(state)}
+    assert found["client-certificate"].startswith("the intermediate authority CN=middle of this client ends on ")
+    assert found["member-certificate"].startswith("the intermediate authority CN=middle of https://127.0.0.1:")

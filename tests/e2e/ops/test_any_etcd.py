@@ -1,0 +1,148 @@
+"""The commands that are ours, with each release of etcd, and with the flags that all of etcdctl's commands take."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from quorate.client import BlockingClient
+from tests.compat.auth.test_signed import option
+from tests.e2e.cluster.harness import cluster
+from tests.e2e.console.serving import console
+from tests.support.oracle import OUR_ETCDCTL, Member, environment, run, running
+from tests.support.waiting import until
+
+FLAGS = [
+    "--command-timeout=20s", "--dial-timeout=20s", "--keepalive-time=15s", "--keepalive-timeout=15s",
+    "--max-recv-bytes=5000000", "--max-request-bytes=100000", "--insecure-discovery=true", "--insecure-transport=true",
+]  # fmt: skip
+
+
+def signed(member: Member) -> str:
+    """Turn users on, and return a token that the member has signed for root."""
+    with BlockingClient(member.endpoint) as client:
+        client.user_add("root", "secret")
+        client.role_add("root")
+        client.user_grant_role("root", "root")
+        client.auth_enable()
+    asked = [sys.executable, "-c", LOG_IN, member.endpoint]
+    return subprocess.run(asked, capture_output=True, text=True, check=True, env=environment()).stdout
+
+
+LOG_IN = """
+import sys
+from quorate.cli.etcdctl.session import Session
+from quorate.client.policy import client_limits
+session = Session([sys.argv[1]], None, False, 20, client_limits())
+session.log_in("root", "secret")
+print(session._headers[0][1].decode(), end="")
+"""
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.7"])
+def test_who_runs_is_not_called_down_when_nobody_can_log_in(kind: str) -> None:
+    """That takes a majority, which is gone: the moment to decide whether to force a new cluster."""
+    with cluster([kind] * 3) as made:
+        first, *others = made.members
+        signed(first)
+        for each in others:
+            each.kill()
+        flags = [f"--endpoints={','.join(each.endpoint for each in reversed(made.members))}", "--user=root:secret"]
+        found = run(*OUR_ETCDCTL, *flags, "doctor")
+        assert f"{first.endpoint} answers, but nobody can log in there: that takes a majority" in found.stderr
+        command = [*OUR_ETCDCTL, *flags, "--command-timeout=1s", "top", "-w", "json"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
+            assert top.stdout is not None
+            for moment in map(json.loads, top.stdout):
+                if all(each["error"] not in ("", "has not answered yet") for each in moment["members"]):
+                    break
+            top.terminate()
+        down = {each["endpoint"]: each["down"] for each in moment["members"]}
+        assert down == {each.endpoint: each is not first for each in made.members}
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.4", "3.6", "3.7"])
+def test_they_work_with_a_signed_token(kind: str, tmp_path: Path) -> None:
+    with running(kind, flags=["--bcrypt-cost=4", option(tmp_path, "RS256")]) as member:
+        with BlockingClient(member.endpoint) as client:
+            for value in ("1", "22", "333"):
+                client.put("/a/b", value)
+            client.put("/a/c", "x" * 100)
+        flags = [*FLAGS, f"--auth-jwt-token={signed(member)}"]
+
+        def ctl(*words: str, status: int = 0) -> str:
+            done = run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *flags, *words)
+            assert (done.returncode, done.stderr) == (status, "")
+            return done.stdout
+
+        told = json.loads(ctl("du", "-w", "json"))
+        assert (told["keys"], told["bytes"], told["largestValue"]) == (2, 111, 100)
+        if kind == "ours":
+            assert told["history"] == 11
+        else:
+            assert told["inUse"] > 1000
+        assert "\\x2f\\x61\\x2f" in ctl("du", "--hex")
+        assert [each["version"] for each in json.loads(ctl("history", "/a/b", "-w", "json"))["history"]] == [3, 2, 1]
+        old = ["old-version"] if kind == "3.4" else []
+        found = json.loads(ctl("doctor", "-w", "json", status=len(old)))
+        assert ([each["check"] for each in found["findings"]], found["unknown"]) == (old, [])
+        command = [*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *flags, "top"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
+            assert top.stdout is not None
+            moment = json.loads(top.stdout.readline())
+            top.terminate()
+        assert (moment["leader"], moment["members"][0]["error"]) == ("m1", "")
+        with console(member.endpoint, *flags) as served:
+            assert [each["name"] for each in served.get("level?in=/a/")["entries"]] == ["/a/b", "/a/c"]
+            assert served.get("value?key=/a/b")["version"] == 3
+            assert served.get("session")["user"] == "root"
+
+
+def look_at_all(member: Member) -> None:
+    """Use whatever only looks: the commands and the console's pages."""
+    words = (["doctor"], ["du"], ["history", "a"], ["get", "a", "--at=1s"], ["get", "a", "-w", "yaml"])
+    for each in words:
+        done = run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *each)
+        assert done.stdout or "keeps no times" in done.stderr, done
+    command = [*OUR_ETCDCTL, f"--endpoints={member.endpoint}", "top", "--interval=200ms"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
+        assert top.stdout is not None
+        assert [json.loads(top.stdout.readline())["leader"] for _ in range(3)][2]
+        top.terminate()
+    with console(member.endpoint) as served:
+        for page in ("pulse", "findings", "findings?again", "level?in=", "value?key=a", "history?key=a", "space?in="):
+            served.get(page)
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.4", "3.5", "3.6", "3.7"])
+def test_who_looks_writes_nothing_into_the_log(kind: str) -> None:
+    with running(kind) as member, BlockingClient(member.endpoint) as client:
+        until(lambda: json.loads(member.get("/version"))["etcdcluster"] != "not_decided")
+        client.put("a", "b")
+        before = client.status().raftIndex
+        look_at_all(member)
+        assert client.status().raftIndex == before
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+def test_a_cluster_amid_the_upgrade_from_3_4_survives_a_look() -> None:
+    """Members of 3.4 end for good at an entry for AuthStatus, which those of 3.5 write."""
+    with cluster(["3.4", "3.5"]) as made:
+        newer = made.members[1]
+        made.retry(newer, "put", "a", "b")
+        look_at_all(newer)
+        with console(newer.endpoint) as served:
+            assert served.get("users") == {"enabled": False, "users": [], "roles": []}
+        made.retry(newer, "put", "a", "c")
+        assert all(each.process is not None and each.process.poll() is None for each in made.members)

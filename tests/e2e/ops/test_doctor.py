@@ -1,0 +1,1091 @@
+"""`etcdctl doctor`: each check finds its fault, and none finds anything else."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import signal
+import socket
+import subprocess
+import tarfile
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from quorate.cli.quorate.doctor import as_text
+from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
+from quorate.client.target import TlsOptions
+from quorate.errors import INVALID_ARGUMENT
+from quorate.ops.doctor.checks import CHECKS, run_checks
+from quorate.ops.doctor.divergence import COMPARE
+from quorate.ops.doctor.finding import ERROR, WARNING
+from quorate.ops.probe import cluster as cluster_module
+from quorate.ops.probe.access import Access
+from quorate.ops.probe.cluster import ClusterState, MemberState, _compare_hashes, fetch_state
+from quorate.ops.probe.metrics import Growth, Metrics
+from quorate.ops.probe.quorum import find_down
+from quorate.ops.probe.scrape import Door, Validity, authorities
+from quorate.ops.probe.statuses import alarms_of, missing_revisions
+from quorate.proto import rpc_pb2 as pb
+from quorate.testing import EmbeddedMember
+from tests.e2e.cluster.harness import Cluster, cluster
+from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.world import TlsMember, tls_cluster
+from tests.support.oracle import OUR_ETCDCTL, Member, free_port, run
+from tests.support.waiting import until
+
+ALWAYS = {"3.5": ["old-version"]}  # of that, tests have 3.5.1
+NOW = datetime(2026, 6, 1, 12, tzinfo=UTC)
+DAY = timedelta(days=1)
+GOOD = """
+etcd_server_leader_changes_seen_total 1
+process_start_time_seconds 1780000000
+process_open_fds 100
+process_max_fds 1000
+etcd_server_proposals_applied_total 100000
+etcd_disk_wal_fsync_duration_seconds_bucket{le="0.008"} 999
+etcd_disk_wal_fsync_duration_seconds_bucket{le="+Inf"} 1000
+etcd_disk_wal_fsync_duration_seconds_count 1000
+"""
+
+
+def healthy() -> ClusterState:
+    """Three members without a fault, on as many machines, with TLS."""
+    listed = [
+        pb.Member(ID=n, name=f"m{n}", clientURLs=[f"https://10.0.0.{n}:2379"], peerURLs=[f"https://10.0.0.{n}:2380"])
+        for n in (1, 2, 3)
+    ]
+    members = []
+    for number in (1, 2, 3):
+        status = pb.StatusResponse(version="3.7.4", leader=1, raftIndex=9000, raftAppliedIndex=9000, dbSize=1 << 20)
+        status.dbSizeInUse, status.dbSizeQuota = 1 << 20, 2 << 30
+        status.header.cluster_id, status.header.revision = 7, 100
+        member = MemberState(
+            f"https://10.0.0.{number}:2379", number, status=status, members=listed, metrics=Metrics(GOOD)
+        )
+        member.hashed = pb.HashKVResponse(hash=5, hash_revision=100)
+        member.certificate = Validity(NOW - 65 * DAY, NOW + 300 * DAY)
+        member.growth = Growth(1000, 3600.0)
+        members.append(member)
+    clusters = {7: [member.endpoint for member in members]}
+    certificate = Validity(NOW - 65 * DAY, NOW + 300 * DAY)
+    return ClusterState(members, clusters, has_quorum=True, auth_enabled=False, client_certificate=certificate, now=NOW)
+
+
+def said(text: str) -> Callable[[ClusterState], None]:
+    """A fault that shows in the second member's metrics."""
+
+    def plant(state: ClusterState) -> None:
+        names = {line.partition(" ")[0] for line in text.splitlines()}
+        kept = [line for line in GOOD.splitlines() if line.partition(" ")[0] not in names]
+        state.members[1].metrics = Metrics("\n".join([*kept, text]))
+
+    return plant
+
+
+def slow(metric: str) -> Callable[[ClusterState], None]:
+    buckets = {"0.008": 10, "0.512": 100, "1.024": 1000, "+Inf": 1000}
+    lines = [f'{metric}_bucket{{le="{bound}"}} {count}' for bound, count in buckets.items()]
+    return said("\n".join([*lines, f"{metric}_count 1000"]))
+
+
+def of(field: str, value: object, member: int = 1) -> Callable[[ClusterState], None]:
+    """A fault in one member's status."""
+
+    def plant(state: ClusterState) -> None:
+        setattr(state.members[member].status, field, value)
+
+    return plant
+
+
+def listed(**fields: object) -> Callable[[ClusterState], None]:
+    """Two more members, the second of them with something odd."""
+
+    def plant(state: ClusterState) -> None:
+        plain = {"name": "new", "clientURLs": ["https://10.0.0.9:2379"], "peerURLs": ["https://10.0.0.9:2380"]}
+        for member in state.members:
+            member.members = [*member.members, pb.Member(ID=4, **plain), pb.Member(ID=5, **{**plain, **fields})]
+
+    return plant
+
+
+def fault(attribute: str, value: object) -> Callable[[ClusterState], None]:
+    return lambda state: setattr(state, attribute, value)
+
+
+def at_member(attribute: str, value: object) -> Callable[[ClusterState], None]:
+    return lambda state: setattr(state.members[1], attribute, value)
+
+
+def silent(*numbers: int, down: bool = True) -> Callable[[ClusterState], None]:
+    def plant(state: ClusterState) -> None:
+        for number in numbers:
+            state.members[number - 1].error, state.members[number - 1].down = "connection refused", down
+
+    return plant
+
+
+def _learners_alone(state: ClusterState) -> None:
+    """They have run for long, and nobody knows whether the others were asked for a snapshot."""
+    for member in state.members:
+        member.members = []
+        text = GOOD.replace("1780000000", "1779000000")
+        member.metrics = Metrics(f'{text}etcd_network_active_peers{{Local="2",Remote="1"}} 1\n')
+
+
+def _other_cluster(state: ClusterState) -> None:
+    state.clusters[8] = ["https://10.0.0.9:2379"]
+
+
+def _fewer_known(state: ClusterState) -> None:
+    state.members[2].members = state.members[2].members[:2]
+
+
+def connected(*pairs: tuple[int, int]) -> Callable[[ClusterState], None]:
+    """Who of the members reaches whom."""
+
+    def plant(state: ClusterState) -> None:
+        for member in state.members:
+            peers = [other for one, other in pairs if one == member.id]
+            lines = [f'etcd_network_active_peers{{Local="{member.id}",Remote="{peer}"}} 1\n' for peer in peers]
+            member.metrics = Metrics(GOOD + "".join(lines))
+
+    return plant
+
+
+def _two_voters(state: ClusterState) -> None:
+    state.members.pop()
+    for member in state.members:
+        member.members = member.members[:2]
+
+
+def _learner(state: ClusterState) -> None:
+    for member in state.members:
+        member.members = [
+            *member.members,
+            pb.Member(
+                ID=4,
+                name="l",
+                isLearner=True,
+                clientURLs=["https://10.0.0.4:2379"],
+                peerURLs=["https://10.0.0.4:2380"],
+            ),
+        ]
+    status = pb.StatusResponse()
+    status.CopyFrom(state.members[0].status)
+    status.isLearner = True
+    state.members.append(MemberState("https://10.0.0.4:2379", 4, status=status, metrics=Metrics(GOOD)))
+
+
+def _downgrade(state: ClusterState) -> None:
+    state.members[0].status.downgradeInfo.enabled = True
+    state.members[0].status.downgradeInfo.targetVersion = "3.6.0"
+
+
+def _fragmented(state: ClusterState) -> None:
+    state.members[1].status.dbSize = 500 << 20
+
+
+def _other_data(state: ClusterState) -> None:
+    state.members[1].hashed = pb.HashKVResponse(hash=6, hash_revision=100)
+
+
+def _old(state: ClusterState) -> None:
+    for member in state.members:
+        member.status.version = "3.4.30"
+
+
+def _in_clear(state: ClusterState) -> None:
+    for member in state.members[0].members:
+        member.clientURLs[:] = [url.replace("https", "http") for url in member.clientURLs]
+
+
+def _peers_in_clear(state: ClusterState) -> None:
+    for member in state.members[0].members:
+        member.peerURLs[:] = [url.replace("https", "http") for url in member.peerURLs]
+
+
+def _hot(state: ClusterState) -> None:
+    state.hot_key, state.hot_writes_s = b"/counter", 500.0
+
+
+def _no_backup(state: ClusterState) -> None:
+    for member in state.members:
+        member.metrics = Metrics(GOOD.replace("1780000000", "1779000000"))
+
+
+FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
+    "members-down": (ERROR, silent(2)),
+    "members-unknown": (WARNING, _learners_alone),
+    "no-leader": (ERROR, of("leader", 0)),
+    "no-agreement": (ERROR, fault("has_quorum", False)),
+    "stuck": (ERROR, at_member("agrees", False)),
+    "leaders-differ": (ERROR, of("leader", 2)),
+    "clusters-differ": (ERROR, _other_cluster),
+    "member-lists-differ": (ERROR, _fewer_known),
+    "peers-apart": (WARNING, connected((1, 2), (1, 3), (2, 1), (3, 1))),
+    "leader-changes": (
+        WARNING,
+        said("etcd_server_leader_changes_seen_total 500"),
+    ),
+    "lagging": (WARNING, of("raftAppliedIndex", 10)),
+    "even-voters": (WARNING, _two_voters),
+    "unstarted": (ERROR, listed(clientURLs=[])),
+    "learners": (WARNING, _learner),
+    "versions-differ": (WARNING, of("version", "3.6.17")),
+    "old-version": (WARNING, _old),
+    "downgrade-open": (WARNING, _downgrade),
+    "corrupt": (ERROR, fault("alarms", [pb.AlarmMember(memberID=1, alarm=pb.CORRUPT)])),
+    "no-space": (ERROR, fault("alarms", [pb.AlarmMember(memberID=1, alarm=pb.NOSPACE)])),
+    "quota": (WARNING, of("dbSizeQuota", 1_200_000)),
+    "filling": (WARNING, at_member("growth", Growth(1 << 30, 3 * 86400.0))),
+    "fragmented": (WARNING, _fragmented),
+    "history": (WARNING, lambda state: setattr(state.members[1].status.header, "revision", 20_000_000)),
+    "many-leases": (WARNING, fault("leases", 20_000)),
+    "hot-key": (WARNING, _hot),
+    "backups": (WARNING, _no_backup),
+    "slow-sync": (WARNING, slow("etcd_disk_wal_fsync_duration_seconds")),
+    "slow-commit": (WARNING, slow("etcd_disk_backend_commit_duration_seconds")),
+    "slow-peers": (WARNING, slow("etcd_network_peer_round_trip_time_seconds")),
+    "slow-applies": (WARNING, said("etcd_server_slow_apply_total 5000\n")),
+    "waiting": (WARNING, said("etcd_server_proposals_pending 4000\n")),
+    "descriptors": (WARNING, said("process_open_fds 850\n")),
+    "slow-watchers": (WARNING, said("etcd_debugging_mvcc_pending_events_total 1e+06\n")),
+    "member-certificate": (WARNING, at_member("certificate", Validity(NOW - 345 * DAY, NOW + 20 * DAY))),
+    "client-certificate": (ERROR, fault("client_certificate", Validity(NOW - 366 * DAY, NOW - DAY))),
+    "authority-certificate": (WARNING, fault("authorities", {"CN=ca": Validity(NOW - 3630 * DAY, NOW + 20 * DAY)})),
+    "open-to-all": (WARNING, _in_clear),
+    "open-peers": (WARNING, _peers_in_clear),
+    "peer-urls": (ERROR, at_member("peer_door", Door(in_clear=True))),
+    "clocks": (WARNING, at_member("clock_s", -30.0)),
+}
+
+
+def test_a_healthy_cluster_has_no_finding() -> None:
+    assert run_checks(healthy()) == []
+
+
+def test_every_check_has_a_planted_fault() -> None:
+    assert list(FAULTS) == [check.__name__.replace("_", "-") for check in CHECKS]
+
+
+def test_members_that_have_just_started_may_still_look_for_each_other() -> None:
+    state = healthy()
+    connected((1, 2), (1, 3), (2, 1), (3, 1), (2, 3), (3, 2))(state)
+    assert run_checks(state) == []
+    connected((1, 2), (1, 3), (2, 1), (3, 1), (2, 3))(state)
+    assert [each.check for each in run_checks(state)] == ["peers-apart"]
+    state.now = datetime.fromtimestamp(1780000005, UTC)
+    assert run_checks(state) == []
+
+
+@pytest.mark.parametrize("name", FAULTS)
+def test_a_fault_is_found_by_its_check_alone(name: str) -> None:
+    severity, plant = FAULTS[name]
+    state = healthy()
+    plant(state)
+    found = run_checks(state)
+    assert [(each.check, each.severity) for each in found] == [(name, severity)], found
+
+
+def test_nothing_is_advised_that_needs_a_lost_majority() -> None:
+    state = healthy()
+    listed(clientURLs=[])(state)
+    silent(2, 3)(state)
+    state.members[0].status.leader, state.has_quorum = 0, False
+    advices = {each.check: each.advice for each in run_checks(state)}
+    assert advices["members-down"].startswith("start the members that are down")
+    assert advices["unstarted"].startswith("start it; ")
+    assert not any("--force-new-cluster" in advice for advice in advices.values())
+
+
+def test_a_new_cluster_is_forced_only_where_too_few_have_ever_run() -> None:
+    state = healthy()
+    state.has_quorum = False
+    for member in state.members:
+        member.members = [*member.members, *[pb.Member(ID=number) for number in (4, 5, 6)]]
+    silent(3)(state)
+    advices = {each.check: each.advice for each in run_checks(state)}
+    assert "etcd --force-new-cluster" in advices["members-down"]
+    assert "--force-new-cluster" not in advices["unstarted"]
+
+
+def test_nobody_is_named_whose_data_may_be_the_only_good_ones() -> None:
+    """Most members may hold the damage: who has joined by a snapshot has copied it."""
+
+    def advice(state: ClusterState) -> str:
+        (found,) = run_checks(state)
+        assert (found.check, found.severity) == ("corrupt", ERROR)
+        return found.advice
+
+    state = healthy()
+    _other_data(state)
+    assert advice(state) == COMPARE
+    state.alarms = [pb.AlarmMember(memberID=1, alarm=pb.CORRUPT)]
+    assert advice(state) == COMPARE
+    state.members[2].hashed = None
+    assert advice(state) == COMPARE
+    state.members[1].hashed = None
+    assert advice(state) == COMPARE
+    state = healthy()
+    _two_voters(state)
+    _other_data(state)
+    assert advice(state) == COMPARE
+    state = healthy()
+    state.alarms = [pb.AlarmMember(alarm=pb.CORRUPT)]
+    assert advice(state).startswith("all members hold the same by now: save a snapshot")
+    _learner(state)  # which tells no hash, and whose data would count once it has a vote
+    assert advice(state) == COMPARE
+
+
+def test_nobody_is_removed_while_data_differ() -> None:
+    """One of two healthy members is lost: a new one would get the leader's damage, and the healthy one be alone."""
+    state = healthy()
+    _other_data(state)
+    silent(3)(state)
+    state.members[2].hashed = None
+    listed(name="", clientURLs=[])(state)
+    found = {each.check: each.advice for each in run_checks(state)}
+    assert set(found) == {"members-down", "corrupt", "unstarted"}
+    assert not any("member remove" in each or "replace" in each for each in found.values())
+    assert found["members-down"].startswith("copy its data directory")
+    assert found["members-down"].endswith("remove nobody")
+
+
+def test_no_alarm_is_disarmed_for_space_while_data_differ() -> None:
+    """That would lift CORRUPT, too, and let the members go on apart."""
+    state = healthy()
+    of("dbSizeQuota", 1_200_000)(state)
+    state.alarms = [pb.AlarmMember(memberID=2, alarm=alarm) for alarm in (pb.NOSPACE, pb.CORRUPT)]
+    _other_data(state)
+    corrupt, no_space, quota = run_checks(state)
+    assert (corrupt.check, corrupt.advice) == ("corrupt", COMPARE)
+    assert (no_space.check, no_space.advice) == ("no-space", "see corrupt first; until then neither disarm nor compact")
+    assert (quota.check, quota.advice) == ("quota", "see corrupt first; until then do not compact")
+    state = healthy()
+    _fewer_known(state)
+    state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.NOSPACE)]
+    assert run_checks(state)[-1].advice.startswith("see member-lists-differ first")
+
+
+def test_a_member_that_has_skipped_writes_is_found_while_nobody_writes() -> None:
+    """Its hashes of what it has are right, and a large database is not hashed at all."""
+    state = healthy()
+    state.missing = {2: 3}
+    (found,) = run_checks(state)
+    assert (found.check, found.severity, found.advice) == ("corrupt", ERROR, COMPARE)
+    assert found.text == "the revision of https://10.0.0.2:2379 is 3 below others' at the same log entry"
+    state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.CORRUPT)]
+    assert [each.advice for each in run_checks(state)] == [COMPARE]
+
+
+@pytest.mark.parametrize(
+    ("looks", "missing"),
+    [
+        ([(9, 9, 9)], {}),
+        ([(9, 6, 9), (9, 6, 9), (9, 6, 9)], {2: 3}),
+        ([(9, 6, 9), (12, 9, 12), (13, 10, 13)], {2: 3}),
+        ([(9, 8, 9), (9, 9, 9)], {}),  # that look fell between a write and the count of its entry
+        ([(9, 8, 9), (9, 8, 9), (9, 9, 9)], {}),
+    ],
+)
+def test_revisions_are_compared_at_the_same_entry(
+    looks: list[tuple[int, ...]], missing: dict[int, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    state = healthy()
+    following = iter(looks)
+
+    async def ask_together(*_: object) -> None:
+        for member, revision in zip(state.members, next(following), strict=True):
+            member.status.header.member_id, member.status.header.revision = member.id, revision
+
+    async def compare() -> None:
+        await ask_together()
+        await cluster_module._compare_revisions(cluster_module._Clients(Access([])), state)
+
+    monkeypatch.setattr(cluster_module, "_ask_together", ask_together)
+    monkeypatch.setattr(cluster_module, "WATCHED_S", 0)
+    asyncio.run(compare())
+    assert state.missing == missing
+    assert next(following, None) is None
+    state.members[1].status.raftAppliedIndex -= 1
+    state.members[1].status.header.revision = 1
+    assert 2 not in missing_revisions([each.status for each in state.members])
+
+
+def test_releases_that_lose_data_are_left_first() -> None:
+    state = healthy()
+    for member in state.members:
+        member.status.version = "3.5.2"
+    (found,) = run_checks(state)
+    assert (found.check, found.advice.partition(",")[0]) == ("old-version", "upgrade to the newest 3.5 first")
+    for member in state.members[1:]:
+        member.status.version = "3.5.26"
+    state.members[0].status.version = "3.6.17"
+    (found,) = run_checks(state)
+    assert found.advice == "finish the upgrade: first all to the newest 3.5, then on"
+
+
+def test_an_upgrade_waits_for_all_members_and_is_no_downgrade() -> None:
+    def advice(state: ClusterState) -> str:
+        return next(each.advice for each in run_checks(state) if each.check == "versions-differ")
+
+    state = healthy()
+    of("version", "3.6.17")(state)
+    silent(3)(state)
+    assert advice(state) == "first start all members, then finish the upgrade"
+    state = healthy()
+    of("version", "3.6.17")(state)
+    _downgrade(state)
+    assert advice(state) == "finish the downgrade"
+
+
+def test_a_learner_gets_a_vote_only_where_that_costs_no_quorum() -> None:
+    def advices(state: ClusterState) -> dict[str, str]:
+        return {each.check: each.advice for each in run_checks(state)}
+
+    state = healthy()
+    _learner(state)
+    assert advices(state) == {"learners": "`etcdctl member promote 4`"}
+    state.members[3].status.raftAppliedIndex = 8000
+    assert advices(state)["learners"].startswith("see that it answers, and has all entries")
+    silent(4, down=False)(state)
+    assert advices(state)["learners"].startswith("see that it answers, and has all entries")
+    state.members[3].error = "etcdserver: rpc not supported for learner"  # as with users
+    assert advices(state)["learners"].startswith("`etcdctl member promote 4`, which is refused while")
+    silent(4)(state)
+    assert list(advices(state)) == ["members-down"]
+    assert advices(state)["members-down"].endswith("then add it with --learner")
+
+    state = healthy()
+    _learner(state)
+    silent(3)(state)
+    assert advices(state)["learners"] == "start all members that have a vote before you promote it"
+
+    state = healthy()
+    _learner(state)
+    for member in state.members[:1]:
+        member.members = [member.members[0], member.members[3]]
+    state.members = [state.members[0], state.members[3]]
+    assert advices(state)["learners"].startswith("leave it, unless a third member follows")
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+def test_one_of_the_first_three_has_never_come_up(kind: str) -> None:
+    """Its name is known from --initial-cluster."""
+    made = Cluster([kind] * 3)
+    try:
+        first, second, _ = made.members
+        first.start(wait=False)
+        second.start()
+        made.retry(first, "put", "a", "b")
+        found = json.loads(doctor(first, "-w", "json").stdout)["findings"]
+        assert [each["check"] for each in found] == ["unstarted", *ALWAYS.get(kind, [])]
+        assert found[0]["severity"] == ERROR
+        assert found[0]["text"].endswith("has never started, and if one more fails, nothing can be written")
+    finally:
+        made.close()
+
+
+def test_who_waits_for_a_majority_takes_connections_and_says_nothing() -> None:
+    """As after a power cut with a minority back."""
+    with socket.create_server(("127.0.0.1", 0)) as port:
+        endpoints = [f"127.0.0.1:{free_port()}", f"127.0.0.1:{port.getsockname()[1]}"]
+        with pytest.raises(EtcdError, match=rf"connections to {endpoints[1]} are taken .* start the other members"):
+            asyncio.run(fetch_state(Access(endpoints, timeout_s=0.3, connect_timeout_s=0.3)))
+
+
+def test_who_closes_connections_does_not_answer() -> None:
+    """As docker-proxy and balancers do for a member that is down; with TLS, asyncio has no word for that."""
+
+    async def close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.read(10_000)
+        writer.close()
+
+    async def look() -> None:
+        async with await asyncio.start_server(close, "127.0.0.1") as port:
+            endpoint = f"https://127.0.0.1:{port.sockets[0].getsockname()[1]}"
+            await fetch_state(Access([endpoint], TlsOptions(), timeout_s=0.3, connect_timeout_s=0.3))
+
+    with pytest.raises(EtcdError, match="EOF"):
+        asyncio.run(look())
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("words", ["doctor", "du", "history k", "top", "get k --at=1s"])
+def test_an_endpoint_without_a_port(words: str) -> None:
+    done = run(*OUR_ETCDCTL, "--endpoints=127.0.0.1:1,localhost", *words.split())
+    assert done.returncode > 1
+    assert done.stderr == "Error: address localhost: missing port in address\n"
+
+
+def test_a_wrong_password_is_told_although_the_first_endpoint_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def greet(_: object, state: MemberState) -> None:
+        state.error = "i/o timeout"
+        if state.endpoint == "second":
+            state.refusal = PermissionDeniedError(INVALID_ARGUMENT, "authentication failed")
+
+    monkeypatch.setattr(cluster_module, "_greet", greet)
+    with pytest.raises(PermissionDeniedError):
+        asyncio.run(fetch_state(Access(["first", "second"])))
+
+
+@pytest.mark.parametrize("answers", [True, False])
+def test_who_runs_has_started_although_its_urls_are_not_listed(answers: bool) -> None:
+    """It answers at an endpoint that was given, or other members reach it."""
+    state = healthy()
+    for member in state.members:
+        member.members = [*member.members[:2], pb.Member(ID=3, name="m3")]
+    connected((1, 2), (2, 1))(state)
+    third = state.members.pop()
+    assert [each.check for each in run_checks(state)] == ["unstarted"]
+    if answers:
+        state.others = [third]
+    else:
+        connected((1, 2), (2, 1), (1, 3), (2, 3))(state)
+    assert run_checks(state) == []
+    assert (len(state.started_voters()), state.spare_voters()) == (3, 1)
+
+
+def test_a_member_whose_disk_hangs_has_no_part_in_the_quorum() -> None:
+    """It answers, and still has its leader."""
+    state = healthy()
+    state.members[1].agrees = False
+    assert (state.running_voters(), state.spare_voters()) == (2, 0)
+    (found,) = run_checks(state)
+    assert found.text.endswith("it counts as down, and one more that fails stops all writes")
+    state.has_quorum = False  # nobody gets anything done, so it says nothing of this one
+    assert state.running_voters() == 3
+    assert [each.check for each in run_checks(state)] == ["no-agreement"]
+
+
+def test_each_voter_is_asked_for_a_linearizable_read(etcd: EmbeddedMember) -> None:
+    voters = [MemberState(etcd.endpoint), MemberState("http://127.0.0.1:1")]
+    state = ClusterState(voters)
+
+    async def ask() -> None:
+        async with cluster_module._Clients(Access([], timeout_s=1)) as clients:
+            await cluster_module._ask_once(clients, voters, state)
+
+    asyncio.run(ask())
+    assert [each.agrees for each in voters] == [True, False]
+    assert state.has_quorum is True
+
+
+def test_an_even_number_of_votes_is_no_matter_while_one_is_missing() -> None:
+    state = healthy()
+    _two_voters(state)
+    silent(2)(state)
+    state.has_quorum = False
+    assert "even-voters" not in [each.check for each in run_checks(state)]
+
+
+def _forced(state: ClusterState) -> MemberState:
+    """Make the first member one that was started with --force-new-cluster while the others were away."""
+    saved, *others = state.members
+    saved.members = saved.members[:1]
+    for member in others:
+        member.status.leader = 2
+    return saved
+
+
+def test_nobody_is_replaced_where_a_cluster_was_split() -> None:
+    state = healthy()
+    _forced(state).hashed = pb.HashKVResponse(hash=6, hash_revision=100)
+    found = {each.check: each for each in run_checks(state)}
+    assert set(found) == {"leaders-differ", "clusters-differ", "member-lists-differ", "corrupt"}
+    assert found["clusters-differ"].text.endswith(
+        "separate clusters with the same id: https://10.0.0.1:2379 | https://10.0.0.2:2379, https://10.0.0.3:2379"
+    )
+    for each in found.values():
+        assert "replace" not in each.advice
+    for check in ("clusters-differ", "member-lists-differ", "corrupt"):
+        assert "remove nobody yet" in found[check].advice
+
+
+def test_a_given_endpoint_that_the_first_member_does_not_list() -> None:
+    state = healthy()
+    _forced(state)
+    state.members, state.others = state.members[:1], state.members[1:]
+    (found,) = run_checks(state)
+    assert (found.check, found.severity) == ("clusters-differ", ERROR)
+    state.others[0].status.leader = state.others[1].status.leader = 1  # the first one only lags behind
+    assert run_checks(state) == []
+
+
+@pytest.mark.parametrize(
+    ("started", "separate"),
+    [
+        ("1780000000.25", False),
+        ("1780000001.25", False),
+        ("1780000000.75", True),
+        ("1780000090.25", True),
+        ("0", False),
+    ],
+)
+def test_two_processes_with_one_id(started: str, separate: bool) -> None:
+    """They were started without --initial-cluster; or it is one process, by two of its addresses."""
+
+    def metrics(since: str) -> Metrics:
+        text = GOOD.replace("process_start_time_seconds 1780000000", f"process_start_time_seconds {since}")
+        return Metrics(f'{text}etcd_server_id{{server_id="1"}} 1\n')
+
+    state = healthy()
+    first = state.members[0]
+    first.metrics = metrics("1780000000.25")
+    state.others = [replace(first, endpoint="https://10.0.0.7:2379", metrics=metrics(started))]
+    assert [each.check for each in run_checks(state)] == ["clusters-differ"] * separate
+    state.others[0].metrics = None
+    assert run_checks(state) == []
+
+
+class Hashing:
+    """Clients whose members note when they hash."""
+
+    def __init__(self) -> None:
+        self.seen: list[str] = []
+
+    def of(self, endpoint: str) -> Hashing:
+        self.seen.append(f"asked {endpoint}")
+        return self
+
+    async def hash_kv(self, revision: int) -> pb.HashKVResponse:
+        await asyncio.sleep(0)
+        self.seen.append("told")
+        return pb.HashKVResponse(hash=5, hash_revision=revision)
+
+
+def test_members_hash_one_after_the_other_and_the_leader_last() -> None:
+    """A real one writes nothing meanwhile."""
+    clients, state = Hashing(), healthy()
+    asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
+    order = [f"asked {state.members[number].endpoint}" for number in (1, 2, 0)]
+    assert clients.seen == [order[0], "told", order[1], "told", order[2], "told"]
+    assert state.unknown == []
+
+
+class Noting:
+    """A client of a member at revision 8; the second was restarted since the last compaction, and holds other data.
+
+    3.5.1 tells no hash of the compacted revision, and never of which one a hash is; the others tell what they noted.
+    """
+
+    def __init__(self, release: str, compacted: int, restarted: bool, now: int) -> None:
+        self.release, self.compacted, self.restarted, self.now = release, compacted, restarted, now
+
+    async def hash_kv(self, revision: int) -> pb.HashKVResponse:
+        if revision == self.compacted and self.release == "3.5.1":
+            raise CompactedError(0)
+        told = pb.HashKVResponse(hash=5 + self.restarted, compact_revision=self.compacted)
+        told.header.revision = self.now
+        if revision == self.compacted and not self.restarted:
+            told.hash, told.compact_revision = 4, -1
+        if self.release != "3.5.1":
+            told.hash_revision = revision or self.now
+        return told
+
+
+def _compare(releases: Sequence[str], compacted: int = 8, writes: int = 0) -> tuple[list[str], list[str]]:
+    """Return the errors that are found of members of these releases, and what is not known."""
+    state, clients = healthy(), {}
+    for number, (member, release) in enumerate(zip(state.members, releases, strict=True)):
+        member.status.version, member.status.header.revision, member.hashed = release, 8, None
+        clients[member.endpoint] = Noting(release, compacted, number == 1, 8 + number * writes)
+    asyncio.run(_compare_hashes(SimpleNamespace(of=clients.get), state))  # type: ignore[arg-type]
+    return [each.check for each in run_checks(state) if each.severity == ERROR], state.unknown
+
+
+@pytest.mark.parametrize("releases", [["3.7.4"] * 3, ["3.5.1"] * 3, ["3.5.1", "3.7.4", "3.5.1"]])
+@pytest.mark.parametrize("compacted", [3, 8])
+def test_damage_is_seen_whatever_was_compacted(releases: list[str], compacted: int) -> None:
+    assert _compare(releases, compacted) == (["corrupt"], [])
+
+
+def test_what_members_hold_is_not_known_where_their_hashes_are_of_different_revisions() -> None:
+    errors, unknown = _compare(["3.7.4"] * 3, writes=1)
+    assert errors == []
+    assert ["whether all members hold the same" in each for each in unknown] == [True]
+
+
+def test_a_large_database_is_hashed_on_request_alone() -> None:
+    clients, state = Hashing(), healthy()
+    for member in state.members:
+        member.status.dbSizeInUse = 200_000_000
+    asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
+    assert clients.seen == []
+    assert "200 MB would hold up who writes; `etcdctl endpoint hashkv --cluster`" in state.unknown[0]
+    for member in state.members:
+        member.metrics = Metrics(f'{GOOD}quorate_info{{version="0.1.0"}} 1\n')
+    asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
+    assert len(clients.seen) == 6
+
+
+def test_who_does_not_answer_may_be_out_of_reach() -> None:
+    """Through a port-forward to the first member: the addresses of the others lead nowhere from here."""
+    members = [pb.Member(ID=number, clientURLs=["http://10.0.0.1:2379"]) for number in (1, 2, 3)]
+    two = {2: False, 3: False}
+    assert find_down(two, [{"2", "3"}], members, True) == set()
+    assert find_down(two, [{"2"}], members, True) == {3}
+    assert find_down(two, [], members, True) == set(), "nobody tells, and one of them must run"
+    assert find_down(two, [], members, False) == {2, 3}
+    assert find_down({3: False}, [], members, True) == {3}
+
+
+def test_something_on_the_way_may_be_silent_instead_of_a_member() -> None:
+    members = [pb.Member(ID=number, clientURLs=["http://10.0.0.1:2379"]) for number in (1, 2, 3)]
+    assert find_down({2: True, 3: True}, [{"2", "3"}], members, True) == set()
+    assert find_down({2: True, 3: True}, [{"2", "3"}], members, False) == {2, 3}
+    assert find_down({3: True}, [{"2", "3"}], members, True) == {3}, "real members do not notice"
+    members[1].clientURLs[:] = []  # has never started, so the third one is needed
+    assert find_down({3: True}, [{"3"}], members, True) == set()
+    assert find_down({3: True}, [{"2", "3"}], members, True) == {3}, "it runs, and its URLs were lost"
+
+
+def test_what_has_become_slow_today_is_not_diluted() -> None:
+    """A year of quick syncs, and some slow ones while we look on."""
+
+    def syncs(slow_ones: int) -> Metrics:
+        name = "etcd_disk_wal_fsync_duration_seconds_bucket"
+        counts = {"0.008": 10**9, "0.512": 10**9 + slow_ones, "+Inf": 10**9 + slow_ones}
+        return Metrics("".join(f'{name}{{le="{bound}"}} {count}\n' for bound, count in counts.items()))
+
+    state = healthy()
+    state.members[1].before, state.members[1].metrics = syncs(0), syncs(4)
+    assert run_checks(state) == []
+    state.members[1].metrics = syncs(6)
+    (found,) = run_checks(state)
+    assert found.check == "slow-sync"
+    assert "half of the syncs of the log now take about 260 ms" in found.text
+
+
+def test_a_restart_of_all_members_one_by_one_is_no_trouble() -> None:
+    """In the worst case each leaves as the leader, and comes back to an election."""
+    state = healthy()
+    state.now = datetime.fromtimestamp(1780000100, UTC)
+    said("etcd_server_leader_changes_seen_total 6\n")(state)
+    assert run_checks(state) == []
+    said("etcd_server_leader_changes_seen_total 7\n")(state)
+    assert [each.check for each in run_checks(state)] == ["leader-changes"]
+
+
+def test_elections_are_not_diluted() -> None:
+    state = healthy()
+    state.members[1].before = state.members[1].metrics
+    said("etcd_server_leader_changes_seen_total 3\n")(state)
+    (found,) = run_checks(state)
+    assert found.text.endswith("has seen 2 changes of the leader just now")
+
+
+@pytest.mark.parametrize(("writes", "looks"), [(0, 1), (2, 3), (9, 1)])
+def test_a_member_that_writes_little_is_watched_for_longer(
+    writes: int, looks: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    seen = 0
+
+    async def measure(_: object, member: MemberState) -> None:
+        nonlocal seen
+        seen += 1
+        member.metrics = Metrics(f'etcd_disk_wal_fsync_duration_seconds_bucket{{le="+Inf"}} {1000 + writes * seen}\n')
+
+    monkeypatch.setattr(cluster_module, "_measure", measure)
+    monkeypatch.setattr(cluster_module, "WATCHED_S", 0)
+    state = healthy()
+    state.members = state.members[:1]
+    asyncio.run(cluster_module._measure_again(Access([]), state))
+    assert seen == looks
+    assert state.members[0].before is not None
+
+
+def test_the_log_moves_before_the_member_looks_for_it() -> None:
+    """Without its log a member starts as a new one, and forgets what it has promised."""
+    state = healthy()
+    slow("etcd_disk_wal_fsync_duration_seconds")(state)
+    (found,) = run_checks(state)
+    steps = [found.advice.index(step) for step in ("stop the member", "move its folder member/wal", "--wal-dir")]
+    assert steps == sorted(steps)
+
+
+def test_the_interval_and_the_timeout_rise_together() -> None:
+    state = healthy()
+    slow("etcd_network_peer_round_trip_time_seconds")(state)
+    (found,) = run_checks(state)
+    assert "--heartbeat-interval" in found.advice
+    assert "--election-timeout to ten times as much" in found.advice
+
+
+def test_an_alarm_may_name_no_member() -> None:
+    told = {"memberID:12  alarm:CORRUPT": (12, pb.CORRUPT), "alarm:CORRUPT": (0, pb.CORRUPT)}
+    for text, alarm in told.items():
+        status = pb.StatusResponse(errors=["etcdserver: no leader", text])
+        assert [(each.memberID, each.alarm) for each in alarms_of([status])] == [alarm]
+
+
+def test_only_voters_count_for_the_quorum() -> None:
+    def told(state: ClusterState) -> list[tuple[str, str]]:
+        found = [each for each in run_checks(state) if each.check == "members-down"]
+        return [(each.severity, each.text.partition(" (")[0]) for each in found]
+
+    state = healthy()
+    state.has_quorum = None
+    state.members.append(MemberState("https://10.0.0.4:2379", 4))
+    silent(4)(state)
+    for member in state.members[:3]:
+        member.members = [*member.members, pb.Member(ID=4, name="l", isLearner=True)]
+    assert told(state) == [(WARNING, "1 of 4 do not answer, none of which has a vote")]
+    silent(3)(state)
+    assert told(state) == [(ERROR, "2 of 4 do not answer, one more stops all writes")]
+    for member in state.members[:2]:
+        member.members = [*member.members, pb.Member(ID=5)]  # one that has never started
+    assert told(state) == [(ERROR, "2 of 4 do not answer, nothing can be written")]
+    state.has_quorum = True
+    assert told(state) == [(ERROR, "2 of 4 do not answer, one more stops all writes")]
+    state.has_quorum = False
+    assert told(state) == [(ERROR, "2 of 4 do not answer, nothing can be written")]
+    silent(3, 4, down=False)(state)
+    assert told(state) == []
+
+
+def test_only_authorities_that_are_needed_count(tmp_path: Path) -> None:
+    """A trusted file has the old one and the new one for a while, and the system's has many."""
+    old, new = [Authority(tmp_path / name, name, valid=days * DAY) for name, days in (("old", 20), ("new", 365))]
+    both = tmp_path / "both.pem"
+    both.write_bytes(old.cert.read_bytes() + new.cert.read_bytes())
+    by_old, by_new = [Validity.of_file(each.issue("leaf", "etcd").cert) for each in (old, new)]
+    assert authorities(str(both), [None, by_old]) == {"CN=old": Validity.of_file(old.cert)}
+    assert list(authorities(str(both), [by_new])) == ["CN=new"]
+    assert sorted(authorities(str(both), [by_old, by_new, by_old])) == ["CN=new", "CN=old"]
+    assert authorities(str(both), []) == {}
+    assert list(authorities(str(old.cert), [by_new])) == ["CN=old"]
+    assert authorities(str(tmp_path / "none.pem"), [by_new]) == {}
+
+
+def test_only_a_lasting_certificate_ends_soon() -> None:
+    """Who gets a new one every day has never more than a day."""
+    state = healthy()
+    ends = {timedelta(hours=7): [], timedelta(hours=2): [WARNING], timedelta(hours=1): [ERROR], -DAY / 24: [ERROR]}
+    for left, severities in ends.items():
+        state.client_certificate = Validity(NOW + left - DAY, NOW + left)
+        assert [each.severity for each in run_checks(state)] == severities, left
+
+
+@pytest.mark.parametrize(
+    ("left", "first"), [(DAY, "first add"), (timedelta(minutes=5), "put both"), (-DAY, "put both")]
+)
+def test_once_an_authority_has_ended_nobody_restarts_before_the_new_certificates(left: timedelta, first: str) -> None:
+    """The certificates of whoever restarts are worth nothing then: it would find no member."""
+    state = healthy()
+    state.authorities = {"CN=ca": Validity(NOW - 3650 * DAY, NOW + left)}
+    (found,) = run_checks(state)
+    assert (found.check, found.advice.startswith(first)) == ("authority-certificate", True)
+
+
+def test_the_member_to_defragment_is_named() -> None:
+    state = healthy()
+    of("dbSizeQuota", 1_200_000)(state)
+    of("dbSizeInUse", 500_000)(state)
+    (found,) = run_checks(state)
+    assert (found.check, found.advice.partition(",")[0]) == (
+        "quota",
+        "`etcdctl --endpoints=https://10.0.0.2:2379 defrag`",
+    )
+
+
+def test_the_smallest_quota_counts_for_all() -> None:
+    state = healthy()
+    of("dbSizeQuota", 1 << 30)(state)
+    (found,) = run_checks(state)
+    assert (found.check, found.text) == (
+        "quota",
+        "https://10.0.0.2:2379 takes 1.1 GB, others take 2.1 GB: once it is full, nobody can write",
+    )
+
+
+def test_a_quota_that_is_switched_off_is_never_full() -> None:
+    state = healthy()
+    state.members[0].status.dbSizeQuota = -1
+    state.members[1].status.dbSizeQuota = 0
+    state.members[1].metrics = Metrics(f"{GOOD}etcd_server_quota_backend_bytes -1\n")
+    state.members[1].growth = Growth(1 << 30, 3 * 86400.0)
+    assert run_checks(state) == []
+
+
+def test_tls_without_certificates_of_clients_or_peers() -> None:
+    def found() -> list[str]:
+        return [each.check for each in run_checks(state)]
+
+    state = healthy()
+    state.members[1].is_open = True
+    assert found() == ["open-to-all"]
+    state.auth_enabled = True
+    assert found() == []
+    state.members[2].peer_door = Door(Validity(NOW - 364 * DAY, NOW + DAY), is_open=True)
+    assert found() == ["member-certificate", "open-peers"]
+
+
+def test_peers_that_come_to_ask_for_certificates_do_not_lose_each_other(tmp_path: Path) -> None:
+    """Restarted one by one they would, with certificates for servers only or with such as --peer-auto-tls makes."""
+    authority, state = Authority(tmp_path), healthy()
+    shown = [
+        (authority.issue("both").certificate, "restart each with"),
+        (authority.issue("any", uses=()).certificate, "restart each with"),
+        (authority.issue("server", uses=("server",)).certificate, "first give all members"),
+        (authority.certificate, "stop all members"),
+    ]
+    for certificate, advice in shown:
+        state.members[2].peer_door = Door(
+            replace(Validity.of_der([certificate.public_bytes(Encoding.DER)]), end=NOW + 90 * DAY), is_open=True
+        )
+        (found,) = run_checks(state)
+        assert (found.check, found.advice[: len(advice)]) == ("open-peers", advice)
+
+
+def test_what_nobody_tells_is_no_fault() -> None:
+    state = healthy()
+    _in_clear(state)
+    state.auth_enabled = None
+    assert run_checks(state) == []
+
+
+def test_a_name_cannot_forge_lines() -> None:
+    state = healthy()
+    state.hot_key, state.hot_writes_s = b"/a\n\x1b[2J", 500.0
+    assert "/a..[2J\n" in as_text(state, run_checks(state))
+
+
+def doctor(member: Member, *words: str) -> subprocess.CompletedProcess[str]:
+    return run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", "doctor", *words)
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+def test_nothing_is_found_of_a_healthy_cluster_with_tls(kind: str, tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    server = authority.issue("server", "etcd", valid=90 * DAY)
+    client = authority.issue("client", "client", uses=("client",), valid=90 * DAY)
+    with tls_cluster([kind] * 3, authority, server, client) as made:
+        made.retry(made.leader(), "put", "a", "b")
+        member = made.members[0]
+        assert isinstance(member, TlsMember)
+        assert checks_of(doctor(member, *member.tls_errors, "-w", "json")) == ALWAYS.get(kind, [])
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+def test_a_cluster_that_gets_ill(kind: str, tmp_path: Path) -> None:
+    with cluster([kind] * 3, ["--quota-backend-bytes=1000000"]) as made:
+        first = made.leader()
+        frozen, killed = made.followers()
+        made.ctl(first, "put", "a", "secret value")
+        always = ALWAYS.get(kind, [])
+        well = doctor(first)
+        assert (well.returncode, well.stderr) == (len(always), "")
+        assert well.stdout.endswith(f"3 members, {len(CHECKS)} checks: {'1 warning' if always else 'nothing found'}\n")
+        hung = frozen.process
+        assert hung is not None
+        hung.send_signal(signal.SIGSTOP)
+        assert checks_of(doctor(first, "--command-timeout=1s", "-w", "json")) == ["members-down", *always]
+        hung.send_signal(signal.SIGCONT)
+        made.retry(first, "member", "add", "late", "--learner", "--peer-urls=http://127.0.0.1:1")
+        killed.kill()
+        until(lambda: "database space exceeded" in first.etcdctl("put", "big", "x" * 100_000).stderr, 60)
+        ill = doctor(first, "-w", "json", f"--bundle={tmp_path}/bundle.tar.gz")
+        found = {each["check"] for each in json.loads(ill.stdout)["findings"]}
+        assert found == {"members-down", "unstarted", "no-space", "quota", *always}
+        assert ill.returncode == 2
+        with tarfile.open(tmp_path / "bundle.tar.gz") as archive:
+            texts = [archive.extractfile(name).read().decode() for name in archive.getnames()]  # type: ignore[union-attr]
+        assert any("etcd_server_has_leader 1" in text for text in texts)
+        assert not any("secret value" in text for text in texts)
+        for member in made.running():
+            member.kill()
+        dead = doctor(first)
+        assert dead.returncode == 2
+        assert "no member tells who belongs to the cluster" in dead.stderr
+
+
+def checks_of(done: subprocess.CompletedProcess[str]) -> list[str]:
+    assert done.stderr == ""
+    return [each["check"] for each in json.loads(done.stdout)["findings"]]
+
+
+ELSEWHERE = "--advertise-client-urls=http://127.0.0.1:1,http://10.1.2.3:2379"  # as seen from within a container
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.5", "3.6", "3.7"])
+def test_a_member_behind_another_address_its_learner_and_its_users(kind: str) -> None:
+    with cluster([kind], [ELSEWHERE]) as made:
+        first, always = made.members[0], ALWAYS.get(kind, [])
+        assert checks_of(doctor(first, "-w", "json")) == [*always, "open-to-all"]
+        learner = made.join(kind, "--learner")
+        found = doctor(first, "-w", "json", f"--endpoints={learner.endpoint},{first.endpoint}")
+        assert checks_of(found) == ["learners", *always, "open-to-all"]
+        alone = json.loads(doctor(learner, "-w", "json").stdout)["findings"][0]
+        assert (alone["check"], alone["advice"]) == ("members-unknown", "name a voting member in --endpoints")
+        for words in ("user add root:r", "role add root", "user grant-role root root", "user add ada:a", "auth enable"):
+            made.retry(first, *words.split())
+        assert checks_of(doctor(first, "-w", "json", "--user=ada:a")) == ["learners", *always]
+        found = doctor(first, "-w", "json", "--user=root:r", f"--endpoints={learner.endpoint},{first.endpoint}")
+        assert checks_of(found) == ["learners", *always]
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+def test_endpoints_of_two_clusters(tmp_path: Path) -> None:
+    """The certificates of both end soon; nobody looks at the second one's."""
+    authority = Authority(tmp_path)
+    server = authority.issue("server", "etcd", valid=timedelta(hours=2))
+    client = authority.issue("client", "client", uses=("client",), valid=90 * DAY)
+    with (
+        tls_cluster(["ours"], authority, server, client) as one,
+        tls_cluster(["real"], authority, server, client) as two,
+    ):
+        first, second = one.members[0], two.members[0]
+        assert isinstance(first, TlsMember)
+        words = [*first.tls_errors, "--insecure-skip-tls-verify", "-w", "json"]
+        assert checks_of(doctor(first, *words)) == ["member-certificate"]
+        both = doctor(first, *words, f"--endpoints={first.url},{second.url}")
+        assert checks_of(both) == ["clusters-differ", "member-certificate"]
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.7"])
+def test_members_go_over_to_tls_in_the_order_that_is_advised(kind: str, tmp_path: Path) -> None:
+    """docs/deploying.md, TLS between members."""
+    authority = Authority(tmp_path)
+    pair = authority.issue("peer", "etcd", valid=90 * DAY)
+    with cluster([kind] * 3) as made:
+        ids = {member: made.id_of(member) for member in made.members}
+
+        def restart(member: Member, *flags: str) -> None:
+            member.flags = [*member.flags, *flags]
+            member.stop()
+            member.start()
+            made.leader()
+            for each in made.members:
+                made.retry(each, "put", "a", "b")
+
+        for member in made.members:
+            restart(
+                member,
+                *pair.flags("peer-"),
+                f"--peer-trusted-ca-file={authority.cert}",
+                "--peer-client-cert-auth",
+            )
+        for member, member_id in ids.items():
+            url = member.peer_url.replace("http:", "https:")
+            made.retry(member, "member", "update", member_id, f"--peer-urls={url}")
+            assert "peer-urls" in checks_of(doctor(member, "-w", "json"))
+            restart(member, f"--listen-peer-urls={url}")
+        until(lambda: checks_of(doctor(made.members[0], "-w", "json")) == [], 30)

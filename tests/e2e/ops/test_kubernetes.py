@@ -1,0 +1,177 @@
+"""`get -w yaml`: stored Kubernetes objects as kubectl shows them."""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import json
+import shutil
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+import yaml
+
+from quorate.base.protowire import bytes_field, message_field, varint_field
+from quorate.ops.keys.kubernetes import PROTOBUF, UnreadableError, read_value
+from quorate.ops.keys.rendering import as_yaml, difference, document
+from tests.support.oracle import OUR_ETCDCTL, run, running
+
+# Kinds that the API server speaks of, and never stores.
+NEVER_STORED = (
+    "APIGroup", "APIVersions", "CreateOptions", "DeleteOptions", "GetOptions", "ListOptions", "PatchOptions", "Status",
+    "UpdateOptions", "WatchEvent",
+)  # fmt: skip
+
+
+def stored(version: str, kind: str, message: bytes) -> bytes:
+    names = bytes_field(1, version.encode()) + bytes_field(2, kind.encode())
+    return PROTOBUF + message_field(1, names) + message_field(2, message)
+
+
+def entry(key: str, value: bytes) -> bytes:
+    return bytes_field(1, key.encode()) + message_field(2, value)
+
+
+SECRET = stored(
+    "v1",
+    "Secret",
+    message_field(
+        1, bytes_field(1, b"db") + bytes_field(3, b"default") + message_field(8, varint_field(1, 1_700_000_000))
+    )
+    + message_field(2, entry("password", b"hunter2"))
+    + message_field(2, entry("empty", b""))
+    + bytes_field(3, b"Opaque"),
+)
+
+
+def test_a_secret() -> None:
+    assert document(SECRET, 7) == (
+        "apiVersion: v1\n"
+        "data:\n"
+        '  empty: ""\n'
+        "  password: aHVudGVyMg==\n"
+        "kind: Secret\n"
+        "metadata:\n"
+        '  creationTimestamp: "2023-11-14T22:13:20Z"\n'
+        "  name: db\n"
+        "  namespace: default\n"
+        '  resourceVersion: "7"\n'
+        "type: Opaque\n"
+    )
+
+
+def test_what_go_leaves_out_and_what_it_shows_empty() -> None:
+    spec = message_field(2, message_field(1, varint_field(3, 80)))
+    shown = {"apiVersion": "v1", "kind": "Service", "spec": {"ports": [{"port": 80, "targetPort": 0}]}}
+    assert read_value(stored("v1", "Service", spec)) == shown  # whoever wrote it knew no other fields
+    empty = message_field(1, b"") + message_field(3, message_field(1, b""))
+    shown |= {"metadata": {}, "status": {"loadBalancer": {}}}
+    assert read_value(stored("v1", "Service", spec + empty)) == shown
+
+
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        (b"plain text", "plain text\n"),
+        (b"8080", '"8080"\n'),
+        (b"Loading...", "Loading...\n"),
+        (b'{"text":"to be continued..."}', "text: to be continued...\n"),
+        (b"k8s:enc:a\nkind: Evil:v1:k:\xff", "# encrypted by the API server: provider a\\nkind  Evil, key v1\n"),
+        (b'{"kind":"Widget","text":"a\\nb\\n"}', "kind: Widget\ntext: |\n  a\n  b\n"),
+        (b"{not json", "'{not json'\n"),
+        (b"[1000000.5, 1e-5, 1.0, 1e21, 0.25, -0.0]", "- 1.0000005e+06\n- 1e-05\n- 1\n- 1e+21\n- 0.25\n- 0\n"),
+        ('{"\u2066a":"\u202eb\\n"}'.encode(), '"\\u2066a": "\\u202eb\\n"\n'),
+        (b"\xff\x00", "!!binary |\n  /wA=\n"),
+        (b"k8s:enc:aescbc:v1:key1:\xff\xfe", "# encrypted by the API server: provider aescbc v1, key key1\n"),
+        (
+            stored("example.com/v1", "Odd", b""),
+            "# a Kubernetes object of a kind that is not known here: example.com/v1 Odd\n",
+        ),
+        (SECRET[:-3], "# a damaged Kubernetes object: protobuf: field longer than its message\n"),
+    ],
+)
+def test_other_values(value: bytes, shown: str) -> None:
+    assert document(value) == shown
+
+
+def test_damage_is_told_and_never_breaks_the_reader() -> None:
+    for at in range(len(PROTOBUF), len(SECRET)):
+        for byte in (0x00, 0x7F, 0x80, 0xFF):
+            with suppress(UnreadableError):
+                read_value(SECRET[:at] + bytes([byte]) + SECRET[at + 1 :])
+
+
+@pytest.mark.parametrize(
+    ("written", "kind", "shown"),
+    [
+        ("storage.k8s.io/v1beta1", "VolumeAttributesClass", "storage.k8s.io/v1"),
+        ("resource.k8s.io/v1beta1", "ResourceClaim", "resource.k8s.io/v1beta1"),  # has other fields than v1
+    ],
+)
+def test_an_earlier_version_is_shown_as_the_final_one(written: str, kind: str, shown: str) -> None:
+    value = stored(written, kind, message_field(1, bytes_field(1, b"a")))
+    assert document(value).startswith(f"apiVersion: {shown}\n")
+
+
+def test_managed_fields_show_only_where_nothing_else_has_changed() -> None:
+    old, new = [
+        json.dumps({"apiVersion": "a/v1", "kind": "A", "metadata": {"managedFields": [manager], "name": name}}).encode()
+        for manager, name in (("one", "old"), ("two", "old"))
+    ]
+    assert [line for line in difference(old, new) if line[0] in "+-"][2:] == ["-  - one", "+  - two"]
+    assert [line for line in difference(old, new.replace(b"old", b"new"))[2:] if line[0] in "+-"] == [
+        "-  name: old",
+        "+  name: new",
+    ]
+
+
+def test_what_an_api_server_has_stored_is_shown_as_kubectl_shows_it() -> None:
+    """tests/compat/kubernetes/record.py has written down both, of a real one: 56 kinds."""
+    recorded = json.loads(gzip.decompress(Path(__file__).with_name("kubernetes_values.json.gz").read_bytes()))
+    assert len(recorded) > 50
+    for key, revision, value, shown in recorded:
+        found = document(base64.b64decode(value), revision)
+        assert found == shown, key
+
+
+@pytest.fixture(scope="module")
+def samples() -> Path:
+    """The folder in which Kubernetes keeps one filled object of each kind, as protobuf and as YAML."""
+    if not shutil.which("go"):
+        pytest.skip("there is no Go to fetch k8s.io/api with")
+    words = ["go", "mod", "download", "-json", "k8s.io/api@v0.37.4"]
+    done = subprocess.run(words, capture_output=True, cwd="/", check=False, timeout=120)
+    if done.returncode:
+        pytest.skip("k8s.io/api cannot be fetched")
+    return Path(json.loads(done.stdout)["Dir"], "testdata/HEAD")
+
+
+@pytest.mark.oracle
+def test_every_stored_kind_is_shown_as_kubernetes_itself_does(samples: Path) -> None:
+    kinds = [file for file in sorted(samples.glob("*.pb")) if file.stem.rpartition(".")[2] not in NEVER_STORED]
+    assert len(kinds) > 150
+    for file in kinds:
+        assert as_yaml(read_value(file.read_bytes())) == file.with_suffix(".yaml").read_text(), file.stem
+
+
+@pytest.mark.process
+def test_etcdctl_shows_a_document_for_each_key() -> None:
+    with running("ours") as member:
+
+        def ctl(*words: str) -> tuple[int, str, str]:
+            done = run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *words)
+            return done.returncode, done.stdout, done.stderr
+
+        ctl("put", "a", '{"x":1}')
+        ctl("put", "b", "text")
+        shown = ctl("get", "", "--prefix", "-w", "yaml")[1]
+        assert shown == "# a\nx: 1\n---\n# b\ntext\n"
+        assert list(yaml.safe_load_all(shown)) == [{"x": 1}, "text"]
+        assert ctl("get", "", "--prefix", "--keys-only", "-w", "yaml")[1] == "# a\n# b\n"
+        ctl("put", "a", '{"x":"..."}')
+        ctl("put", "b\rkind: Evil", '{"x":"\\ud800"}')
+        shown = ctl("get", "", "--prefix", "-w", "yaml")[1]
+        assert shown == "# a\nx: '...'\n---\n# b\ntext\n---\n# b\\rkind: Evil\nx: \ufffd\n"
+        assert ctl("member", "list", "-w", "yaml") == (4, "", "Error: yaml not supported as output format\n")

@@ -1,0 +1,273 @@
+"""What the recorder keeps of a cluster: rates, durations, leaders, and members that fall silent."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+import signal
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from quorate.client import Client, TlsOptions
+from quorate.ops.probe import recorder, sampler
+from quorate.ops.probe.access import Access, find_endpoints
+from quorate.ops.probe.cluster import fetch_state
+from quorate.ops.probe.metrics import Growth, Histogram, Metrics
+from quorate.ops.probe.recorder import Moment, Recorder, _unlisted
+from quorate.ops.probe.sampler import Reading, Sampler
+from quorate.proto import rpc_pb2 as pb
+from quorate.testing import EmbeddedMember
+from tests.e2e.cluster.harness import cluster
+from tests.e2e.ops.front import front
+from tests.e2e.tls.certs import Authority
+from tests.support.oracle import free_port
+
+
+async def settled(recording: Recorder, members: int) -> Moment:
+    """Return the first moment for which all had the time to answer."""
+    moment = await recording.next()
+    while len(moment.members) < members or any(each.error == "has not answered yet" for each in moment.members):
+        moment = await recording.next(moment)
+    return moment
+
+
+def test_a_quantile_lies_within_its_bucket() -> None:
+    found = Histogram({1: 0, 2: 50, 4: 100, math.inf: 100})
+    assert (found.quantile(0.25), found.quantile(0.5), found.quantile(0.75), found.quantile(1)) == (1.5, 2, 3, 4)
+    assert Histogram({1: 1, math.inf: 10}).quantile(0.99) == 1
+    assert Histogram({1: 0, math.inf: 0}).quantile(0.99) is None
+    later = Histogram({1: 0, 2: 50, 4: 120, math.inf: 120})
+    assert later.since(found).quantile(0.5) == 3
+    assert found.since(later).count == 100  # the member has started anew
+
+
+def test_metrics_add_up() -> None:
+    text = 'a{x="1",y="2"} 3\na{x="1",y="3"} 4\nb 1e+06\nh_bucket{x="1",le="1"} 2\nh_bucket{x="2",le="+Inf"} 3\n'
+    found = Metrics(text)
+    assert (found.value("a"), found.value("b"), found.value("c")) == (7, 1e6, 0)
+    assert (found.histogram("h").count, found.histogram("h", 'x="1"').count) == (3, 0)
+
+
+def test_metrics_say_whose_they_are() -> None:
+    found = Metrics('etcd_server_id{server_id="8e9e05c52164694d"} 1\n')
+    assert (found.told_by(0x8E9E05C52164694D), found.told_by(1), Metrics("").told_by(1)) == (True, False, True)
+
+
+def test_only_the_second_look_comes_sooner(monkeypatch: pytest.MonkeyPatch) -> None:
+    """However few moments are kept."""
+    pauses = []
+    really_sleep = asyncio.sleep
+
+    async def sleep(seconds: float) -> None:
+        pauses.append(seconds)
+        await really_sleep(0)
+
+    monkeypatch.setattr(recorder.asyncio, "sleep", sleep)
+
+    async def work() -> None:
+        async with Recorder(Access([]), interval_s=1000, kept_s=0) as recording:
+            moment = None
+            while len(pauses) < 3:
+                moment = await recording.next(moment)
+
+    asyncio.run(work())
+    assert pauses[0] <= recorder.SOON_S < min(pauses[1:])
+
+
+def test_a_clock_that_is_set_back_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    times = itertools.count(1e9, -3600)
+    monkeypatch.setattr(recorder.time, "time", lambda: next(times))
+
+    async def work() -> None:
+        async with Recorder(Access([]), interval_s=0.001) as recording:
+            first = await recording.next()
+            assert (await recording.next(first)).at < first.at
+
+    asyncio.run(asyncio.wait_for(work(), 5))
+
+
+def test_who_waits_hears_that_the_recorder_has_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(_: Recorder) -> None:
+        raise ZeroDivisionError
+
+    monkeypatch.setattr(Recorder, "_follow_list", fail)
+
+    async def work() -> None:
+        async with Recorder(Access([])) as recording:
+            await recording.next()
+
+    with pytest.raises(ZeroDivisionError):
+        asyncio.run(asyncio.wait_for(work(), 5))
+
+
+def test_certificates_that_are_being_renewed_end_nothing(etcd: EmbeddedMember, tmp_path: Path) -> None:
+    """The certificate is there before its key, and somebody joins in between."""
+    authority = Authority(tmp_path)
+    old, new = authority.issue("old"), authority.issue("new")
+    endpoint = f"http://{etcd.endpoint}"
+    access = Access([endpoint], TlsOptions(cert_file=str(new.cert), key_file=str(old.key)))
+    member = pb.Member(ID=1, clientURLs=["http://127.0.0.1:1"])
+
+    async def work() -> None:
+        assert await find_endpoints(access, [member], {1: endpoint}) == {1: endpoint}
+        asking = Sampler(access, endpoint)
+        errors = []
+        for _ in range(2):
+            await asking.ask()
+            errors.append(asking.latest().error)
+            old.key.write_bytes(new.key.read_bytes())
+        assert errors == [f"{new.cert}, {old.key}: tls: private key does not match public key", ""]
+        await asking.close()
+
+    asyncio.run(work())
+
+
+def test_short_intervals_do_not_fill_the_memory() -> None:
+    kept = [Recorder(Access([]), interval_s=interval_s).moments.maxlen for interval_s in (5, 2, 0.1)]
+    assert kept == [720, 1800, 1800]
+
+
+def test_who_runs_without_urls_has_started() -> None:
+    lost = pb.Member(ID=0xA, name="m1")
+    known, unknown = _unlisted(lost, [{"a"}]), _unlisted(lost, [{"b"}])
+    assert (known.down, known.error) == (False, "its client URLs are not listed")
+    assert (unknown.down, unknown.error) == (True, "has never started")
+
+
+def test_who_is_cut_off_does_not_vote() -> None:
+    well = [Reading("", id=number, leader=1, read_s=0.001) for number in (1, 2, 3)]
+    assert Moment(0, tuple(well)).margin == 1
+    assert Moment(0, tuple([replace(each, read_s=None) for each in well])).margin == -1  # they agree on nothing
+    assert Moment(0, (*well[:2], Reading("", id=3))).margin == 0
+    assert Moment(0, (*well[:2], Reading("", id=3, leader=1))).margin == 0  # its disk hangs
+    assert Moment(0, (*well[:2], Reading("", "refused", id=3))).margin == 1
+    assert Moment(0, (*well[:2], Reading("", "refused", down=True, id=3))).margin == 0
+
+
+def test_growth_is_seen_through_compactions() -> None:
+    recorder = Recorder(Access(["a:1"]))
+    assert recorder.growth("a:1") is None
+    for minute in range(60):  # every five minutes most of it is given up; 100 bytes a minute stay
+        reading = Reading("a:1", in_use=10_000 + 100 * minute + 1000 * (minute % 5))
+        recorder.moments.append(Moment(60.0 * minute, (reading,)))
+    assert recorder.growth("a:1") == Growth(4000, 2400)
+
+
+def test_what_was_loaded_at_once_is_no_growth() -> None:
+    recorder = Recorder(Access(["a:1"]))
+    for minute in range(60):
+        recorder.moments.append(Moment(60.0 * minute, (Reading("a:1", in_use=1 + 10_000_000 * (minute > 10)),)))
+        growth = recorder.growth("a:1")
+        assert (growth is None) == (minute < 2)
+        assert growth is None or growth.size == 0
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+def test_an_eventful_minute(kind: str) -> None:
+    with cluster([kind] * 3) as made:
+        first = made.leader()
+        second, third = made.followers()
+
+        async def work() -> None:
+            access = Access([second.endpoint])
+            async with Recorder(access, interval_s=0.5, kept_s=2) as recorder, Client(first.endpoint) as client:
+                moment = await recorder.next()
+                assert [each.name for each in moment.members] == ["m1", "m2", "m3"]
+                assert not any(each.error for each in moment.members)
+                assert (moment.margin, moment.leader and moment.leader.name) == (1, first.name)
+
+                for number in range(200):
+                    await client.put("a", b"%d" % number)
+                written_s = time.time()
+                while moment.at < written_s + 0.5:
+                    moment = await recorder.next(moment)
+                leader = moment.leader
+                assert leader is not None
+                assert leader.requests_s is not None
+                assert leader.revision == 201
+                assert None not in (leader.sync_p99_s, leader.commit_p99_s, leader.read_s, leader.memory, leader.quota)
+                assert max(value or 0 for _, value in recorder.series("requests_s", leader.endpoint)) > 1
+
+                assert third.process is not None
+                third.process.send_signal(signal.SIGSTOP)
+                begun_s = time.monotonic()
+                while not moment.members[int(third.name[1]) - 1].down:  # first for us, then for the others, too
+                    moment = await recorder.next(moment)
+                assert time.monotonic() - begun_s < 12
+                assert moment.margin == 0
+                assert sum(bool(each.error) for each in moment.members) == 1
+                third.process.send_signal(signal.SIGCONT)
+
+                await client.move_leader(next(each.id for each in moment.members if each.name == second.name))
+                while not recorder.elections:
+                    moment = await recorder.next(moment)
+                assert recorder.elections[-1].leader == second.name
+                assert len(recorder.moments) <= 4
+
+                first.kill()
+                while not moment.members[int(first.name[1]) - 1].error:
+                    moment = await recorder.next(moment)
+                assert "refused" in moment.members[int(first.name[1]) - 1].error
+
+        asyncio.run(asyncio.wait_for(work(), 60))
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_one_address_for_several_members(kind: str) -> None:
+    """A load balancer leads elsewhere each time; what members advertise does not."""
+    with cluster([kind] * 3) as made:
+
+        async def work() -> None:
+            backends = itertools.cycle(made.members)
+            async with front(backends) as port, Recorder(Access([f"127.0.0.1:{port}"]), interval_s=0.5) as recording:
+                moment = await recording.next()
+                assert [each.endpoint for each in moment.members] == [each.url for each in made.members]
+
+        asyncio.run(asyncio.wait_for(work(), 60))
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_all_members_advertise_one_address(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As behind one Service of Kubernetes: whoever was met anywhere is not down, nor who was not met."""
+    port = free_port()
+    url = f"http://127.0.0.1:{port}"
+
+    async def no_metrics(*_: object) -> None:
+        raise ValueError
+
+    with cluster([kind] * 3, [f"--advertise-client-urls={url}"]) as made:
+
+        async def work() -> None:
+            # It is always another one that answers than who was looked for, and one is never met.
+            first, second, third = sorted(made.members, key=lambda each: int(made.id_of(each), 16))
+            for scrape in (sampler.scrape, no_metrics):
+                with monkeypatch.context() as patch:
+                    patch.setattr(sampler, "scrape", scrape)
+                    backends = itertools.chain([second, second], itertools.repeat(first))
+                    async with front(backends, port=port), Recorder(Access([url]), interval_s=0.1) as recording:
+                        moment = await settled(recording, 3)
+                assert (moment.margin, [each.down for each in moment.members]) == (1, [False] * 3)
+                assert [each.name for each in moment.members if each.error] == [third.name]
+
+            direct = Access([each.url for each in made.members])
+            async with front(itertools.repeat(first), port=port):
+                async with Recorder(direct, interval_s=0.1) as recording:
+                    moment = await settled(recording, 3)
+                assert [(each.endpoint, each.error) for each in moment.members] == [
+                    (url, "") for url in direct.endpoints
+                ]
+                third.kill()
+                state = await fetch_state(direct)
+                assert [each.endpoint for each in state.members if each.down] == [third.url]
+
+        asyncio.run(asyncio.wait_for(work(), 60))

@@ -1,0 +1,326 @@
+"""`etcdctl du`: bytes and keys by the levels of their names."""
+
+from __future__ import annotations
+
+import asyncio
+import bisect
+import json
+import random
+import re
+import subprocess
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorate import errors
+from quorate.cli.quorate.du import as_text
+from quorate.client import Client, EtcdError
+from quorate.client.errors import DeadlineError
+from quorate.ops.keys import space
+from quorate.ops.keys.space import Usage, measure
+from quorate.proto import rpc_pb2
+from quorate.testing import EmbeddedMember
+from tests.support.oracle import OUR_ETCDCTL, Member, run, running
+
+KEYS = st.dictionaries(st.text("ab/", max_size=8).map(str.encode), st.integers(0, 100), max_size=30)
+
+
+@given(KEYS, st.sampled_from([b"", b"a", b"a/"]))
+def test_each_level_has_what_begins_with_its_name(keys: dict[bytes, int], prefix: bytes) -> None:
+    usage = Usage(prefix)
+    inside = {key: size for key, size in keys.items() if key.startswith(prefix)}
+    for key, size in inside.items():
+        usage.add(key, size)
+    levels = [usage.top, *usage.rows(99)]
+    for level in levels:
+        own = {key: size for key, size in inside.items() if key.startswith(level.name)}
+        assert (level.keys, level.size) == (len(own), sum(len(key) + size for key, size in own.items()))
+        assert level.largest == max(own.values(), default=0)
+
+
+def test_levels_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(space, "LEVELS_MAX", 5)
+    usage = Usage(b"")
+    for number in range(100):
+        usage.add(f"{number}/x".encode(), 1)
+    assert usage.top.keys == 100
+    assert len(usage.top.below) == 4
+
+
+def test_a_stray_key_does_not_hide_what_is_below() -> None:
+    """Kubernetes has its objects below /registry/, and one key that is below nothing."""
+    usage = Usage(b"")
+    for name, size in {b"/registry/pods/a": 900, b"/registry/pods/b": 900, b"/registry/leases/a": 900}.items():
+        usage.add(name, size)
+    usage.add(b"compact_rev_key", 5)
+    assert [each.name for each in usage.rows(1)] == [b"/registry/pods/", b"/registry/leases/"]
+    usage.add(b"/calico/nodes/a", 5)
+    assert [each.name for each in usage.rows(1)] == [b"/registry/pods/", b"/registry/leases/", b"/calico/"]
+
+
+def test_no_depth_is_too_much() -> None:
+    usage = Usage(b"")
+    usage.add(b"/" * 5000, 1)
+    usage.add(b"b", 10_000_000)
+    assert len(list(usage.rows(2**40))) == 1024  # no longer name is told apart
+
+
+def test_a_stray_key_beside_a_deep_tree(etcd: EmbeddedMember) -> None:
+    """Our members tell no more levels than they are asked for."""
+
+    async def work() -> None:
+        async with Client(etcd.endpoint) as client:
+            written = await client.put("stray", "x")
+            await client.compact(written.header.revision, physical=True)  # earlier tests have left history
+            for number in range(9):
+                await client.put(f"/org/prod/eu/shop/{number % 3}/{number}/x", "v" * 100)
+            shops = [b"/org/prod/eu/shop/%d/" % number for number in range(3)]
+            for depth in (1, 2, 2**31 - 2, 2**62):
+                usage = Usage(b"")
+                await measure(client, usage, depth)
+                assert usage.has_history
+                found = [level.name for level in usage.rows(depth)]
+                assert [name for name in found if name.count(b"/") == 6] == shops
+                assert len(found) == (3 if depth == 1 else 12)
+
+    asyncio.run(work())
+
+
+def test_a_name_cannot_forge_lines() -> None:
+    usage = Usage(b"")
+    usage.add(b"/x/\n0 B\x1b[2J/y", 1)
+    assert as_text(usage, list(usage.rows(1))).splitlines()[1].endswith("  /x/.0 B.[2J/")
+
+
+def test_a_member_that_is_not_there_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The patience with one that counts is for those that answer."""
+
+    async def work() -> None:
+        async with Client("127.0.0.1:1", timeout_s=0.1) as client:
+            monkeypatch.setattr(client, "space", None)
+            with pytest.raises(EtcdError, match="connection refused"):
+                await measure(client, Usage(b""), 1)
+
+    asyncio.run(work())
+
+
+def present(usage: Usage) -> dict[bytes, tuple[int, int, int]]:
+    """Return what there is now, which everybody can tell."""
+    return {each.name: (each.keys, each.size, each.largest) for each in [usage.top, *usage.rows(2)]}
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_it_is_what_was_written(kind: str) -> None:
+    """Through random changes, compactions and a restart, whoever adds up."""
+    dice = random.Random(3)
+    names = [f"{first}/{second}/{third}".encode() for first in "ab" for second in "cd" for third in range(30)]
+    written: dict[bytes, int] = {}
+
+    async def change(client: Client) -> None:
+        for _ in range(60):
+            key = dice.choice(names)
+            if dice.random() < 0.3:
+                await client.delete(key)
+                written.pop(key, None)
+            else:
+                written[key] = dice.randrange(2000)
+                await client.put(key, b"x" * written[key])
+        if dice.random() < 0.5:
+            revision = (await client.range("a", count_only=True)).header.revision
+            await client.compact(revision - dice.randrange(20), physical=True)
+
+    async def compare(client: Client) -> None:
+        for prefix in (b"", b"a/", b"a/c", b"b/d/", b"x/"):
+            expected = Usage(prefix)
+            for key, size in written.items():
+                if key.startswith(prefix):
+                    expected.add(key, size)
+            found = Usage(prefix)
+            await measure(client, found, 2)
+            assert present(found) == present(expected)
+            assert found.has_history == (kind == "ours")
+
+    async def work(member: Member) -> None:
+        async with Client(member.endpoint) as client:
+            for turn in range(6):
+                await change(client)
+                await compare(client)
+                if turn == 3:
+                    await asyncio.to_thread(member.kill)
+                    await asyncio.to_thread(member.start)
+                    await compare(client)
+
+    with running(kind) as member:
+        asyncio.run(work(member))
+
+
+class Other:
+    """A member of another make, which notes how many keys its pages have and how many it has counted for them."""
+
+    def __init__(self, sizes: dict[bytes, int], in_use: int = 1 << 30) -> None:
+        self.sizes, self.keys, self.in_use = sizes, sorted(sizes), in_use
+        self.pages: list[int] = []
+        self.counted = 0
+        self.patient = True
+
+    async def status(self) -> rpc_pb2.StatusResponse:
+        return rpc_pb2.StatusResponse(dbSizeInUse=self.in_use)
+
+    async def space(self, *_: object, **__: object) -> None:
+        raise EtcdError(errors.UNIMPLEMENTED, "unknown service quorate.Insight")
+
+    async def range(
+        self, start: bytes, end: bytes, *, limit: int = 0, count_only: bool = False, **_: object
+    ) -> rpc_pb2.RangeResponse:
+        first = bisect.bisect_left(self.keys, start)
+        last = len(self.keys) if end == b"\0" else bisect.bisect_left(self.keys, end)
+        self.counted += last - first
+        answer = rpc_pb2.RangeResponse(count=last - first, more=not count_only and first + limit < last)
+        if not count_only:
+            found = self.keys[first : min(first + limit, last)]
+            if not self.patient and sum(self.sizes[key] for key in found) > 10_000:
+                raise DeadlineError("context deadline exceeded", maybe_applied=False)
+            self.pages.append(len(found))
+            for key in found:
+                answer.kvs.add(key=key, value=bytes(self.sizes[key]))
+        return answer
+
+    def measured(self, prefix: bytes = b"") -> Usage:
+        usage = Usage(prefix)
+        asyncio.run(measure(self, usage, 1))  # type: ignore[arg-type]
+        return usage
+
+
+def test_pages_of_small_databases_are_few() -> None:
+    member = Other({b"%09d" % number: 1000 for number in range(20_000)}, in_use=30_000_000)
+    assert member.measured().top.keys == 20_000
+    assert len(member.pages) < 30
+
+
+def test_no_page_is_large_whatever_comes() -> None:
+    """After many small values there may be many large ones. Each page has a member count what it is asked for."""
+    names = [b"/registry/events/default/%06d" % number for number in range(100_000)]
+    member = Other(dict.fromkeys(names, 10) | {b"/registry/secrets/%03d" % number: 20_000 for number in range(300)})
+    assert member.measured().top.keys == 100_300
+    assert max(member.pages) == 100
+    assert len(member.pages) < 1300
+    assert member.counted < 50 * 100_300
+
+
+def test_no_letter_that_all_names_share_is_counted_by_itself() -> None:
+    names = [b"/registry/events/default/a-deployment-with-a-long-name-%06d" % number for number in range(20_000)]
+    member = Other(dict.fromkeys(names, 10))
+    assert member.measured().top.keys == 20_000
+    assert member.counted < 20 * 20_000
+
+
+def test_a_page_that_does_not_come_in_time_is_asked_for_in_parts() -> None:
+    member = Other({b"%03d" % number: 10 if number < 400 else 9000 for number in range(500)})
+    member.patient = False
+    assert member.measured().top.keys == 500
+
+
+def test_a_member_that_is_still_counting_is_not_read() -> None:
+    class Slow(Other):
+        async def space(self, *_: object, **__: object) -> None:
+            raise DeadlineError("context deadline exceeded", maybe_applied=False)
+
+    member = Slow({b"a": 1})
+    with pytest.raises(DeadlineError):
+        member.measured()
+    assert not member.pages
+
+
+@given(st.dictionaries(st.binary(max_size=4), st.integers(0, 9), max_size=60), st.sampled_from([b"", b"\xff", b"0"]))
+def test_each_key_is_read_once(sizes: dict[bytes, int], prefix: bytes) -> None:
+    sizes.pop(b"", None)
+    inside = {key: size for key, size in sizes.items() if key.startswith(prefix)}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(space, "PAGES", 2)
+        patch.setattr(space, "FIRST", 1)
+        top = Other(sizes).measured(prefix).top
+    assert (top.keys, top.size) == (len(inside), sum(len(key) + size for key, size in inside.items()))
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+def test_pages_are_small_from_the_first_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    pages = []
+
+    async def work(member: Member) -> None:
+        async with Client(member.endpoint) as client:
+            for number in range(150):
+                await client.put(f"/helm/{number:03}", b"x" * 100_000)
+            ask = client.range
+
+            async def watched(*words: Any, **more: Any) -> Any:
+                pages.append(await ask(*words, **more))
+                return pages[-1]
+
+            monkeypatch.setattr(client, "range", watched)
+            usage = Usage(b"")
+            await measure(client, usage, 1)
+            assert usage.top.keys == 150
+
+    with running("real") as member:
+        asyncio.run(work(member))
+    assert max(page.ByteSize() for page in pages) < 2 * space.PAGE_BYTES
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_du_of_kubernetes(kind: str) -> None:
+    with running(kind) as member:
+        for key in ("/registry/pods/shop/a", "/registry/leases/shop/b", "compact_rev_key"):
+            member.etcdctl("put", key, "x" * (1 if key == "compact_rev_key" else 500))
+        told = json.loads(du(member, "-w", "json").stdout)
+        assert {level["prefix"] for level in told["levels"]} == {"/registry/pods/", "/registry/leases/"}
+
+
+def du(member: Member, *words: str) -> subprocess.CompletedProcess[str]:
+    return run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", "du", *words)
+
+
+EMPTY = {
+    "ours": "SIZE  HISTORY  SHARE  KEYS  LARGEST  PREFIX\n 0 B      0 B     0%     0      0 B  (all)\n",
+    "real": "SIZE  SHARE  KEYS  LARGEST  PREFIX\n 0 B     0%     0      0 B  (all)\nREST",
+}
+FULL = {
+    "ours": (
+        "  SIZE  HISTORY  SHARE  KEYS  LARGEST  PREFIX\n"
+        " 28 kB      0 B    74%   240    100 B  /registry/pods/\n"
+        "5.0 kB   5.0 kB    26%     1   5.0 kB  /registry/secrets/\n"
+        " 33 kB   5.0 kB   100%   241   5.0 kB  (all)\n"
+    ),
+    "real": (
+        "  SIZE  SHARE  KEYS  LARGEST  PREFIX\n"
+        " 28 kB    85%   240    100 B  /registry/pods/\n"
+        "5.0 kB    15%     1   5.0 kB  /registry/secrets/\n"
+        " 33 kB   100%   241   5.0 kB  (all)\n"
+        "REST"
+    ),
+}
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_a_cluster_is_read_in_pages(kind: str) -> None:
+    """Of others' history there is only what the whole database takes beside its keys."""
+    rest = r"history, and what the file itself needs: \d+ kB \(in use: \d+ kB\)\n"
+    with running(kind) as member:
+        assert re.sub(rest, "REST", du(member).stdout) == EMPTY[kind]
+        for first in (0, 120):
+            puts = [f"put /registry/pods/{number:03} {'x' * 100}\n" for number in range(first, first + 120)]
+            assert member.etcdctl("txn", stdin=f"\n{''.join(puts)}\n\n").returncode == 0
+        for _ in range(2):
+            member.etcdctl("put", "/registry/secrets/a", "x" * 5000)
+        assert re.sub(rest, "REST", du(member).stdout) == FULL[kind]
+        found = json.loads(du(member, "/registry/p", "-w", "json").stdout)
+        assert (found["prefix"], found["keys"], found["bytes"]) == ("/registry/p", 240, 240 * 118)
+        assert [level["prefix"] for level in found["levels"]] == ["/registry/pods/"]

@@ -1,0 +1,284 @@
+"""`get --at`: which revision was current at a time, as far as anybody knows."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from itertools import pairwise
+from unittest.mock import AsyncMock
+
+import pytest
+
+from quorate.cli.etcdctl.timespec import parse_when
+from quorate.client import Client, EtcdError
+from quorate.errors import INVALID_ARGUMENT
+from quorate.ops.keys.times import TimedRevision, UnknownTimeError, revision_at, times_of
+from quorate.proto import rpc_pb2 as pb
+from quorate.proto.insight_pb2 import TimesOfResponse
+from tests.e2e.ops.test_history import etcdctl
+from tests.support.oracle import running
+
+NOW = datetime(2026, 6, 2, 12, 30, 5).astimezone()
+MINUTE, SECOND = [timedelta(seconds=length, microseconds=-1) for length in (60, 1)]
+
+
+@pytest.mark.parametrize(
+    ("text", "when"),
+    [
+        ("10 minutes ago", NOW - timedelta(minutes=10)),
+        ("1 hour 5 minutes ago", NOW - timedelta(minutes=65)),
+        ("90m", NOW - timedelta(minutes=90)),
+        ("1h30m", NOW - timedelta(minutes=90)),
+        ("2 days ago", NOW - timedelta(days=2)),
+        ("12:05", NOW.replace(minute=5, second=0) + MINUTE),
+        ("12:30", NOW),
+        ("12:30:05", NOW),
+        ("13:05:30", NOW.replace(day=1, hour=13, minute=5, second=30) + SECOND),
+        ("2026-06-01 08:00", NOW.replace(day=1, hour=8, minute=0, second=0) + MINUTE),
+        ("2026-06-01 08:00:00.5", NOW.replace(day=1, hour=8, minute=0, second=0, microsecond=500_000)),
+        ("2026-06-01T08:00:00+02:00", datetime(2026, 6, 1, 6, tzinfo=UTC) + SECOND),
+        ("2026-06-02 12:31", NOW.replace(minute=31, second=0)),
+    ],
+)
+def test_times_as_people_write_them(text: str, when: datetime) -> None:
+    assert parse_when(text, NOW) == when
+
+
+@pytest.fixture
+def berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.usefixtures("berlin")
+def test_times_before_the_clocks_were_changed() -> None:
+    now = datetime(2026, 3, 29, 4, 0).astimezone()
+    before = datetime(2026, 3, 29, 0, 30, tzinfo=UTC) + MINUTE
+    assert [parse_when(text, now) for text in ("01:30", "2026-03-29 01:30")] == [before] * 2
+    assert parse_when("05:00", now) == datetime(2026, 3, 28, 4, 0, tzinfo=UTC) + MINUTE
+
+
+@pytest.mark.parametrize("text", ["", "soon", "10", "ago", "25:00", "10 parsecs ago", "5mm"])
+def test_no_times(text: str) -> None:
+    with pytest.raises(ValueError):
+        parse_when(text, NOW)
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_leases_of_kubernetes_are_clocks(kind: str) -> None:
+    """A lease is renewed every 10 seconds of 2026-06-02, with other writes in between."""
+
+    async def work(endpoint: str) -> None:
+        async with Client(endpoint) as client:
+            with pytest.raises(UnknownTimeError):
+                await revision_at(client, NOW.timestamp())
+            renewals = []
+            for tick in range(40):
+                when = NOW + timedelta(seconds=10 * tick)
+                lease = {
+                    "apiVersion": "coordination.k8s.io/v1",
+                    "kind": "Lease",
+                    "spec": {"renewTime": when.isoformat()},
+                }
+                put = await client.put("/registry/leases/kube-system/kube-scheduler", json.dumps(lease))
+                renewals.append((when.timestamp(), put.header.revision))
+                for _ in range(tick % 4):
+                    await client.put("/registry/pods/a", "x")
+            for (at, _), (_, following) in pairwise(renewals):
+                for later_s in (0, 9.9):
+                    found = await revision_at(client, at + later_s)
+                    assert (found.revision, found.at) == (following - 1, at)
+            if kind == "real":  # ours has noted the true times
+                assert await times_of(client, [renewals[3][1], renewals[3][1] + 2]) == [renewals[3][0]] * 2
+            await client.compact(renewals[20][1])
+            with pytest.raises(UnknownTimeError):
+                await revision_at(client, renewals[10][0])
+            assert (await revision_at(client, renewals[30][0])).revision == renewals[31][1] - 1
+
+    with running(kind) as member:
+        asyncio.run(work(member.endpoint))
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+def test_a_lease_that_is_renewed_no_more_is_no_clock() -> None:
+    async def work(endpoint: str) -> None:
+        async with Client(endpoint) as client:
+
+            async def renew(name: str, time_s: float) -> None:
+                spec = {"renewTime": datetime.fromtimestamp(time_s, UTC).isoformat()}
+                await client.put(f"/registry/leases/{name}", json.dumps({"kind": "Lease", "spec": spec}))
+
+            now_s = float(int(time.time()))
+            written = []
+            for age_s in (5000, 4990, 4980):
+                await renew("kube-system/kube-scheduler", now_s - age_s)
+                written.append((await client.put("a", "")).header.revision)
+            for age_s in (1000, 990):
+                await renew("kube-node-lease/node", now_s - age_s)
+                written.append((await client.put("a", "")).header.revision)
+            assert await times_of(client, written) == [None, None, None, now_s - 1000, None]
+            assert (await revision_at(client, now_s - 995)).revision == written[3]
+            with pytest.raises(UnknownTimeError, match="renewed"):
+                await revision_at(client, now_s - 900)
+            await renew("kube-node-lease/node", now_s)
+            written.append((await client.put("a", "")).header.revision)
+            assert await times_of(client, written[3:]) == [now_s - 1000, None, now_s]
+
+    with running("real") as member:
+        asyncio.run(work(member.endpoint))
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+def test_a_node_whose_clock_is_wrong_is_no_clock() -> None:
+    """Whoever has renewed last; as many others as there are nodes were switched off together."""
+
+    async def work(endpoint: str) -> None:
+        async with Client(endpoint) as client:
+
+            async def renew(name: str, time_s: float) -> None:
+                spec = {"renewTime": datetime.fromtimestamp(time_s, UTC).isoformat()}
+                await client.put(f"/registry/leases/kube-node-lease/{name}", json.dumps({"spec": spec}))
+
+            now_s = float(int(time.time()))
+            for node in range(4):
+                await renew(f"off{node}", now_s - 5000)
+            written = {}
+            for age_s in range(200, -1, -10):
+                for node, ahead_s in enumerate((0, 0, 0, 3600)):
+                    await renew(f"node{node}", now_s - age_s + ahead_s)
+                written[now_s - age_s] = (await client.put("a", "")).header.revision
+            for last in ("node3", "node0"):
+                await renew(last, now_s + 3600 * (last == "node3"))
+                assert await times_of(client, list(written.values())) == list(written)
+                assert (await revision_at(client, now_s - 95)).at == now_s - 100
+                for time_s, revision in written.items():  # what history dates, --at finds
+                    assert (await revision_at(client, time_s)).revision >= revision
+
+    with running("real") as member:
+        asyncio.run(work(member.endpoint))
+
+
+@pytest.mark.process
+def test_our_members_take_notes() -> None:
+    with running("ours") as member:
+        time.sleep(1.5)
+        etcdctl(member, "put", "a", "old")
+        time.sleep(2.5)
+        between_s = time.time()
+        time.sleep(1)
+        etcdctl(member, "put", "a", "new")
+        time.sleep(1.5)
+        found = etcdctl(member, "get", "a", f"--at={datetime.fromtimestamp(between_s).isoformat()}")
+        assert (found.returncode, found.stdout) == (0, "a\nold\n")
+        assert re.fullmatch(r"revision 2, of [-\d]+ [:\d]+ \(as a member has it\)\n", found.stderr)
+        assert etcdctl(member, "get", "a", "--at", "0s").stdout == "a\nnew\n"
+        assert etcdctl(member, "get", "a", "--at", "1 hour ago").returncode == 1
+        assert etcdctl(member, "get", "a", "--at", "soon").returncode == 128
+        assert etcdctl(member, "get", "a", "--at", "1m", "--rev=2").returncode == 128
+        written = [line.split()[1:3] for line in etcdctl(member, "history", "a").stdout.splitlines()[1:]]
+        for (day, clock), value in zip(written, ("new", "old"), strict=True):
+            assert re.fullmatch(r"\d\d:\d\d:\d\d", clock)
+            assert etcdctl(member, "get", "a", f"--at={day} {clock}").stdout == f"a\n{value}\n"
+        assert "--at" not in etcdctl(member, "get", "--help").stdout
+
+
+@pytest.mark.process
+def test_another_cluster_tells_no_times(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is where a member advertises itself, seen from here."""
+
+    async def note(endpoint: str) -> TimedRevision:
+        async with Client(endpoint) as client:
+            while True:
+                revision = (await client.put("a", "")).header.revision
+                await asyncio.sleep(0.1)
+                (time_s,) = await times_of(client, [revision - 1])
+                if time_s is not None:
+                    return TimedRevision(revision - 1, time_s, "")
+
+    async def work(endpoint: str, noted: TimedRevision) -> None:
+        async with Client(endpoint) as client:
+            (own,) = await client.members()
+            assert own.clientURLs == [near.url]
+            for listed in ([own], [own, pb.Member(ID=1, clientURLs=[near.url])]):
+                monkeypatch.setattr(client, "members", AsyncMock(return_value=listed))
+                assert await times_of(client, [noted.revision]) == [None]
+                with pytest.raises(UnknownTimeError):
+                    await revision_at(client, noted.at)
+
+    with running("ours") as near:
+        noted = asyncio.run(asyncio.wait_for(note(near.endpoint), 60))
+        with running("ours", flags=[f"--advertise-client-urls={near.url}"]) as member:
+            asyncio.run(asyncio.wait_for(work(member.endpoint, noted), 60))
+
+
+@pytest.mark.parametrize(("user", "asked"), [("", 2), ("root", 1)])
+def test_who_is_asked_for_times(user: str, asked: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Through a tunnel no credentials leave this machine in clear."""
+    urls = ["https://10.0.0.1:2379", "http://10.0.0.1:2379"]
+    ask = AsyncMock(return_value=TimesOfResponse(unix_nanos=[0]))
+
+    async def work() -> None:
+        async with Client("127.0.0.1:1", user=user) as client:
+            monkeypatch.setattr(client, "members", AsyncMock(return_value=[pb.Member(ID=1, clientURLs=urls)]))
+            monkeypatch.setattr(client, "range", AsyncMock(return_value=pb.RangeResponse()))
+            monkeypatch.setattr(client, "times_of", ask)
+            await times_of(client, [1])
+
+    asyncio.run(work())
+    assert {each.args[1] for each in ask.await_args_list[1:]} == set(urls[:asked])
+
+
+@pytest.mark.process
+def test_times_of_many_revisions_are_asked_for_in_portions(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A member answers one request in one step."""
+
+    async def work(endpoint: str) -> None:
+        async with Client(endpoint) as client:
+            assert len((await client.times_of([1] * 10_000)).unix_nanos) == 10_000
+            with pytest.raises(EtcdError, match="too many revisions in a request") as caught:
+                await client.times_of([1] * 10_001)
+            assert caught.value.code == INVALID_ARGUMENT
+            answers = []
+            ask = client.times_of
+
+            async def noting(revisions: list[int], *where: str, **options: float) -> TimesOfResponse:
+                answers.append(await ask(revisions, *where, **options))
+                return answers[-1]
+
+            monkeypatch.setattr(client, "times_of", noting)
+            assert len(await times_of(client, [1] * 25_000)) == 25_000
+            assert [len(each.unix_nanos) for each in answers] == [10_000, 10_000, 5_000]
+
+    with running("ours") as member:
+        asyncio.run(work(member.endpoint))
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_who_may_not_read_the_clock_reads_the_history(kind: str) -> None:
+    """What our member has noted is gone when it starts again."""
+    with running(kind) as member:
+        for words in (
+            "put /app/a 1", "put /app/a 2", "user add root:r", "user grant-role root root",
+            "user add ada:a", "role add app",
+            "role grant-permission app read /app/ --prefix", "user grant-role ada app", "auth enable",
+        ):  # fmt: skip
+            assert etcdctl(member, *words.split()).returncode == 0, words
+        member.stop()
+        member.start()
+        shown = etcdctl(member, "--user=ada:a", "history", "/app/a")
+        assert [line.split()[:2] for line in shown.stdout.splitlines()[1:]] == [["3", "-"], ["2", "-"]], shown
+        at = etcdctl(member, "--user=ada:a", "get", "/app/a", "--at=1h")
+        assert (at.returncode, "nobody here has noted" in at.stderr) == (1, True), at

@@ -1,0 +1,343 @@
+"""`etcdctl top`: the frame fits any terminal, and the terminal is as before, whatever ends the command."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+import subprocess
+import sys
+import termios
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorate.cli.quorate.top import frame
+from quorate.cli.quorate.top.live import Live
+from quorate.cli.quorate.top.screen import cut, width
+from quorate.client import CompactedError, PermissionDeniedError
+from quorate.errors import PERMISSION_DENIED
+from quorate.ops.keys.writes import Writes, level_of
+from quorate.ops.probe.access import Access
+from quorate.ops.probe.recorder import Moment
+from quorate.ops.probe.sampler import Calls, Reading
+from quorate.proto.kv_pb2 import Event, KeyValue
+from tests.e2e.cluster.harness import NOWHERE, cluster
+from tests.e2e.ops.terminal import Terminal
+from tests.support.oracle import Member, environment
+
+TOP = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
+LEFT = b"\x1b[?25h\x1b[?1049l"  # the cursor is back, and what was on the screen before
+
+
+def reading(number: int, **fields: object) -> Reading:
+    """A member of a cluster that has something to do."""
+    told: dict[str, object] = {
+        "endpoint": f"https://10.0.0.{number}:2379", "id": number, "name": f"etcd-{number}", "version": "3.7.4",
+        "term": 12, "leader": 2, "revision": 123456789, "applied": 1234567, "size": 2_345_678_901, "quota": 8 << 30,
+        "in_use": 1_234_567_890, "requests_s": 12345.6, "request_p50_s": 0.0012, "request_p99_s": 0.0234,
+        "sync_p99_s": 0.0034, "commit_p99_s": 0.0123, "watchers": 12345, "memory": 1_234_567_890, "cores": 1.5,
+        "read_s": 0.0123, "calls": (Calls("Range", 9000.0, 9000.0),),
+    }  # fmt: skip
+    return Reading(**{**told, **fields})  # type: ignore[arg-type]
+
+
+def texts(lines: list[frame.Line]) -> list[str]:
+    return ["".join([text for text, _ in line]) for line in lines]
+
+
+def test_all_that_matters_fits_into_eighty_columns() -> None:
+    moment = Moment(1e9, (reading(1), reading(2), reading(3)))
+    lines = texts(frame.members(moment, 80))
+    assert " ".join(lines[0].split()) == "MEMBER ROLE LAG REQ/S FSYNC COMMIT SIZE USED QUOTA MEM WATCH"
+    assert " ".join(lines[2].split()) == "etcd-2 leader 0 12k 3.4ms 12ms 2.3G 1.2G 27% 1.2G 12k"
+    assert max(width(line) for line in lines) <= 80
+    assert "ENDPOINT" in texts(frame.members(moment, 160))[0]
+
+
+def test_a_proxy_is_no_learner() -> None:
+    (state, _) = texts(frame.head(Moment(1e9, (reading(2, proxy=True, name=""),)), None))
+    assert state == "1 member  leader 2  term 12  a proxy answers, which does not tell the members"
+
+
+NAMES = st.text(max_size=40)
+READINGS = st.builds(
+    reading,
+    st.integers(1, 9),
+    name=NAMES,
+    error=st.sampled_from(["", "", "connection refused"]),
+    learner=st.booleans(),
+    quota=st.none() | st.integers(1, 1 << 40),
+    requests_s=st.none() | st.floats(0, 1e9),
+    sync_p99_s=st.none() | st.floats(0, 1e4),
+    alarms=st.lists(NAMES, max_size=2).map(tuple),
+)
+
+
+@given(st.lists(READINGS, max_size=7), st.integers(1, 200), st.integers(1, 60))
+def test_no_line_is_too_long(members: list[Reading], columns: int, rows: int) -> None:
+    moments = [Moment(1e9 + number, tuple(members)) for number in range(3)]
+    assert len(frame.charts(moments, columns, rows)) <= rows
+    assert len(frame.head(moments[1], moments[0])) in (2, 3)
+    if columns >= 40:
+        for line in [*texts(frame.charts(moments, columns, rows)), *texts(frame.members(moments[0], columns))]:
+            assert "connection refused" in line or width(line) <= columns
+
+
+def test_graphs_look_no_further_back_than_they_show() -> None:
+    """A frame takes as long after an hour as at the beginning."""
+    unread = [Moment(0, ())] * 1000
+    shown = [Moment(float(number), (Reading("", size=7),)) for number in range(60 - frame.LABEL_CELLS)]
+    seen = []
+    graphs = frame.graphs
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(frame, "graphs", lambda moments: seen.append(len(moments)) or graphs(moments))
+        frame.charts([*unread, *shown], 60, 20)
+    assert seen == [len(shown)]
+
+
+@pytest.mark.parametrize(
+    ("number", "shown"),
+    [(None, "-"), (0, "0"), (0.04, "0.0"), (1, "1"), (1.25, "1.2"), (12.5, "12"), (999.6, "1.0k"), (83e6, "83M")],
+)
+def test_numbers_are_short(number: float | None, shown: str) -> None:
+    assert frame.short_count(number) == shown
+
+
+def test_wide_letters_count_twice() -> None:
+    assert (width("日本"), cut("日本語", 5), cut("plain", 3), cut("plain", 0)) == (4, "日本…", "pl…", "")
+
+
+def test_writes_are_added_up_by_name() -> None:
+    names = {b"/registry/pods/a/b": b"/registry/pods/", b"a/b/c": b"a/b/", b"a/b": b"a/", b"/a": b"/a", b"": b""}
+    assert {key: level_of(key) for key in names} == names
+    writes = Writes()
+    for key in (b"a/1", b"a/2", b"b/1"):
+        writes.add(Event(kv=KeyValue(key=key, value=b"12")))
+    writes.add(Event(type=Event.DELETE, kv=KeyValue(key=b"b/1")))
+    writes.add(Event(type=Event.DELETE, kv=KeyValue(key=b"b/1")))
+    assert [(each.name, each.puts, each.deletes, each.size) for each in writes.busiest(9)] == [
+        (b"b/", 1, 2, 11),
+        (b"a/", 2, 0, 10),
+    ]
+
+
+def test_writes_a_second_are_those_of_the_seconds_that_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_s = 100.0
+    monkeypatch.setattr("quorate.ops.keys.writes.time", SimpleNamespace(monotonic=lambda: now_s))
+    writes = Writes()
+    for number in range(1, 300):
+        now_s = 100 + number / 10
+        writes.add(Event(kv=KeyValue(key=b"a/1")))
+        if number >= 20:
+            assert writes.busiest(1)[0].puts == pytest.approx(10, rel=0.06)
+
+
+def test_prefixes_wait_for_a_certificate_that_is_being_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
+    screen: Any = SimpleNamespace()
+    live = Live(Access([NOWHERE]), screen, interval_s=0.001)
+    outcomes: list[Exception] = [OSError("key values mismatch"), PermissionDeniedError(PERMISSION_DENIED, "no")]
+
+    def client(_: Access) -> Any:
+        told.append(live._trouble)
+        raise outcomes.pop(0)
+
+    told: list[str] = []
+    monkeypatch.setattr(Access, "client", client)
+    asyncio.run(live._follow_writes())
+    assert told == ["", "key values mismatch"]
+
+
+def test_writes_are_counted_on_behind_a_compaction() -> None:
+    """The watched member was away meanwhile."""
+    writes = Writes()
+    outcomes: list[Any] = [
+        CompactedError(5),
+        SimpleNamespace(events=[Event(kv=KeyValue(key=b"a/1"))]),
+        ZeroDivisionError(),
+    ]
+
+    async def watch(*_: Any, **__: Any) -> AsyncIterator[Any]:
+        while outcomes:
+            outcome = outcomes.pop(0)
+            if isinstance(outcome, Exception):
+                raise outcome
+            yield outcome
+
+    client: Any = SimpleNamespace(watch=watch)
+    with pytest.raises(ZeroDivisionError):
+        asyncio.run(writes.follow(client))
+    assert [each.name for each in writes.busiest(9)] == [b"a/"]
+
+
+def top(member: Member, *words: str, **env: str) -> Terminal:
+    return Terminal([*TOP, f"--endpoints={member.endpoint}", "top", *words], environment(env))
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+def test_a_cluster_live(kind: str) -> None:
+    with cluster([kind] * 3) as made:
+        leader = made.leader()
+        with top(leader, "--interval=500ms") as terminal:
+            terminal.until(lambda: f"leader {leader.name}" in terminal.text)
+            assert terminal.lines[0].startswith("3 members")
+            rows = [["MEMBER"], ["m1"], ["m2"], ["m3"]]
+            terminal.until(lambda: [line.split()[:1] for line in terminal.lines[3:7]] == rows)
+            terminal.until(lambda: terminal.lines[23].startswith("g graphs"))
+            terminal.until(lambda: "requests/s" in terminal.lines[8])
+
+            terminal.type("p")
+            terminal.until(lambda: "nothing was written" in terminal.text)
+            made.puts(leader, ["/registry/pods/a/b", "x\x1b[2Jy"])
+            terminal.until(lambda: "/registry/pods/" in terminal.text and "x.[2Jy" in terminal.text)
+            terminal.type("c")
+            terminal.until(lambda: "METHOD" in terminal.text)
+            terminal.type("s")
+            terminal.until(lambda: ("TOOK" if kind == "ours" else "names slow requests in its log") in terminal.text)
+
+            terminal.resize(160, 50)
+            terminal.until(lambda: "ENDPOINT" in terminal.text and terminal.lines[49].startswith("g graphs"))
+            terminal.resize(40, 8)
+            terminal.until(lambda: terminal.lines[7].startswith("g graphs"))
+            terminal.resize(80, 24)
+
+            made.followers()[0].kill()
+            terminal.until(lambda: "one more failure stops all writes" in terminal.text)
+            terminal.until(lambda: "  down  " in terminal.text)
+            assert b"\x1b[31m" in terminal.raw
+
+            terminal.type("q")
+            assert terminal.end() == 0
+            assert terminal.raw.endswith(LEFT)
+            assert termios.tcgetattr(terminal._theirs) == terminal.modes
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+def test_a_member_that_others_reach_is_not_down(kind: str) -> None:
+    """As through `kubectl port-forward` to one of them."""
+    with cluster([kind] * 3, [NOWHERE]) as made:
+        first, _, third = made.members
+        command = [*TOP, f"--endpoints={first.endpoint}", "top", "--interval=200ms"]
+
+        def told(down: list[bool], may_fail: int) -> dict[str, object]:
+            """Return what is told once these members are down, the others have a leader, and so many may fail."""
+            with subprocess.Popen(
+                [*command, "-w", "json"], stdout=subprocess.PIPE, text=True, env=environment()
+            ) as top:
+                assert top.stdout is not None
+                moment = next(
+                    each
+                    for each in map(json.loads, top.stdout)
+                    if ([m["down"] for m in each["members"]], each["may_fail"]) == (down, may_fail)
+                )
+                top.terminate()
+            assert [bool(each["error"]) for each in moment["members"]] == [False, True, True]
+            return moment
+
+        moment = told([False, False, False], 1)
+        assert moment["leader"] == made.leader().name
+        with top(first) as terminal:
+            terminal.until(lambda: terminal.text.count("  not reachable from here  ") == 2)
+        third.kill()
+        told([False, False, True], 0)
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "3.7"])
+def test_a_learner_alone(kind: str) -> None:
+    """It knows who leads by number, and nobody else."""
+    with cluster([kind]) as made, top(made.join(kind, "--learner")) as terminal:
+        terminal.until(lambda: "only learners answer" in terminal.text)
+        assert f"leader {made.id_of(made.members[0])}" in terminal.text
+
+
+@pytest.mark.process
+def test_the_terminal_is_as_before() -> None:
+    with cluster(["ours"]) as made:
+        member = made.members[0]
+        for stop in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
+            with top(member, NO_COLOR="1") as terminal:
+                terminal.until(lambda: "leader m1" in terminal.text)
+                if stop == signal.SIGINT:
+                    terminal.type("\x03")
+                else:
+                    terminal.process.send_signal(stop)
+                assert terminal.end() == -stop
+                assert terminal.raw.endswith(LEFT)
+                assert b"\x1b[3" not in terminal.raw
+                assert termios.tcgetattr(terminal._theirs) == terminal.modes
+
+        with top(member) as terminal:
+            terminal.until(lambda: "leader m1" in terminal.text)
+            terminal.type("\x1a")  # Ctrl-Z, and `fg`
+            os.waitid(os.P_PID, terminal.process.pid, os.WSTOPPED)
+            terminal.until(lambda: terminal.raw.endswith(LEFT))
+            terminal.process.send_signal(signal.SIGCONT)
+            terminal.until(lambda: terminal.raw.count(b"\x1b[?1049h") == 2)
+            terminal.type("q")
+            assert terminal.end() == 0
+
+        crash = (
+            "import quorate.cli.quorate.top.frame as f; f.members = None;import quorate.cli.etcdctl.main as m; m.main()"
+        )
+        with Terminal(
+            [sys.executable, "-c", crash, f"--endpoints={member.endpoint}", "top"], environment()
+        ) as terminal:
+            assert terminal.end() != 0
+            left, _, said = terminal.raw.partition(LEFT)
+            assert b"\x1b[?1049h" in left
+            assert b"TypeError" in said
+            assert termios.tcgetattr(terminal._theirs) == terminal.modes
+
+        command = [*TOP, f"--endpoints={member.endpoint}", "top", "--interval=200ms"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as piped:
+            assert piped.stdout is not None
+            told = [json.loads(piped.stdout.readline()) for _ in range(3)]
+            piped.terminate()
+        assert [each["leader"] for each in told] == ["m1"] * 3
+        assert told[2]["members"][0]["requests_s"] == 0
+
+
+@pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+def test_a_signal_at_once_gives_the_terminal_back(stop: signal.Signals) -> None:
+    """While `top` still loads what asks the cluster, and at a password's prompt."""
+    command = [*TOP, "--endpoints=127.0.0.1:1"]
+    with Terminal([*command, "top"], environment()) as terminal:
+        terminal.until(lambda: b"asking the cluster" in terminal.raw)
+        terminal.process.send_signal(stop)
+        assert terminal.end() == -stop
+        assert terminal.raw.endswith(LEFT)
+        assert termios.tcgetattr(terminal._theirs) == terminal.modes
+    with Terminal([*command, "--user=root", "get", "x"], environment()) as terminal:
+        terminal.until(lambda: "Password:" in terminal.text and termios.tcgetattr(terminal._theirs) != terminal.modes)
+        terminal.process.send_signal(stop)
+        assert terminal.end() == -stop
+        assert termios.tcgetattr(terminal._theirs) == terminal.modes
+
+
+@pytest.mark.process
+def test_a_key_before_the_first_answer() -> None:
+    with cluster(["ours"]) as made, top(made.members[0]) as terminal:
+        terminal.until(lambda: b"asking the cluster" in terminal.raw)
+        terminal.type("s")
+        terminal.until(lambda: "TOOK" in terminal.text)
+        terminal.type("q")
+        assert terminal.end() == 0
+
+
+def test_nobody_answers() -> None:
+    with Terminal([*TOP, "--endpoints=127.0.0.1:1", "top"], environment()) as terminal:
+        terminal.until(lambda: "nobody answers" in terminal.text)
+        assert "connection refused" in terminal.text
+        terminal.type("q")
+        assert terminal.end() == 0

@@ -1,0 +1,145 @@
+"""What users install: the sdist of a clean tree, and the wheel that pip makes of it, each in an empty environment."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from quorate.version import VERSION
+from tests.support.oracle import ROOT, free_port
+
+pytestmark = pytest.mark.process
+
+COMMANDS = {"benchmark", "etcd", "etcdctl", "etcdutl", "quorate-benchmark", "quorate-certs"}
+LIGHT = """
+import sys
+from quorate.client import BlockingClient
+print([name for name in sys.modules if name.split(".")[:2] in (["quorate", "server"], ["quorate", "runtime"])])
+"""
+PROGRAM = """
+from quorate.client import BlockingClient
+with BlockingClient("127.0.0.1:2379") as client:
+    client.members()[0].nonsense
+    name: int = client.members()[0].clientURLs[0]
+"""
+
+
+def run(*command: str | Path, **env: str) -> str:
+    """Run it far from the source tree, and return what it prints."""
+    clean = {key: value for key, value in os.environ.items() if not key.startswith(("PYTHON", "QUORATE_", "ETCD"))}
+    done = subprocess.run(command, capture_output=True, text=True, check=False, env=clean | env, cwd="/")
+    assert done.returncode == 0, (command, done.stdout[-2000:], done.stderr[-4000:])
+    return done.stdout
+
+
+@pytest.fixture(scope="module")
+def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The sdist, made of what git holds and nothing else."""
+    tree = tmp_path_factory.mktemp("tree")
+    listed = subprocess.run(
+        ["git", "ls-files", "-co", "--exclude-standard"], cwd=ROOT, capture_output=True, text=True, check=True
+    )
+    for name in listed.stdout.splitlines():
+        if (ROOT / name).is_file():
+            (tree / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, tree / name)
+    build = "from setuptools import build_meta; build_meta.build_sdist('dist')"
+    subprocess.run([sys.executable, "-c", build], cwd=tree, check=True, capture_output=True)
+    (made,) = (tree / "dist").iterdir()
+    assert made.name == f"quorate-{VERSION}.tar.gz"
+    return made
+
+
+@pytest.fixture(scope="module")
+def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The wheel, compiled in an environment that pip makes for it."""
+    env = tmp_path_factory.mktemp("builder")
+    folder = tmp_path_factory.mktemp("dist")
+    run(sys.executable, "-m", "venv", env)
+    run(env / "bin" / "pip", "wheel", "--no-deps", "--wheel-dir", folder, sdist, QUORATE_OPT="0")
+    (made,) = folder.iterdir()
+    return made
+
+
+def serves(env: Path, folder: Path) -> bool:
+    """Whether the environment's `etcd` takes a put and gives it back."""
+    port, peer = free_port(), free_port()
+    client = f"http://127.0.0.1:{port}"
+    flags = [f"--data-dir={folder}/data", f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
+    flags += [f"--listen-peer-urls=http://127.0.0.1:{peer}", f"--initial-advertise-peer-urls=http://127.0.0.1:{peer}"]
+    flags += [f"--initial-cluster=default=http://127.0.0.1:{peer}"]
+    etcdctl = [env / "bin" / "etcdctl", f"--endpoints=127.0.0.1:{port}", "--dial-timeout=30s", "--command-timeout=30s"]
+    server = subprocess.Popen([env / "bin" / "etcd", *flags], stderr=subprocess.PIPE, text=True, cwd=folder)
+    assert server.stderr is not None
+    try:
+        assert any("ready to serve client requests" in line for line in server.stderr)
+        return run(*etcdctl, "put", "k", "v") == "OK\n" and run(*etcdctl, "get", "k") == "k\nv\n"
+    finally:
+        server.terminate()
+        server.communicate(timeout=30)
+
+
+@pytest.fixture(scope="module")
+def env(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An environment that had nothing in it before the wheel."""
+    env = tmp_path_factory.mktemp("env")
+    run(sys.executable, "-m", "venv", env)
+    run(env / "bin" / "pip", "install", wheel)
+    return env
+
+
+def test_the_wheel(env: Path, tmp_path: Path) -> None:
+    assert serves(env, tmp_path)
+
+
+def test_the_client_loads_nothing_of_the_server(env: Path) -> None:
+    assert run(env / "bin" / "python", "-c", LIGHT) == "[]\n"
+
+
+def test_a_type_checker_sees_the_fields_of_messages(env: Path, tmp_path: Path) -> None:
+    (tmp_path / "program.py").write_text(PROGRAM)
+    command = [sys.executable, "-m", "mypy", "--strict", "--python-executable", env / "bin" / "python", "program.py"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert re.findall(r"program.py:(\d+): error: .*\[(.*)\]", done.stdout) == [
+        ("4", "attr-defined"),
+        ("5", "assignment"),
+    ]
+
+
+def test_what_the_wheel_puts_where(wheel: Path) -> None:
+    with zipfile.ZipFile(wheel) as archive:
+        names = archive.namelist()
+        scripts = archive.read(f"quorate-{VERSION}.dist-info/entry_points.txt").decode()
+    others = {name for name in names if not name.startswith(("quorate/", f"quorate-{VERSION}.dist-info/"))}
+    assert others == {f"quorate-{VERSION}.data/scripts/etcdctl", "quorate_pytest.py"}
+    assert any(re.fullmatch(r"quorate/server/raft_loop\.[^/]*\.(so|pyd)", name) for name in names), "it is not compiled"
+    assert "quorate/py.typed" in names
+    assert "quorate/proto/rpc_pb2.pyi" in names
+    assert {"quorate/console/static/index.html", "quorate/console/static/main.js"} <= set(names)
+    assert re.findall(r"^\[(.*)\]$", scripts, re.MULTILINE) == ["console_scripts", "pytest11"]
+    commands, _, plugins = scripts.partition("[pytest11]")
+    assert {*re.findall(r"^(\S+) =", commands, re.MULTILINE), "etcdctl"} == COMMANDS
+    assert plugins.strip() == "quorate_pytest = quorate_pytest"
+
+
+def test_the_sdist_without_a_compiler(sdist: Path, tmp_path: Path) -> None:
+    run(sys.executable, "-m", "venv", tmp_path / "env")
+    run(tmp_path / "env" / "bin" / "pip", "install", sdist, QUORATE_PURE="1")
+    assert serves(tmp_path / "env", tmp_path)
+
+
+def test_the_sdist_holds_no_more_than_it_needs(sdist: Path) -> None:
+    with tarfile.open(sdist) as archive:
+        top = {name.split("/")[1] for name in archive.getnames() if "/" in name}
+    assert top <= {
+        "CHANGELOG.md", "LICENSE", "MANIFEST.in", "PKG-INFO", "README.md", "packaging", "pyproject.toml", "setup.cfg",
+        "setup.py", "src", "tools",
+    }  # fmt: skip

@@ -1,0 +1,80 @@
+"""Runs `etcd gateway` and `etcd grpc-proxy` of either kind."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import tempfile
+from pathlib import Path
+
+from tests.support.oracle import environment, free_port, our_command, our_path, real_binary, run
+from tests.support.waiting import until
+
+
+def command_of(kind: str) -> list[str]:
+    """Return the words that start a server of this kind."""
+    return [real_binary("etcd")] if kind == "real" else our_command()
+
+
+def once(kind: str, *words: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
+    """Run a command that ends by itself."""
+    return run(*command_of(kind), *words, timeout=timeout)
+
+
+def etcdctl(endpoint: str, *words: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
+    """Run the real etcdctl against an endpoint."""
+    return run(real_binary("etcdctl"), f"--endpoints={endpoint}", *words, timeout=timeout)
+
+
+def without_log(text: str) -> str:
+    return "\n".join(line for line in text.splitlines() if not line.startswith("{"))
+
+
+class Proxy:
+    """A running proxy, of the kind and with the sub-command that the words say."""
+
+    def __init__(self, kind: str, *words: str, port: int = 0, **env: str) -> None:
+        self.kind = kind
+        self.port = port or free_port()
+        self.folder = tempfile.mkdtemp(prefix="quorate-proxy-")
+        self.log_path = f"{self.folder}/log"
+        words = (words[0], "start", f"--listen-addr=127.0.0.1:{self.port}", *words[1:])
+        with open(self.log_path, "wb") as log:
+            full = environment({"PYTHONPATH": our_path(), **env})
+            self.process = subprocess.Popen(
+                [*command_of(kind), *words], stdout=log, stderr=log, env=full, cwd=self.folder
+            )
+
+    @property
+    def endpoint(self) -> str:
+        return f"127.0.0.1:{self.port}"
+
+    def log(self) -> str:
+        return Path(self.log_path).read_text(errors="replace")
+
+    def wait_listening(self, timeout: float = 30) -> Proxy:
+        def answers() -> bool:
+            assert self.process.poll() is None, self.log()
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", self.port)) == 0
+
+        until(answers, timeout, self.log)
+        return self
+
+    def wait_log(self, text: str, timeout: float = 30) -> None:
+        until(lambda: text in self.log(), timeout, lambda: f"no {text!r} in {self.log()}")
+
+    def __enter__(self) -> Proxy:
+        return self.wait_listening()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        if self.process.poll() is None:
+            self.process.terminate()
+        try:
+            self.process.wait(10)
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            self.process.wait()

@@ -1,0 +1,323 @@
+"""What becomes of calls and watches when the member that the proxy is connected to hangs."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Coroutine, Iterator
+from types import SimpleNamespace
+from typing import Any, cast
+
+import grpc
+import pytest
+
+from quorate.errors import TOO_MANY_REQUESTS, RpcError
+from quorate.interfaces import NullLog
+from quorate.proto.kv_pb2 import Event, KeyValue
+from quorate.proto.rpc_pb2 import (
+    Member,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    ResponseHeader,
+    TxnRequest,
+    WatchCreateRequest,
+    WatchProgressRequest,
+    WatchRequest,
+    WatchResponse,
+)
+from quorate.proxy import server
+from quorate.proxy import upstream as upstream_module
+from quorate.proxy.broadcast import WATCH, WatchHub
+from quorate.proxy.cache import name_of
+from quorate.proxy.kv import PUT, RANGE, RANGE_STREAM, TXN, KvProxy
+from quorate.proxy.namespace import Namespace
+from quorate.proxy.server import channel_of
+from quorate.proxy.settings import ProxySettings
+from quorate.proxy.upstream import Upstream
+from quorate.proxy.watch import WAITING_BYTES, WatchStream
+from quorate.runtime.log.zap import ZapLog
+from quorate.wire.rpc import ServerCall
+from tests.e2e.proxy.played import Call, Mute, learner, member
+
+LOCK = b"/v3lockpb.Lock/Lock"
+HOUR_NS = 3600 * 10**9
+CREATE = WatchRequest(create_request=WatchCreateRequest(key=b"k" * 100_000)).SerializeToString()
+CREATED = WatchResponse(header=ResponseHeader(revision=1), created=True).SerializeToString()
+
+
+def say(*answers: bytes) -> Callable[[Iterator[bytes], grpc.ServicerContext], Iterator[bytes]]:
+    """Return a method that answers its first message so, and then waits for the others."""
+
+    def method(requests: Iterator[bytes], _: grpc.ServicerContext) -> Iterator[bytes]:
+        next(requests)
+        yield from answers
+        for _request in requests:
+            continue
+
+    return method
+
+
+def through(work: Callable[[Upstream], Coroutine[Any, Any, None]], endpoint: str) -> None:
+    """Do something with the way to a cluster, as a proxy without settings makes it."""
+
+    async def run() -> None:
+        channel = channel_of(ProxySettings([endpoint]))
+        try:
+            async with asyncio.timeout(30):
+                await work(Upstream(channel, 0, NullLog()))
+        finally:
+            await channel.close()
+
+    asyncio.run(run())
+
+
+def test_a_member_is_left_when_a_call_is_given_up_that_it_did_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upstream_module, "SILENT_S", 0)
+    mute = Mute()
+
+    async def work(upstream: Upstream) -> None:
+        call = asyncio.create_task(upstream.unary(PUT, [], b"", False))
+        assert await asyncio.to_thread(mute.asked.wait, 20)
+        upstream.channel.set_endpoints([good])
+        call.cancel()
+        await asyncio.wait({call})
+        assert await upstream.unary(PUT, [], b"", False) == b"done"
+
+    with member({PUT: mute}) as silent, member({PUT: say(b"done")}) as good:
+        through(work, silent)
+
+
+def test_a_transaction_that_is_given_up_may_have_changed_what_is_kept() -> None:
+    mute = Mute()
+
+    async def work(upstream: Upstream) -> None:
+        kv = KvProxy(upstream, Namespace(b""), False)
+        read = RangeRequest(key=b"k", serializable=True)
+        name = name_of(b"", read)
+        kv.cache.add(name, read, b"old")
+        assert kv.cache.get(name) == b"old"
+        change = TxnRequest(success=[RequestOp(request_put=PutRequest(key=b"k"))])
+        call = asyncio.create_task(kv._txn(cast(ServerCall, Call()), change.SerializeToString()))
+        assert await asyncio.to_thread(mute.asked.wait, 20)
+        call.cancel()
+        await asyncio.wait({call})
+        assert kv.cache.get(name) is None
+
+    with member({TXN: mute}) as endpoint:
+        through(work, endpoint)
+
+
+def test_a_member_that_answers_others_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upstream_module, "SILENT_S", 0)
+    mute = Mute()
+
+    async def work(upstream: Upstream) -> None:
+        call = asyncio.create_task(upstream.unary(PUT, [], b"", False))
+        assert await asyncio.to_thread(mute.asked.wait, 20)
+        used = upstream.channel.present()
+        assert await upstream.unary(RANGE, [], b"", False) == b"found"
+        call.cancel()
+        await asyncio.wait({call})
+        assert upstream.channel.present() is used is not None
+
+    with member({PUT: mute, RANGE: say(b"found")}) as endpoint:
+        through(work, endpoint)
+
+
+def test_a_member_is_left_that_answers_only_what_it_can_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upstream_module, "SILENT_S", 0)
+    mute = Mute()
+
+    async def work(upstream: Upstream) -> None:
+        call = asyncio.create_task(upstream.unary(PUT, [], b"", False))
+        assert await asyncio.to_thread(mute.asked.wait, 20)
+        assert await upstream.unary(RANGE, [], b"", True, True) == b"found"
+        call.cancel()
+        await asyncio.wait({call})
+        assert upstream.channel.present() is None
+
+    with member({PUT: mute, RANGE: say(b"found")}) as endpoint:
+        through(work, endpoint)
+
+
+def test_a_learner_is_left_for_a_member_that_votes() -> None:
+    methods = (PUT, RANGE_STREAM, WATCH)
+
+    async def work(upstream: Upstream) -> None:
+        async def stray() -> None:
+            upstream.channel.set_endpoints([voter, other])
+            while (link := await upstream.link()).target.name != other:
+                upstream.leave(link)
+
+        async def received(raw: bytes) -> None:
+            news.set_result(raw)
+
+        await stray()
+        upstream.channel.set_endpoints([voter])
+        assert await upstream.unary(PUT, [], b"", False) == b"done"
+        await stray()
+        call = Call()
+        upstream.forward_stream(RANGE_STREAM)(cast(ServerCall, call))
+        call.on_message(b"k")
+        assert await call.next() == b"done"
+        await stray()
+        news: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        keeping = upstream.keep_stream(WATCH, [], lambda _: False, lambda stream: stream.send(b""), received)
+        task = asyncio.create_task(keeping)
+        await asyncio.wait({task, news}, return_when=asyncio.FIRST_COMPLETED)
+        assert not task.done()
+        assert news.result() == b"done"
+        task.cancel()
+        await asyncio.wait({task})
+        call.leave()
+
+    with member(dict.fromkeys(methods, learner)) as other, member(dict.fromkeys(methods, say(b"done"))) as voter:
+        through(work, other)
+
+
+def test_the_endpoints_follow_the_members_that_vote() -> None:
+    async def members() -> list[Member]:
+        return [Member(clientURLs=["http://other:1"], isLearner=True), Member(clientURLs=["http://voter:1"])]
+
+    async def run() -> None:
+        found: asyncio.Queue[list[str]] = asyncio.Queue()
+        cluster: Any = SimpleNamespace(members=members)
+        channel: Any = SimpleNamespace(set_endpoints=found.put_nowait)
+        task = asyncio.create_task(server._sync(cluster, channel, 0, ZapLog()))
+        assert await asyncio.wait_for(found.get(), 20) == ["http://voter:1"]
+        task.cancel()
+
+    asyncio.run(run())
+
+
+def test_a_shared_watch_goes_on_elsewhere_when_its_member_hangs() -> None:
+    event = Event(kv=KeyValue(key=b"k", mod_revision=2))
+    news = WatchResponse(header=ResponseHeader(revision=2), events=[event]).SerializeToString()
+
+    async def work(upstream: Upstream) -> None:
+        call = Call()
+        WatchStream(WatchHub(upstream, Namespace(b"")), cast(ServerCall, call))
+        call.on_message(CREATE)
+        assert WatchResponse.FromString(await call.next()).created
+        upstream.channel.set_endpoints([good])
+        link = upstream.channel.present()
+        assert link is not None
+        for hours in (1, 2, 3):  # in which nothing comes, not even an answer to a ping
+            link.http.tick(time.monotonic_ns() + hours * HOUR_NS)
+        assert list(WatchResponse.FromString(await call.next()).events) == [event]
+        call.leave()
+
+    answers = {RANGE: say(b"")}
+    with member({WATCH: Mute(CREATED), **answers}) as silent, member({WATCH: say(CREATED, news), **answers}) as good:
+        through(work, silent)
+
+
+def test_a_client_that_reads_slowly_is_sent_the_whole_past() -> None:
+    class Slow(Call):
+        """Whatever it is sent is a lot for it."""
+
+        def send(self, raw: bytes) -> None:
+            super().send(raw)
+            self.unread = 1 << 30
+
+        async def next(self) -> Any:
+            answer = await super().next()
+            self.unread = 0
+            self.on_drain()
+            return answer
+
+    async def work(upstream: Upstream) -> None:
+        call = Slow()
+        WatchStream(WatchHub(upstream, Namespace(b"")), cast(ServerCall, call))
+        call.on_message(CREATE)
+        assert WatchResponse.FromString(await call.next()).created
+        for revision in (2, 3, 4):
+            assert [each.kv.mod_revision for each in WatchResponse.FromString(await call.next()).events] == [revision]
+        call.leave()
+
+    events = [Event(kv=KeyValue(key=b"k", mod_revision=revision)) for revision in (2, 3, 4)]
+    past = [WatchResponse(header=ResponseHeader(revision=4), events=[each]).SerializeToString() for each in events]
+    with member({RANGE: say(b""), WATCH: say(CREATED, *past)}) as endpoint:
+        through(work, endpoint)
+
+
+def test_who_waits_for_a_lock_takes_nothing_from_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upstream_module, "WAITING_BYTES", 10)
+    mute = Mute()
+
+    async def work(upstream: Upstream) -> None:
+        nobody: Any = None
+        proxy, namespace = server.GrpcProxy(ProxySettings([]), ZapLog(), nobody), Namespace(b"")
+        proxy._register(upstream, namespace, KvProxy(upstream, namespace, False), WatchHub(upstream, namespace), nobody)
+        handler = proxy.router.methods[LOCK].stream
+        assert handler is not None
+        call = Call()
+        handler(cast(ServerCall, call))
+        call.on_message(b"12345678")
+        assert await asyncio.to_thread(mute.asked.wait, 20)
+        link = upstream.channel.present()
+        assert link is not None
+        assert link.lasting == 1
+        assert await upstream.unary(RANGE, [], b"12345678", True) == b"found"
+        call.leave()
+
+    with member({LOCK: mute, RANGE: say(b"found")}) as endpoint:
+        through(work, endpoint)
+
+
+def test_a_member_that_does_not_tell_how_far_it_is_holds_up_no_further_watches() -> None:
+    other = WatchRequest(create_request=WatchCreateRequest(key=b"other")).SerializeToString()
+
+    async def work(upstream: Upstream) -> None:
+        call = Call()
+        WatchStream(WatchHub(upstream, Namespace(b"")), cast(ServerCall, call))
+        call.on_message(CREATE)
+        assert WatchResponse.FromString(await call.next()).created
+        call.on_message(WatchRequest(progress_request=WatchProgressRequest()).SerializeToString())
+        call.on_message(other)
+        assert WatchResponse.FromString(await call.next()).created
+        call.leave()
+
+    with member({RANGE: say(b""), WATCH: say(CREATED)}) as endpoint:
+        through(work, endpoint)
+
+
+def test_a_client_that_asks_for_watches_waits_for_a_member_that_hangs() -> None:
+    mute = Mute()
+
+    async def work(upstream: Upstream) -> None:
+        call = Call()
+        WatchStream(WatchHub(upstream, Namespace(b"")), cast(ServerCall, call))
+        taken = call.flood(CREATE, 1000)
+        assert taken * len(CREATE) < WAITING_BYTES + len(CREATE)
+        assert await asyncio.to_thread(mute.asked.wait, 20)
+        upstream.channel.set_endpoints([good])
+        link = upstream.channel.present()
+        assert link is not None
+        link.abort()
+        for _ in range(taken):
+            assert WatchResponse.FromString(await call.next()).created
+        while call.paused:
+            await asyncio.sleep(0)
+        call.leave()
+
+    with member({RANGE: mute}) as silent, member({RANGE: say(b""), WATCH: say(CREATED)}) as good:
+        through(work, silent)
+
+
+def test_requests_that_wait_for_a_member_take_only_so_much_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upstream_module, "WAITING_BYTES", 10)
+    mute = Mute()
+
+    async def work(upstream: Upstream) -> None:
+        call = asyncio.create_task(upstream.unary(PUT, [], b"12345678", False))
+        assert await asyncio.to_thread(mute.asked.wait, 20)
+        with pytest.raises(RpcError, match=TOO_MANY_REQUESTS.text):
+            await upstream.unary(RANGE, [], b"123", True)
+        call.cancel()
+        await asyncio.wait({call})
+        assert await upstream.unary(RANGE, [], b"123", True) == b"found"
+
+    with member({PUT: mute, RANGE: say(b"found")}) as endpoint:
+        through(work, endpoint)

@@ -1,0 +1,205 @@
+"""Connections that members open to each other: whose certificate is good enough, and what becomes of odd URLs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorate.base.start_error import StartError
+from quorate.base.urls import parse_urls
+from quorate.interfaces import NullLog
+from quorate.membership.cluster import Cluster
+from quorate.membership.member import Member
+from quorate.peer.exchange import Exchange, WholeReply, request_of
+from quorate.runtime.lookups import Lookups
+from quorate.runtime.loop import UvLoop
+from quorate.runtime.peers import PeerDialer
+from quorate.runtime.remote_peers import RemotePeers
+from quorate.runtime.settings import MemberSettings
+from quorate.runtime.tls.contexts import ClientContext
+from quorate.runtime.tls.info import TlsInfo
+from quorate.server.boot.join import join
+from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.world import embedded
+from tests.unit.storage.loop import Lines
+
+SECOND = 10**9
+PLAIN = ClientContext(TlsInfo(), NullLog())
+
+
+@pytest.fixture
+def loop() -> Iterator[UvLoop]:
+    made = UvLoop()
+    yield made
+    made.aio.close()
+
+
+def ask(loop: UvLoop, url: str, tls: ClientContext = PLAIN) -> tuple[int, str]:
+    """GET /version from another member; returns the status and the error."""
+    answered: asyncio.Future[tuple[int, str]] = loop.aio.create_future()
+    reply = WholeReply(1 << 16, lambda status, _body, error: answered.set_result((status, error)))
+    request = request_of(b"GET", "http://h", "/version", [])
+    dialer = PeerDialer(loop, NullLog(), SECOND, lambda: tls)
+    dialer.dial(url, Exchange(loop.monotonic_ns, request, reply, 10 * SECOND))
+    try:
+        return loop.aio.run_until_complete(asyncio.wait_for(answered, 20))
+    finally:
+        dialer.close()
+
+
+NOT_ALLOWED = "client certificate authentication failed"
+
+
+@pytest.mark.parametrize(
+    ("allowed", "good"),
+    [
+        ({}, True),
+        ({"allowed_cns": ["n", "m"]}, True),
+        ({"allowed_cns": ["n"]}, False),
+        ({"allowed_hostnames": ["127.0.0.1"]}, True),
+        ({"allowed_hostnames": ["a.example.org"]}, False),
+    ],
+)
+def test_whom_we_dial_must_have_an_allowed_name(
+    loop: UvLoop, tmp_path: Path, allowed: dict[str, Any], good: bool
+) -> None:
+    authority = Authority(tmp_path / "pki")
+    pair = authority.issue("server", "m")
+    files = (str(pair.cert), str(pair.key))
+    context = ClientContext(TlsInfo(*files, trusted_ca_file=str(authority.cert), **allowed), NullLog())
+    with embedded(tmp_path, None, TlsInfo(*files)) as member:
+        url = f"https://127.0.0.1:{member.peer_port}"
+        assert ask(loop, url, context) == ((200, "") if good else (0, NOT_ALLOWED))
+        (answer,) = RemotePeers(NullLog(), lambda: context).get([f"{url}/version"], 10 * SECOND)
+        assert (answer is not None) is good
+
+
+@pytest.mark.parametrize(
+    ("url", "reason"),
+    [
+        ("http://127.0.0.1:1", "dial tcp 127.0.0.1:1: connect: connection refused"),
+        ("http://here.invalid:1", "dial tcp: lookup here.invalid: no such host"),
+    ],
+)
+def test_a_member_that_joins_says_why_another_does_not_answer(
+    monkeypatch: pytest.MonkeyPatch, url: str, reason: str
+) -> None:
+    def unknown(host: str, *rest: Any, **more: Any) -> Any:
+        if host == "here.invalid":
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return known(host, *rest, **more)
+
+    known = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", unknown)
+    log = Lines()
+    initial = Cluster(log, 1)
+    initial.members = {1: Member(1, [url], "m1"), 2: Member(2, ["http://127.0.0.1:2"], "m2")}
+    with pytest.raises(StartError):
+        join(initial, 2, RemotePeers(log, lambda: PLAIN), log)
+    said = {"address": f"{url}/members", "error": f'Get "{url}/members": {reason}'}
+    assert log.lines == [("failed to get cluster response", said)]
+
+
+def test_a_name_that_nobody_answers_for_holds_up_no_other(loop: UvLoop, monkeypatch: pytest.MonkeyPatch) -> None:
+    over = threading.Event()
+    asked: list[str] = []
+
+    def look_up(host: str, *_: object, **__: object) -> list[tuple[int, int, int, str, tuple[str, int]]]:
+        asked.append(host)
+        if host != "here.invalid":
+            over.wait(60)
+            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+        return [(0, 0, 0, "", ("127.0.0.1", 0))]
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    refused: asyncio.Queue[str] = asyncio.Queue()
+    dialer = PeerDialer(loop, NullLog(), 60 * SECOND, lambda: PLAIN)
+    for _ in range(50):
+        reply = WholeReply(0, lambda _status, _body, error: refused.put_nowait(error))
+        dialer.dial("http://gone.invalid:1", Exchange(loop.monotonic_ns, b"", reply, SECOND))
+    assert ask(loop, "http://here.invalid:1") == (0, "dial tcp 127.0.0.1:1: connect: connection refused")
+    assert refused.empty()
+    over.set()
+    for _ in range(50):
+        error = loop.aio.run_until_complete(refused.get())
+        assert error == "dial tcp: lookup gone.invalid: Temporary failure in name resolution"
+    assert sorted(asked) == ["gone.invalid", "here.invalid"]
+
+
+def test_a_name_is_looked_up_again_after_no_thread_could_be_started(
+    loop: UvLoop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(_thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: [(0, 0, 0, "", ("127.0.0.1", 0))])
+    lookups = Lookups(loop.aio)
+    with monkeypatch.context() as patched:
+        patched.setattr(threading.Thread, "start", fail)
+        with pytest.raises(RuntimeError):
+            loop.aio.run_until_complete(lookups.addresses("here.invalid"))
+    found = loop.aio.run_until_complete(asyncio.wait_for(lookups.addresses("here.invalid"), 20))
+    assert found == ["127.0.0.1"]
+
+
+def test_an_address_that_is_silent_does_not_hide_the_next(loop: UvLoop, monkeypatch: pytest.MonkeyPatch) -> None:
+    addresses = [(0, 0, 0, "", ("127.0.0.2", 0)), (0, 0, 0, "", ("127.0.0.1", 0))]
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
+    with contextlib.ExitStack() as stack:
+        refusing, silent, *callers = [stack.enter_context(socket.socket()) for _ in range(6)]
+        refusing.bind(("127.0.0.1", 0))
+        silent.bind(("127.0.0.2", refusing.getsockname()[1]))
+        silent.listen(0)
+        for caller in callers:  # when nobody accepts them, the system passes over all who come later
+            caller.setblocking(False)
+            caller.connect_ex(silent.getsockname())
+        url = f"http://here.invalid:{refusing.getsockname()[1]}"
+        errors = (ask(loop, url)[1] for _ in range(5))
+        assert f"dial tcp 127.0.0.1:{refusing.getsockname()[1]}: connect: connection refused" in errors
+
+
+@pytest.mark.parametrize(
+    "url", ["", "http://h", "http://h:99999", "http://[::1:1", "http://a..b:1", f"http://{'x' * 70}:1", "https://h:1"]
+)
+def test_a_url_that_leads_nowhere_is_told(loop: UvLoop, url: str) -> None:
+    status, error = ask(loop, url)
+    assert status == 0
+    assert error.startswith((f"dial {url}: ", "dial tcp: lookup h: "))
+
+
+def test_members_are_dialled_from_the_advertised_address_with_the_gate() -> None:
+    urls = parse_urls(["http://127.0.0.1:1", "http://m.example.org:1", "http://192.0.2.7:1", "http://0.0.0.0:1"])
+    gate = {"SetMemberLocalAddr": True}
+    assert MemberSettings(advertise_peer_urls=urls, features=gate).local_address() == "192.0.2.7"
+    assert MemberSettings(advertise_peer_urls=urls).local_address() == ""
+    assert MemberSettings(features=gate).local_address() == ""
+
+
+def test_connections_come_from_the_address_that_is_set(loop: UvLoop) -> None:
+    callers = []
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        listener.listen()
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        dialer = PeerDialer(loop, NullLog(), SECOND, lambda: PLAIN, "127.0.0.9")
+        reply = WholeReply(0, lambda *_: None)
+        dialer.dial(url, Exchange(loop.monotonic_ns, b"", reply, SECOND))
+        accept = loop.aio.run_in_executor(None, listener.accept)
+        caller, address = loop.aio.run_until_complete(asyncio.wait_for(accept, 20))
+        callers.append(address[0])
+        caller.close()
+        dialer.close()
+        asking = threading.Thread(target=RemotePeers(NullLog(), lambda: PLAIN, "127.0.0.9").get, args=([url], SECOND))
+        asking.start()
+        caller, address = listener.accept()
+        callers.append(address[0])
+        caller.close()
+        asking.join()
+    assert callers == ["127.0.0.9", "127.0.0.9"]

@@ -1,0 +1,77 @@
+"""As PID 1 of a container, where signals have no default action, every command still ends on SIGTERM and SIGINT."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.oracle import OUR_ETCDCTL, environment, free_port, our_command, our_path
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+UNSHARE = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child"]
+
+
+@pytest.fixture
+def silent() -> Iterator[socket.socket]:
+    """A server that never responds."""
+    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True, check=False).returncode:
+        pytest.skip("PID namespaces are not available")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(60)
+        yield server
+
+
+def member_flags(*more: str) -> list[str]:
+    client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+    return [
+        "--name=a", f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}",
+        f"--initial-advertise-peer-urls={peer}", *(flag.replace("PEER", peer) for flag in more),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("phase", "number"),
+    [
+        ("quorum", signal.SIGTERM),
+        ("discovery", signal.SIGINT),
+        ("ready", signal.SIGTERM),
+        ("gateway", signal.SIGINT),
+        ("grpc-proxy", signal.SIGTERM),
+        ("etcdctl", signal.SIGTERM),
+    ],
+)
+def test_a_signal_ends_pid_1(tmp_path: Path, silent: socket.socket, phase: str, number: int) -> None:
+    other = f"127.0.0.1:{silent.getsockname()[1]}"
+    proxy = [phase, "start", f"--endpoints={other}", f"--listen-addr=127.0.0.1:{free_port()}"]
+    # Without a log line to wait for, the command has reached its phase when it connects to the silent server.
+    words, line = {
+        "quorum": (member_flags(f"--initial-cluster=a=PEER,b=http://127.0.0.1:{free_port()}"), "now serving peer"),
+        "discovery": (member_flags("--discovery-token=t", f"--discovery-endpoints=http://{other}"), ""),
+        "ready": (member_flags("--initial-cluster=a=PEER"), "notified init daemon"),
+        "gateway": (proxy, "notified init daemon"),
+        "grpc-proxy": (proxy, "notified init daemon"),
+        "etcdctl": ([f"--endpoints={other}", "--dial-timeout=60s", "watch", "k"], ""),
+    }[phase]
+    command = [*UNSHARE, *(OUR_ETCDCTL if phase == "etcdctl" else our_command()), *words]
+    log = tmp_path / "log"
+    with log.open("wb") as out:
+        env = environment({"PYTHONPATH": our_path()})
+        process = subprocess.Popen(command, stdout=out, stderr=out, cwd=tmp_path, env=env)
+    try:
+        with socket.socket() if line else silent.accept()[0]:
+            until(lambda: line in log.read_text(), 60, log.read_text)
+            os.kill(int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text()), number)
+            assert process.wait(30) == (128 + number if phase == "etcdctl" else 0)
+    finally:
+        process.kill()
+        process.wait()
+    assert ("closed etcd server" in log.read_text()) == (phase == "ready")

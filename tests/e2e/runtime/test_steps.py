@@ -1,0 +1,47 @@
+"""What keeps the loop long is noticed and named."""
+
+from __future__ import annotations
+
+import time
+
+from quorate.interfaces import Log
+from quorate.runtime.loop import UvLoop
+from quorate.runtime.steps import LONG_NS, LONGEST_KEPT, Steps
+
+
+class Lines(Log):
+    def __init__(self) -> None:
+        self.lines: list[dict[str, object]] = []
+
+    def warn(self, caller: str, msg: str, **fields: object) -> None:
+        self.lines.append(fields)
+
+
+def test_the_longest_are_kept_and_very_long_ones_are_logged() -> None:
+    steps, log = Steps(), Lines()
+    steps.took("at the start", 10 * LONG_NS)
+    steps.log = log
+    for number in range(1, 2 * LONGEST_KEPT):
+        steps.took(f"step {number}", number * LONG_NS // 10)
+    assert [each["step"] for each in steps.summary()] == [f"step {number}" for number in range(19, 9, -1)]
+    assert log.lines[0] == {"step": "step 11", "took": "55ms"}
+    assert len(log.lines) == 9
+
+
+def test_a_loop_names_its_steps() -> None:
+    loop, log = UvLoop(), Lines()
+    loop.steps.log = log
+
+    def dawdle() -> None:
+        time.sleep(LONG_NS / 1e9 + 0.001)
+
+    for call in (dawdle, lambda: None):
+        loop.soon(call)
+    loop.later(1_000_000, dawdle)
+    loop.later(60_000_000, loop.stop)
+    loop.run()
+    loop.close()
+    assert [str(line["step"]).rpartition(".")[2] for line in log.lines].count("dawdle") >= 2
+    histogram = loop.steps.histogram()
+    assert sum(histogram.counts) >= 3
+    assert sum(histogram.counts[:5]) >= 1

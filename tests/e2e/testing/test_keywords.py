@@ -1,0 +1,97 @@
+"""The settings of an embedded member: etcd's flags as keywords."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from pathlib import Path
+
+import pytest
+
+from quorate.base.units import MILLISECOND, SECOND
+from quorate.base.urls import parse_urls
+from quorate.cli.etcd.values import SettingError
+from quorate.runtime.settings import MemberSettings
+from quorate.runtime.tls.info import TlsInfo
+from quorate.testing import EmbeddedMember
+
+URL = "http://127.0.0.1:1"
+
+
+def settings(folder: Path, **keywords: object) -> MemberSettings:
+    return EmbeddedMember(folder / "data", **keywords).settings()  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("keyword", "text", "typed", "field", "found"),
+    [
+        ("heartbeat_interval", "50", 50, "server.tick_ns", 50 * MILLISECOND),
+        ("election_timeout", "2000", 2000, "server.election_ticks", 20),
+        ("quota_backend_bytes", "1048576", 1 << 20, "server.quota_bytes", 1 << 20),
+        ("snapshot_count", "7", 7, "server.snapshot_count", 7),
+        ("pre_vote", "false", False, "server.pre_vote", False),
+        ("corrupt_check_time", "1m", 60 * SECOND, "server.corrupt_check_ns", 60 * SECOND),
+        ("auto_compaction_retention", "5", 5, "compaction_retention", "5"),
+        ("advertise_client_urls", URL, parse_urls([URL]), "server.client_urls", [URL]),
+        ("cors", f"{URL},http://127.0.0.1:2", [URL, "http://127.0.0.1:2"], "cors", [URL, "http://127.0.0.1:2"]),
+        ("feature_gates", "PriorityRequest=true", {"PriorityRequest": True}, "server.priority_request", True),
+        ("experimental_corrupt_check_time", "1s", SECOND, "server.corrupt_check_ns", SECOND),
+    ],
+)
+def test_flags(tmp_path: Path, keyword: str, text: str, typed: object, field: str, found: object) -> None:
+    for value in (text, typed):
+        assert attrgetter(field)(settings(tmp_path, **{keyword: value})) == found
+
+
+def test_what_no_flag_says_is_a_field_of_the_typed_settings(tmp_path: Path) -> None:
+    tls = TlsInfo(trusted_ca_file="ca.pem")
+    found = settings(tmp_path, client_tls=tls, purge_interval_ns=SECOND)
+    assert (found.client_tls, found.server.purge_interval_ns) == (tls, SECOND)
+
+
+@pytest.mark.parametrize(
+    ("keywords", "field", "found"),
+    [
+        ({"heartbeat_ms": 20}, "server.tick_ns", 20 * MILLISECOND),
+        ({"heartbeat_ms": 20}, "server.election_ticks", 50),
+        ({"election_ms": 300}, "server.election_ticks", 3),
+        ({"heartbeat_interval": "50", "election_ms": 200}, "server.election_ticks", 4),
+        ({"raft_read_timeout_ns": SECOND}, "server.peer_read_timeout_ns", SECOND),
+        ({"raft_write_timeout_ns": SECOND}, "server.peer_write_timeout_ns", SECOND),
+        ({"extensive_metrics": True}, "metrics", "extensive"),
+        ({"extensive_metrics": False}, "metrics", "basic"),
+        ({"quota_bytes": 0}, "server.quota_bytes", 2 << 30),
+    ],
+)
+def test_released_keywords(tmp_path: Path, keywords: dict[str, object], field: str, found: object) -> None:
+    assert attrgetter(field)(settings(tmp_path, **keywords)) == found
+
+
+def test_a_member_starts_with_released_keywords() -> None:
+    with EmbeddedMember(heartbeat_ms=50, election_ms=200, skip_v2_check=True) as etcd, etcd.client() as client:
+        assert client.put("k", "v").header.revision == 2
+
+
+def test_contradictory_released_keywords_are_refused(tmp_path: Path) -> None:
+    with pytest.raises(TypeError, match="heartbeat_ms is an alias of heartbeat_interval"):
+        settings(tmp_path, heartbeat_ms=10, heartbeat_interval=20)
+    with pytest.raises(ValueError, match="heartbeat_ms=0 must be positive"):
+        settings(tmp_path, heartbeat_ms=0)
+
+
+def test_what_cannot_be_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(TypeError, match="no setting 'heart_rate'"):
+        EmbeddedMember(tmp_path / "data", heart_rate=70)
+    with pytest.raises(ValueError, match='invalid value "fast" for heartbeat_interval: parse error'):
+        EmbeddedMember(tmp_path / "data", heartbeat_interval="fast")
+    with pytest.raises(SettingError, match="should be at least as 5 times"):
+        EmbeddedMember(tmp_path / "data", heartbeat_interval=500).start()
+
+
+def test_a_member_starts_with_them(tmp_path: Path) -> None:
+    wal = tmp_path / "wal"
+    wanted = {"heartbeat_interval": 50, "election_timeout": "500", "auto_compaction_mode": "revision"}
+    with EmbeddedMember(wal_dir=wal, auto_compaction_retention="5", **wanted) as etcd, etcd.client() as client:  # type: ignore[arg-type]
+        client.put("k", "v")
+        log = etcd.log_path
+        assert list(wal.glob("*.wal"))
+        assert '"auto-compaction-retention":"5ns"' in Path(log).read_text()

@@ -1,0 +1,211 @@
+"""Quorate accepts the certificates that upstream etcd accepts, and rejects the others."""
+
+from __future__ import annotations
+
+import os
+import socket
+import socketserver
+import ssl
+import subprocess
+import threading
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from quorate.base.tls_errors import in_go_words
+from quorate.client.target import TlsOptions, parse_target
+from quorate.interfaces import NullLog
+from quorate.runtime.tls.contexts import ClientContext
+from quorate.runtime.tls.info import TlsInfo
+from quorate.tls import TlsError
+from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.forge import pem
+from tests.e2e.tls.matrix import Case, cases
+from tests.e2e.tls.world import raw, tls_member
+from tests.support.oracle import real_release
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+
+ACCEPTED = "accepted"
+NO_CERTIFICATE = ("remote error: tls: certificate required", "remote error: tls: handshake failure")
+
+
+def context_of(case: Case, folder: Path, protocol: int) -> ssl.SSLContext:
+    """Return a context that presents the case's certificates, whatever they are, and verifies nothing."""
+    path = folder / f"{case.pki.number}.pem"
+    path.write_bytes(b"".join(map(pem, case.sent)) + case.pki.leaf.key_pem())
+    context = ssl.SSLContext(protocol)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_ciphers("DEFAULT:@SECLEVEL=0")
+    context.set_alpn_protocols(["h2"] if protocol == ssl.PROTOCOL_TLS_SERVER else [])
+    context.load_cert_chain(path)
+    return context
+
+
+def presentable(role: str, folder: Path) -> list[tuple[Case, ssl.SSLContext]]:
+    protocol = ssl.PROTOCOL_TLS_SERVER if role == "server" else ssl.PROTOCOL_TLS_CLIENT
+    return [(case, context_of(case, folder, protocol)) for case in cases(role)]
+
+
+def ca_file(folder: Path, trusted: list[bytes]) -> Path:
+    (folder / "trusted.pem").write_bytes(b"".join(map(pem, trusted)))
+    return folder / "trusted.pem"
+
+
+def check_upstream(made: list[Case], upstream: list[str]) -> None:
+    """Check that the matrix is what it claims to be."""
+    results = [(case, result == ACCEPTED) for case, result in zip(made, upstream, strict=True)]
+    assert [case.label for case, good in results if case.good not in (None, good)] == []
+    rejected = sum(not good for _, good in results)
+    print(f"{len(made)} cases, {rejected} rejected")
+    assert len(made) >= 200
+    assert len(made) / 2 <= rejected <= len(made) - 100
+
+
+def check_same(made: list[Case], upstream: list[str], ours: list[str]) -> None:
+    both = zip(made, upstream, ours, strict=True)
+    # A client withholds a certificate whose algorithms upstream does not offer, so only the outcome is comparable.
+    both = [(case, a, b) for case, a, b in both if a not in NO_CERTIFICATE or b == ACCEPTED]
+    differences = [f"{case.label}: upstream {a}, Quorate {b}" for case, a, b in both if a != b]
+    assert not differences, "\n".join(differences)
+
+
+def ask(port: int, context: ssl.SSLContext) -> str:
+    """Return ACCEPTED, the server's alert, or "closed"."""
+    try:
+        with context.wrap_socket(raw(port)) as sock:
+            with suppress(OSError):  # an alert may have arrived, followed by a reset
+                sock.sendall(b"GET /version HTTP/1.0\r\n\r\n")
+            return ACCEPTED if sock.recv(100).startswith(b"HTTP/") else "closed"
+    except (ssl.SSLError, ConnectionError) as error:
+        return in_go_words(error) if "alert" in str(error) else "closed"
+
+
+def test_client_certificates(tmp_path: Path) -> None:
+    """Members decide alike and send the same alerts, in both TLS versions."""
+    made, contexts = map(list, zip(*presentable("client", tmp_path), strict=True))
+    authority = Authority(tmp_path)
+    admin = authority.issue("admin")
+    trusted = ca_file(tmp_path, [each for case in made for each in case.trusted])
+    trusted.write_bytes(trusted.read_bytes() + authority.cert.read_bytes())
+    crl = authority.revoke([serial for case in made for serial in case.pki.revoked if 0 < serial < 2**100])
+    flags = [*authority.issue("server").flags(), f"--trusted-ca-file={trusted}", f"--client-crl-file={crl}"]
+    with tls_member("3.7", authority, flags, admin) as upstream, tls_member("ours", authority, flags, admin) as ours:
+        for version in (ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2):
+            for context in contexts:
+                context.maximum_version = version
+            expected = [ask(upstream.client_port, context) for context in contexts]
+            check_upstream(made, expected)
+            check_same(made, expected, [ask(ours.client_port, context) for context in contexts])
+
+
+class Servers:
+    """A TLS server for each case. Those with a host name are reached through one CONNECT proxy, by a made-up port."""
+
+    def __init__(self, pairs: list[tuple[Case, ssl.SSLContext]], stack: ExitStack) -> None:
+        self.contexts: dict[int, ssl.SSLContext] = {}
+        self.endpoints: list[str] = []
+        self.results: dict[int, str] = {}
+        self.proxy_port = stack.enter_context(self._listen())
+        for case, context in pairs:
+            port = stack.enter_context(self._listen()) if case.pki.host == "127.0.0.1" else case.pki.number
+            self.contexts[port] = context
+            self.endpoints.append(f"https://{case.pki.host}:{port}")
+
+    @contextmanager
+    def _listen(self):
+        class Server(socketserver.ThreadingTCPServer):
+            request_queue_size = 1024
+            daemon_threads = True
+
+        with Server(("127.0.0.1", 0), lambda sock, *_: self._serve(sock)) as server:
+            threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+            yield server.server_address[1]
+            server.shutdown()
+
+    def _serve(self, sock: socket.socket) -> None:
+        port = sock.getsockname()[1]
+        with suppress(OSError, IndexError):
+            if port == self.proxy_port:
+                port = int(sock.recv(4096).split()[1].rpartition(b":")[2])
+                sock.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
+            try:
+                with self.contexts[port].wrap_socket(sock, server_side=True) as secured:
+                    if secured.recv(3) == b"PRI":
+                        self.results.setdefault(port, ACCEPTED)
+                        while secured.recv(4096):  # hold the connection, so that the client does not dial again
+                            pass
+            except ssl.SSLError as error:
+                if not isinstance(error, ssl.SSLEOFError):  # the client may have timed out, and will dial again
+                    self.results.setdefault(port, "rejected")
+
+
+def ask_upstream_etcdctl(pairs: list[tuple[Case, ssl.SSLContext]], trusted: Path) -> list[str]:
+    with ExitStack() as stack:
+        servers = Servers(pairs, stack)
+        env = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+        env["HTTPS_PROXY"] = f"http://127.0.0.1:{servers.proxy_port}"
+        words = [f"--cacert={trusted}", f"--endpoints={','.join(servers.endpoints)}", "--command-timeout=5m"]
+        command = [real_release("3.7", "etcdctl"), *words, "--dial-timeout=5m", "endpoint", "health"]
+        with subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+            try:
+                until(lambda: len(servers.results) == len(pairs), 100)
+            finally:
+                process.kill()
+        return [servers.results[port] for port in servers.contexts]
+
+
+class Peer:
+    """The server's side of a handshake in memory."""
+
+    def __init__(self, context: ssl.SSLContext) -> None:
+        self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.connection = context.wrap_bio(self.incoming, self.outgoing, server_side=True)
+
+    def answer(self, data: bytes) -> bytes:
+        self.incoming.write(data)
+        with suppress(ssl.SSLWantReadError):
+            self.connection.do_handshake()
+        return self.outgoing.read()
+
+
+def dial_as_client(context: ssl.SSLContext, host: str, peer: Peer) -> None:
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    connection = context.wrap_bio(incoming, outgoing, server_hostname=parse_target(f"{host}:1", True).tls_name)
+    for _ in range(3):
+        with suppress(ssl.SSLWantReadError):
+            return connection.do_handshake()
+        incoming.write(peer.answer(outgoing.read()))
+    raise AssertionError("the handshake does not end")
+
+
+def dial_as_member(context: ClientContext, host: str, peer: Peer) -> None:
+    session = context.engine().session(host)
+    while not session.handshake():
+        session.feed(peer.answer(session.output()))
+    context.verify(session, host)
+
+
+def test_server_certificates(tmp_path: Path) -> None:
+    """The client library, the commands and a dialing member decide as upstream's etcdctl does."""
+    pairs = presentable("server", tmp_path)
+    made = [case for case, _ in pairs]
+    trusted = ca_file(tmp_path, [each for case in made for each in case.trusted])
+    expected = ask_upstream_etcdctl(pairs, trusted)
+    check_upstream(made, expected)
+    member = ClientContext(TlsInfo(trusted_ca_file=str(trusted)), NullLog())
+    for dial, context in (
+        (dial_as_client, TlsOptions(str(trusted)).context()),
+        (dial_as_client, member.blocking()),
+        (dial_as_member, member),
+    ):
+        results = []
+        for case, server in pairs:
+            try:
+                dial(context, case.pki.host, Peer(server))
+                results.append(ACCEPTED)
+            except (ssl.SSLError, TlsError):
+                results.append("rejected")
+        check_same(made, expected, results)

@@ -1,0 +1,162 @@
+"""The verifier cannot be bypassed, and its work is bounded. `test_matrix` compares its decisions with upstream's."""
+
+from __future__ import annotations
+
+import random
+import socket
+import ssl
+import time
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.bindings.openssl.binding import Binding
+from OpenSSL import SSL
+
+from quorate.client.target import TlsOptions, parse_targets
+from quorate.runtime.tls.engine import Engine
+from quorate.runtime.tls.info import TlsInfo
+from quorate.tls import TlsError, VerificationError
+from quorate.tls.certificate import Certificate
+from quorate.tls.pem import KeyPair
+from quorate.tls.verify import CertPool, parse_peer, verify_client
+from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.matrix import Pki, cases
+from tests.e2e.tls.test_files import http
+from tests.e2e.tls.test_gate import Resuming, info
+from tests.e2e.tls.world import client_context, embedded, raw, served
+
+
+@pytest.fixture
+def authority(tmp_path: Path) -> Authority:
+    return Authority(tmp_path / "pki")
+
+
+def test_no_changed_byte_is_accepted_or_crashes_the_verifier() -> None:
+    chance = random.Random(1)
+    good = [case for case in cases("client") if case.good and len(case.sent) == 2]
+    for case in good:
+        roots = CertPool(map(Certificate, case.trusted))
+        verify_client(parse_peer(case.sent, "client"), roots)
+        for _ in range(40):
+            sent = [bytearray(each) for each in case.sent]
+            changed = chance.choice(sent)
+            changed[chance.randrange(len(changed))] ^= chance.choice([1, 0x80, chance.randrange(1, 256)])
+            with pytest.raises(VerificationError):
+                verify_client(parse_peer(list(map(bytes, sent)), "client"), roots)
+
+
+def test_the_search_for_a_path_is_bounded() -> None:
+    pki = Pki(1, "client")
+    middles = [replace(pki.middle, key_label=f"key {number}") for number in range(8)]
+    sent = [pki.leaf.signed_by(middles[0]), *(one.signed_by(other) for one in middles for other in middles)]
+    with pytest.raises(VerificationError, match="signature check attempts limit reached"):
+        verify_client(parse_peer(sent, "client"), CertPool())
+
+
+@pytest.mark.parametrize("use", [lambda s: s.sendall(b"x"), lambda s: s.write(b"x"), lambda s: s.recv(1)])
+def test_a_socket_without_an_explicit_handshake_still_verifies(use, authority: Authority, tmp_path: Path) -> None:
+    context = TlsOptions(str(Authority(tmp_path / "other", "other").cert)).context()
+    with embedded(tmp_path, info(authority.issue("server"))) as member:
+        with context.wrap_socket(raw(member.client_port), False, False, server_hostname="localhost") as sock:
+            for _ in range(2):
+                with pytest.raises(ssl.SSLCertVerificationError, match="unknown authority"):
+                    use(sock)
+        unconnected = context.wrap_socket(socket.socket(), server_hostname="localhost")
+        with unconnected, pytest.raises(ssl.SSLCertVerificationError):
+            unconnected.connect(("127.0.0.1", member.client_port))
+
+
+def test_the_context_can_be_adjusted_like_any_other(authority: Authority, tmp_path: Path) -> None:
+    other = Authority(tmp_path / "other", "other")
+    with embedded(tmp_path, info(authority.issue("server", hosts=["elsewhere"]))) as member:
+        for more in ({"cadata": authority.cert.read_text()}, {"capath": authority.folder}):
+            context = http(TlsOptions(str(other.cert)))
+            context.check_hostname = False
+            assert not served(member.client_port, context)
+            context.load_verify_locations(**more)
+            assert served(member.client_port, context)
+            context.check_hostname = True
+            assert not served(member.client_port, context)
+
+
+def test_system_roots(authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with embedded(tmp_path, info(authority.issue("server"))) as member:
+        assert not served(member.client_port, http(TlsOptions()))
+        monkeypatch.setenv("SSL_CERT_FILE", str(authority.cert))
+        assert served(member.client_port, http(TlsOptions()))
+
+
+def test_a_verified_client_is_verified_again(authority: Authority, tmp_path: Path, monkeypatch) -> None:
+    """What is remembered does not stand in for an intermediate that is not sent, and does not outlive it."""
+    middle = Authority(tmp_path / "middle", "middle", parent=authority, valid=timedelta(days=2))
+    pair = middle.issue("client", chain=True)
+    complete, resuming_context = client_context(authority, pair), client_context(authority, pair)
+    pair.cert.write_bytes(pair.cert.read_bytes().removesuffix(middle.cert.read_bytes()))
+    with embedded(tmp_path, info(authority.issue("server"), authority)) as member:
+        resuming = Resuming(member.client_port, resuming_context)
+        assert resuming.ask() == (False, b"HTTP/1.1 200")
+        assert not served(member.client_port, client_context(authority, pair))
+        assert resuming.ask() == (True, b"HTTP/1.1 200")
+
+        class Later(datetime):
+            @classmethod
+            def now(cls, tz=UTC):
+                return datetime.fromtimestamp(time.time(), tz) + timedelta(days=3)
+
+        for module in ("quorate.tls.verify", "quorate.runtime.tls.contexts"):
+            monkeypatch.setattr(f"{module}.datetime", Later)
+        assert not served(member.client_port, complete)
+        assert resuming.ask() == (True, b"")
+
+
+@pytest.mark.parametrize("suite", ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"])
+@pytest.mark.parametrize("rejecting", ["client", "server"])
+def test_the_peer_can_read_a_rejection(suite: str, rejecting: str, authority: Authority) -> None:
+    files = authority.issue("both")
+    pair = KeyPair(files.cert.read_bytes(), files.key.read_bytes())
+    engines = [Engine(TlsInfo(client_cert_auth=True), server, pair, ("", "")) for server in (False, True)]
+    engines[0].context.set_tls13_ciphersuites(suite.encode())
+    client, server = (engine.session() for engine in engines)
+    client.handshake()
+    server.feed(client.output())
+    server.handshake()
+    client.feed(server.output())
+    assert client.handshake()
+    if rejecting == "client":
+        server.feed(client.rejection(42))
+    else:
+        server.feed(client.output())
+        assert server.handshake()
+        assert server.output() == b"", "no session tickets in TLS 1.3"
+        client.feed(server.rejection(42))
+    with pytest.raises(TlsError, match="remote error: tls: bad certificate"):
+        (server.handshake if rejecting == "client" else client.read)()
+
+
+def test_the_key_exchange_is_the_one_that_go_prefers(authority: Authority, tmp_path: Path) -> None:
+    context = SSL.Context(SSL.TLS_METHOD)
+    assert Binding.lib.SSL_CTX_set1_curves_list(context._context, b"X25519:P-256:P-384")
+    with embedded(tmp_path, info(authority.issue("server"))) as member, raw(member.client_port) as sock:
+        sock.settimeout(None)
+        connection = SSL.Connection(context, sock)
+        connection.set_connect_state()
+        connection.do_handshake()
+        assert connection.get_group_name().lower() == "x25519"
+
+
+def test_a_handshake_of_too_many_records_is_refused(authority: Authority, tmp_path: Path) -> None:
+    hello = b"\x01\x00\x80\x00" + bytes(2000)  # announces 32 KB
+    with embedded(tmp_path, info(authority.issue("server"))) as member, raw(member.client_port) as sock:
+        sock.sendall(b"".join(b"\x16\x03\x01\x00\x01" + bytes([byte]) for byte in hello))
+        assert member.rejected()[0]["error"] == "tls: too many handshake records"
+
+
+def test_the_scheme_of_an_endpoint_may_be_in_capitals() -> None:
+    assert [parse_targets([each], False)[0].tls for each in ("HTTP://a:1", "Https://a:1")] == [False, True]
+
+
+def test_equal_options_compare_equal() -> None:
+    assert TlsOptions("ca", "cert") == TlsOptions(ca_file="ca", cert_file="cert") != TlsOptions("ca")
+    assert len({TlsOptions("ca"), TlsOptions("ca"), TlsOptions("ca", skip_verify=True)}) == 2

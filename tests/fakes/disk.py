@@ -1,6 +1,0 @@
-"""The simulated disk, which lives with the simulator."""
-
-from quorate.sim.disk import OpenFile, PowerCut, SimDisk
-from quorate.sim.platter import SECTOR
-
-__all__ = ["SECTOR", "OpenFile", "PowerCut", "SimDisk"]

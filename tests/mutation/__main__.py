@@ -1,0 +1,83 @@
+"""The command: plant faults one by one, let their finders look, and print who was found by what, and how soon."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from pathlib import Path
+
+from tests.mutation.fault import ROOT, Fault, Seeds, compiled_source
+from tests.mutation.faults import FAULTS
+
+_LIMIT_S = 1800.0
+
+
+class Outcome:
+    """What became of one fault: `by` names the test, or says after how many seeds and with which words."""
+
+    def __init__(self, found: bool, by: str, said: str = "") -> None:
+        self.found = found
+        self.by = by
+        self.said = said
+
+
+def look(fault: Fault, source: Path, limit_s: float = _LIMIT_S) -> Outcome:
+    """Plant a fault in a copy of the source and run its finder over that."""
+    with tempfile.TemporaryDirectory(prefix="quorate-planted-") as folder:
+        copy = Path(folder) / "src"
+        fault.plant(source, copy)
+        environment = {**os.environ, "PYTHONPATH": f"{copy}{os.pathsep}{ROOT}", "PYTHONHASHSEED": "0"}
+        environment.pop("QUORATE_ETCD", None)  # tests that start a process are to start this source
+        command = [sys.executable, *fault.finder.arguments()]
+        try:
+            run = subprocess.run(
+                command, env=environment, cwd=ROOT, capture_output=True, text=True, timeout=limit_s, check=False
+            )
+        except subprocess.TimeoutExpired:
+            return Outcome(False, f"nothing within {limit_s:.0f} s")
+    if isinstance(fault.finder, Seeds):
+        return _of_seeds(run.stdout, run.stderr)
+    failed = re.search(r"^(?:FAILED|ERROR) (\S+)(.*)", run.stdout, re.MULTILINE)
+    if run.returncode == 1 and failed is not None:
+        return Outcome(True, failed[1], failed[2])
+    return Outcome(False, "no test", run.stdout[-2000:] + run.stderr[-2000:])
+
+
+def _of_seeds(output: str, errors: str) -> Outcome:
+    failed = re.search(r"^seed (\d+) FAILED: (.*)", output, re.MULTILINE)
+    if failed is not None:
+        return Outcome(True, f"{failed[1]} seeds", failed[2])
+    return Outcome(False, "no seed", output[-300:] + errors[-2000:])
+
+
+def main() -> int:
+    """Run what the arguments name; 1 when a fault is not found."""
+    parser = argparse.ArgumentParser(prog="python -m tests.mutation", description="Plant faults, and see them found.")
+    parser.add_argument("names", nargs="*", help="faults of the table (default: all)")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="how many at once (default: one a core)")
+    options = parser.parse_args()
+    unknown = set(options.names) - {fault.name for fault in FAULTS}
+    if unknown:
+        parser.error(f"no such fault: {', '.join(sorted(unknown))}")
+    faults = [fault for fault in FAULTS if not options.names or fault.name in options.names]
+    missed = 0
+    with tempfile.TemporaryDirectory(prefix="quorate-sound-") as folder, ThreadPoolExecutor(options.jobs) as pool:
+        source = compiled_source(Path(folder))
+        looks = {pool.submit(look, fault, source): fault for fault in faults}
+        for done in as_completed(looks):
+            fault, outcome = looks[done], done.result()
+            missed += not outcome.found
+            verdict = f"found by {outcome.by}" if outcome.found else f"NOT FOUND: {outcome.by}"
+            print(f"{fault.name:32} {verdict}: {outcome.said.strip()[: 160 if outcome.found else 4000]}")
+            sys.stdout.flush()
+    print(f"{len(faults)} faults planted, {len(faults) - missed} found")
+    return 1 if missed else 0
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

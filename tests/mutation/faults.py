@@ -1,0 +1,566 @@
+"""The table: faults that Quorate or etcd had, or that any raft store may have.
+
+Each edit is the smallest that brings the fault back. `Seeds(found, options)`: the simulator sees it, with these
+options, in that seed when it was last measured, and must do so within the first 100.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutation.fault import Edit, Fault, Seeds, Suite
+
+CLUSTER: Final = (
+    Fault(
+        "replaced-means-removed",
+        "A member leaves when its message reaches the successor of another one at the same URL.",
+        Seeds(11, "--faults members,left-behind"),
+        (
+            Edit("peer/inbox.py", "if refusal == FROM_REMOVED:", "if refusal:"),
+            Edit("peer/versions.py", "return status == 403 and FROM_REMOVED.encode() in body", "return status == 403"),
+        ),
+    ),
+    Fault(
+        "own-write-twice",
+        "A member executes its own proposals again when its database has seen them already.",
+        Suite("tests/unit/server/test_behind.py -k own_proposal"),
+        (
+            Edit("server/apply/applier.py", "elif data and index > consistent:", "elif data:"),
+            Edit(
+                "server/apply/applier.py",
+                "                else:\n                    begin_ns = self._apply_foreign",
+                "                elif index > consistent:\n                    begin_ns = self._apply_foreign",
+            ),
+        ),
+    ),
+    Fault(
+        "snapshot-while-behind",
+        "A member that replays its log takes snapshots: an old index and configuration with a newer database.",
+        Suite("tests/unit/server/test_behind.py -k one_state"),
+        (Edit("server/apply/applier.py", "return self.applied_index < self.consistent_index", "return False"),),
+    ),
+    Fault(
+        "old-change-over-new-snapshot",
+        "A change that waits behind a long write is made to the configuration of a newer snapshot.",
+        Suite("tests/unit/server/test_behind.py -k outlive_a_newer_snapshot"),
+        (Edit("raft/node.py", "late = raft.log.snapshot is not None", "late = False"),),
+    ),
+    Fault(
+        "commit-forgotten",
+        "A restarted member does not count as committed what its database has seen, and may never lead again.",
+        Suite("tests/unit/server/test_behind.py"),
+        (
+            Edit(
+                "server/boot/bootstrap.py",
+                "            raise_commit(contents, index, decode_u64(self.backend.get(META, TERM)))",
+                "            pass",
+            ),
+        ),
+    ),
+    Fault(
+        "lost-log-runs-on",
+        "An error of raft's that comes up over a peer's message goes to whoever delivered it, and the member stays.",
+        Suite("tests/unit/server/test_cluster.py -k lost_its_log"),
+        (
+            Edit(
+                "server/consensus/raft_loop.py",
+                "            return\n        except Exception as trouble:\n            self._die(trouble)\n"
+                "            return\n        self.schedule()\n\n    def _tell",
+                "            return\n        self.schedule()\n\n    def _tell",
+            ),
+        ),
+    ),
+    Fault(
+        "log-without-its-end-leads",
+        "A member whose log has lost its end leads, and puts new entries in the places of executed ones.",
+        Suite("tests/unit/server/test_behind.py -k lost_its_end"),
+        (Edit("server/consensus/durable_log.py", "if last < seen:", "if False:"),),
+    ),
+    Fault(
+        "proposals-without-room",
+        "A member proposes more than its connection to the leader takes, and what is dropped is lost.",
+        Seeds(2),
+        (Edit("server/consensus/raft_loop.py", " or not self._room()", ""),),
+    ),
+    Fault(
+        "hand-over-to-the-dead",
+        "A stopping leader hands over to a member that is not there.",
+        Suite("tests/unit/server/test_cluster.py -k stopping_leader"),
+        (
+            Edit(
+                "server/consensus/transfer.py",
+                "return [member_id for member_id in ids if self._transport.active_since_ns(member_id) != 0]",
+                "return ids",
+            ),
+            Edit(
+                "server/core.py",
+                "            self.transfers.hand_over()\n            self._maybe_stop()",
+                "            self._maybe_stop()",
+            ),
+        ),
+    ),
+    Fault(
+        "tokens-forgotten",
+        "A member that installs a snapshot forgets all simple tokens.",
+        Suite("tests/unit/auth/test_store.py -k outlive_a_snapshot"),
+        (
+            Edit(
+                "auth/store.py",
+                "        if not self.enabled:\n            self._tokens.drop_all()\n        for",
+                "        self._tokens.drop_all()\n        for",
+            ),
+        ),
+    ),
+    Fault(
+        "checkpoints-end",
+        "A lease whose checkpoint was due once gets no other one.",
+        Suite("tests/unit/lease/test_lessor.py -k checkpoints"),
+        (
+            Edit(
+                "lease/lessor.py",
+                "            self._schedule_checkpoint(lease, now_ns)\n            remaining_s",
+                "            remaining_s",
+            ),
+        ),
+    ),
+    Fault(
+        "entries-while-installing",
+        "A member that installs a snapshot hands out entries to a state that is being replaced.",
+        Suite("tests/unit/peer/test_network.py -k counts_while"),
+        (Edit("server/consensus/raft_loop.py", "self._node.restoring(True)", "self._node.restoring(False)"),),
+    ),
+    Fault(
+        "proposals-before-heartbeats",
+        "A large value that a follower sends on over a slow link keeps back its answers to heartbeats.",
+        Suite("tests/unit/peer/test_network.py -k large_put"),
+        (Edit("peer/peer.py", "(message.type == MSG_APP or message.type == MSG_PROP)", "message.type == MSG_APP"),),
+    ),
+)
+
+DISK: Final = (
+    Fault(
+        "database-without-a-name",
+        "A member that waited for the lock runs on a database file that was replaced meanwhile.",
+        Suite("tests/unit/storage/test_backend.py -k replaced_before"),
+        (Edit("storage/bolt/db.py", "ready = read_only or file.named()", "ready = True"),),
+    ),
+    Fault(
+        "log-believed-from-the-cache",
+        "After a failed sync a restart believes a log that is in the page cache alone, and a power cut takes it.",
+        Seeds(1, "--faults bad-disk,power-all,kill"),
+        (Edit("storage/wal.py", "        _copy(tail, tail, reader.synced, self.offset)\n", ""),),
+    ),
+    Fault(
+        "replaced-tail-comes-back",
+        "After a restart a log has entries behind its snapshot that a newer leader had replaced.",
+        Suite("tests/unit/storage/test_wal.py -k ends_the_old_log"),
+        (
+            Edit(
+                "storage/wal_reader.py",
+                "            self.entries.clear()\n            self._start_term =",
+                "            self._start_term =",
+            ),
+        ),
+    ),
+    Fault(
+        "snapshot-keeps-the-old-log",
+        "After a restart a log has entries behind a leader's snapshot that the snapshot had replaced.",
+        Suite("tests/unit/storage/test_wal.py -k leaders_snapshot_ends"),
+        (Edit("storage/wal_reader.py", "if self._start_term not in (0, start.term):", "if False:"),),
+    ),
+    Fault(
+        "entry-newer-than-the-hard-state",
+        "An entry that a power cut has parted from the hard state of its term ends the member one start later.",
+        Suite("tests/unit/storage/test_wal.py -k lost_its_hard_state"),
+        (Edit("storage/wal_reader.py", "return state if state.term >= self._top_term", "return state if True"),),
+    ),
+    Fault(
+        "gap-behind-a-received-snapshot",
+        "A power cut while a snapshot is recorded leaves entries behind it without its commit index.",
+        Suite("tests/unit/storage/test_wal.py -k without_a_gap"),
+        (Edit("server/consensus/received_snapshot.py", "if state is not None:", "if False:"),),
+    ),
+    Fault(
+        "database-believed-from-the-cache",
+        "After a failed sync a restart believes a database whose last commit is in the page cache alone.",
+        Suite("tests/unit/storage/test_backend.py -k never_synced"),
+        (Edit("storage/bolt/db.py", "                _make_durable(file, meta)", "                pass"),),
+    ),
+    Fault(
+        "backups-cut-off",
+        "Freeing the space of an old file empties backups that are hard links to it.",
+        Suite("tests/unit/storage/test_purge.py -k links_or_reads"),
+        (Edit("storage/purge.py", " and self._file.unshared()", ""),),
+    ),
+    Fault(
+        "received-file-stays-open",
+        "Each snapshot that a full disk refuses leaves an open file behind.",
+        Suite("tests/unit/peer/test_network.py -k disk_refuses"),
+        (
+            Edit(
+                "peer/snapreceive.py",
+                "        if file is not None:\n            file.close()\n        if self._disk.exists(self._path):",
+                "        if self._disk.exists(self._path):",
+            ),
+        ),
+    ),
+    Fault(
+        "files-before-the-lock",
+        "A member changes files of the data directory before it holds the lock on it.",
+        Suite("tests/unit/server/test_node.py -k 'second_process or successor'"),
+        (
+            Edit(
+                "server/boot/bootstrap.py",
+                "        index = self._open_backend()\n        clean_up(self.disk, config.snap_dir, self.log)\n"
+                "        known = has_segments(self.disk, config.wal_dir)\n",
+                "        clean_up(self.disk, config.snap_dir, self.log)\n"
+                "        known = has_segments(self.disk, config.wal_dir)\n        index = self._open_backend()\n",
+            ),
+        ),
+    ),
+)
+
+STRANGERS: Final = (
+    Fault(
+        "deep-transactions-ignored",
+        "An entry that protobuf does not decode is taken for a v2 request and passed over, on some members.",
+        Suite("tests/unit/server/test_entry.py -k deep"),
+        (
+            Edit(
+                "server/shared/entry.py", "return request if request.Method in _V2_METHODS else None", "return request"
+            ),
+        ),
+    ),
+    Fault(
+        "callbacks-end-the-member",
+        "An exception in what is given to a client ends the member.",
+        Suite("tests/unit/server/test_giving.py"),
+        (
+            Edit(
+                "interfaces.py",
+                "                self.on_exception(error)\n\n        return tell",
+                "                raise\n\n        return tell",
+            ),
+        ),
+    ),
+    Fault(
+        "names-checked-on-one-side",
+        "A member whose certificate has no allowed name is refused when it dials, and dialed all the same.",
+        Suite("tests/e2e/runtime/test_peers.py -k allowed_name"),
+        (Edit("runtime/tls/contexts.py", "self.info.check_allowed(sent[0].identity)", "pass"),),
+    ),
+    Fault(
+        "odd-claims-reach-the-log",
+        "A signed token's revision is written to the log although it does not fit.",
+        Suite("tests/unit/auth/test_tokens.py -k fits_into"),
+        (Edit("auth/jwt.py", "min(max(0, int(revision)), _MAX_REVISION)", "max(0, int(revision))"),),
+    ),
+)
+
+HISTORY: Final = (
+    Fault(
+        "answer-before-sync",
+        "Writes are acknowledged before the log is on the disk.",
+        Seeds(1, "--faults crash,power-all"),
+        (
+            Edit(
+                "storage/wal.py",
+                "        else:\n            self._sync_tail()\n\n    def save_snapshot",
+                "\n    def save_snapshot",
+            ),
+        ),
+    ),
+    Fault(
+        "vote-not-stored",
+        "The log does not hold for whom a member has voted.",
+        Seeds(1, "--faults crash,kill,isolate-leader"),
+        (
+            Edit(
+                "server/consensus/durable_log.py",
+                "        self._wal.save(state, entries)",
+                "        self._wal.save(state and HardState(state.term, 0, state.commit), entries)",
+            ),
+        ),
+    ),
+    Fault(
+        "votes-asked-too-early",
+        "A candidate asks for votes before its own is on the disk.",
+        Suite("tests/sim/test_regressions.py -k asks_for_votes"),
+        (Edit("raft/node.py", "len(ready.messages) if raft.role == LEADER else 0", "len(ready.messages)"),),
+    ),
+    Fault(
+        "two-votes-a-term",
+        "A member votes for everybody who asks until somebody leads.",
+        Seeds(2, "--faults isolate-leader,partition"),
+        (Edit("raft/election.py", "(raft.vote == NONE and raft.lead == NONE)", "raft.lead == NONE"),),
+    ),
+    Fault(
+        "vote-for-a-shorter-log",
+        "A member votes for a candidate that lacks what is committed.",
+        Seeds(2, "--faults isolate-leader,partition,kill"),
+        (
+            Edit(
+                "raft/election.py",
+                "if can_vote and (raft.log.is_up_to_date(message.index, message.log_term) or ",
+                "if can_vote and (True or ",
+            ),
+        ),
+    ),
+    Fault(
+        "old-term-committed-by-counting",
+        "A leader commits entries of earlier terms by counting copies (figure 8 of the raft paper).",
+        Suite("tests/unit/raft/test_rules.py -k earlier_terms"),
+        (Edit("raft/log.py", "or term == 0 or self.term(index) != term:", "or term == 0:"),),
+    ),
+    Fault(
+        "appends-cut-the-log",
+        "An append that is older than what follows it in the log cuts that off.",
+        Seeds(9, "--faults partition,one-way,pause"),
+        (Edit("raft/log.py", "        if index == self.last_index():", "        if True:"),),
+    ),
+    Fault(
+        "reads-without-a-quorum",
+        "A leader answers linearizable reads without asking whether it still leads.",
+        Seeds(9, "--faults isolate-leader"),
+        (Edit("raft/leader.py", "alone = config.is_singleton() and config.voters[0] == raft.id", "alone = True"),),
+    ),
+    Fault(
+        "index-ahead",
+        "The database is committed with the index of an entry that it has not seen (etcd 3.5.0 to 3.5.2).",
+        Seeds(1, "--faults kill,crash"),
+        (
+            Edit(
+                "server/apply/applier.py",
+                "schema.encode_u64(self.consistent_index))",
+                "schema.encode_u64(self.consistent_index + 1))",
+            ),
+        ),
+    ),
+    Fault(
+        "index-left-out",
+        "The database is committed without the index of what it has seen, and that is executed twice (etcd 3.5.5).",
+        Seeds(1, "--faults kill,crash"),
+        (
+            Edit(
+                "server/apply/applier.py",
+                "if self.consistent_index == self._stored_index:",
+                "if self.consistent_index < self._stored_index + 8:",
+            ),
+        ),
+    ),
+    Fault(
+        "snapshot-label-off-by-one",
+        "A snapshot for a follower is named after the entry behind its state.",
+        Seeds(2, "--faults left-behind"),
+        (
+            Edit(
+                "server/consensus/snapshots.py",
+                "Snapshot(data, applier.applied_index, applier.applied_term",
+                "Snapshot(data, applier.applied_index + 1, applier.applied_term",
+            ),
+        ),
+    ),
+    Fault(
+        "membership-not-reloaded",
+        "A member keeps its old membership when it installs a snapshot.",
+        Seeds(2, "--faults left-behind,members,quiet"),
+        (
+            Edit(
+                "server/consensus/snapshots.py",
+                "        self._cluster.load(backend)  # first",
+                "        self._cluster.attach(backend)  # first",
+            ),
+        ),
+    ),
+    Fault(
+        "users-not-reloaded",
+        "A member keeps its old users when it installs a snapshot (etcd's issue 14571).",
+        Suite("tests/unit/peer/test_network.py -k comes_back_by"),
+        (
+            Edit(
+                "server/apply/applier.py",
+                "        self._auth.recover()",
+                "        if self._auth.revision == 0:\n            self._auth.recover()",
+            ),
+        ),
+    ),
+    Fault(
+        "defragmented-beside-a-snapshot",
+        "A defragmentation asked for while a snapshot is put in place swaps in the old database (etcd's issue 20271).",
+        Suite("tests/unit/storage/test_defrag.py -k put_in_place"),
+        (
+            Edit(
+                "storage/backend.py",
+                "            self._timer = None\n        self._batch = Batch()",
+                "            self._timer = None\n        self._defrag = None\n        self._batch = Batch()",
+            ),
+        ),
+    ),
+    Fault(
+        "compaction-drops-live-revisions",
+        "A compaction deletes the revision that a key has had since before it.",
+        Seeds(1, "--faults kill"),
+        (
+            Edit(
+                "mvcc/key_index.py",
+                "packed_sub >> 1 == sub and (packed_sub & 1 == 0 or main == rev)",
+                "packed_sub >> 1 == sub and main == rev",
+            ),
+        ),
+    ),
+    Fault(
+        "tombstone-purged",
+        "A compaction deletes a tombstone of just its revision, which watches from there need (etcd's issue 19179).",
+        Suite("tests/unit/mvcc/test_watch.py -k sees_the_deletion"),
+        (
+            Edit("mvcc/key_index.py", "if packed_sub & 1 == 0 or main == rev:", "if packed_sub & 1 == 0:"),
+            Edit(
+                "mvcc/key_index.py",
+                "            self.older = None\n            return 0 if self.dead and self.main < rev else 1",
+                "            self.older = None\n            return 0 if self.dead else 1",
+            ),
+        ),
+    ),
+    Fault(
+        "revision-goes-back",
+        "A restart takes for current the last revision that a compaction has left (etcd's issue 17780).",
+        Suite("tests/unit/mvcc/test_store.py -k backwards"),
+        (Edit("mvcc/loading.py", "max(self._main, self.finished, self.scheduled, 1)", "max(self._main, 1)"),),
+    ),
+    Fault(
+        "events-lost-by-slow-watchers",
+        "A watcher that falls behind misses the transaction that it had no room for.",
+        Seeds(2, "--faults cut-client"),
+        (
+            Edit(
+                "mvcc/watch/hub.py",
+                "self._unsync([watcher], rev)",
+                "self._unsync([watcher], rev + 1)",
+            ),
+        ),
+    ),
+    Fault(
+        "progress-before-events",
+        "A watch is told of a revision before its events (etcd's issue 15220).",
+        Seeds(1, "--faults cut-client"),
+        (Edit("api/watch.py", "if self._stream.progress_all():", "if self._stream.watchers:"),),
+    ),
+    Fault(
+        "header-before-events",
+        "A partial response names the current revision, so a client that resumes after it misses events.",
+        Seeds(1, "--faults cut-client"),
+        (Edit("mvcc/watch/hub.py", "watcher, batch.next - 1,", "watcher, history.current_rev,"),),
+    ),
+    Fault(
+        "watch-goes-back",
+        "A watcher gets old events again when its member installs a snapshot (etcd's issue 15271).",
+        Seeds(90, "--faults left-behind"),
+        (
+            Edit(
+                "mvcc/watch/hub.py",
+                "self._unsync(self.synced.members(), rev + 1)",
+                "self._unsync(self.synced.members(), 1)",
+            ),
+        ),
+    ),
+    Fault(
+        "deposed-leader-ends-leases",
+        "A leader that was replaced ends leases that were renewed elsewhere (etcd's issue 15247).",
+        Seeds(1, "--faults isolate-leader,pause"),
+        (
+            Edit("server/cluster/leasing.py", "        self._lessor.demote()\n", ""),
+            Edit(
+                "server/consensus/leadership.py",
+                "return self.leading and raft.role == LEADER and raft.term == self.term",
+                "return True",
+            ),
+            Edit("server/consensus/proposer.py", "elif not self._raft.leading:", "elif False:"),
+            Edit(
+                "server/consensus/proposer.py",
+                "self._add_own(kind, request, then, True)",
+                "self._add_own(kind, request, then, False)",
+            ),
+        ),
+    ),
+    Fault(
+        "renewals-forgotten",
+        "A renewal is acknowledged, and the lease ends at its old time.",
+        Seeds(1, "--faults kill"),
+        (
+            Edit(
+                "lease/lessor.py",
+                "        lease.refresh(now_ns, 0)\n        self.renewed_total",
+                "        self.renewed_total",
+            ),
+        ),
+    ),
+    Fault(
+        "transaction-half-done",
+        "A transaction whose later operation fails leaves the earlier ones behind (etcd's issue 18799).",
+        Suite("tests/unit/server/test_txn.py -k what_fails"),
+        (
+            Edit(
+                "server/kv/txn.py",
+                "            if error is not None:\n                raise error\n        return len(steps.kinds)",
+                "        return len(steps.kinds)",
+            ),
+        ),
+    ),
+    Fault(
+        "order-of-a-set",
+        "The keys of a lease are deleted in an order that differs between members.",
+        Seeds(1, "--faults kill,left-behind"),
+        (
+            Edit(
+                "server/kv/writes.py",
+                "sorted(self._unsorted[-_SORTED_AT_ONCE:])",
+                "list(self._unsorted[-_SORTED_AT_ONCE:])",
+            ),
+        ),
+    ),
+    Fault(
+        "compares-ignored",
+        "A transaction succeeds whatever its compares say.",
+        Seeds(1, "--faults kill"),
+        (
+            Edit(
+                "server/kv/txn.py",
+                "        if not _holds_of(compare, key_value_fields(record)):",
+                "        if False:",
+            ),
+        ),
+    ),
+    Fault(
+        "list-of-many-revisions",
+        "A long list shows what was written while it was read.",
+        Suite("tests/unit/server/test_long_reads.py -k one_revision"),
+        (
+            Edit(
+                "mvcc/index_cursor.py",
+                "return self.rev == self._store.current_rev and",
+                "return self.rev == self.now and",
+            ),
+        ),
+    ),
+    Fault(
+        "compaction-under-readers",
+        "A compaction deletes what a long list has still to read.",
+        Suite("tests/unit/server/test_long_reads.py -k one_revision"),
+        (Edit("mvcc/compaction.py", "self._pins.hold(job.rev, now_ns - job.due_ns)", "False"),),
+    ),
+    Fault(
+        "old-reads-off-by-one",
+        "A read at an old revision sees the next one.",
+        Seeds(1, "--faults kill"),
+        (
+            Edit(
+                "mvcc/reader.py",
+                "            main, sub = self.index.at(key, rev)\n            record",
+                "            main, sub = self.index.at(key, rev + 1)\n            record",
+            ),
+            Edit("mvcc/reader.py", "index.page_at(key, end, rev, limit)", "index.page_at(key, end, rev + 1, limit)"),
+        ),
+    ),
+)
+
+FAULTS: Final = (*CLUSTER, *DISK, *STRANGERS, *HISTORY)

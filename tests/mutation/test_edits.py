@@ -1,0 +1,35 @@
+"""Each planted fault still fits the present source, and the simulator sees some. `make planted` plants them all."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.mutation.__main__ import look
+from tests.mutation.fault import Fault, compiled_source
+from tests.mutation.faults import FAULTS
+
+# One for each kind of check, all found by the first seeds.
+QUICK = ("answer-before-sync", "index-left-out", "two-votes-a-term", "compares-ignored", "renewals-forgotten")
+
+
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
+def test_a_fault_can_be_planted(fault: Fault) -> None:
+    for path, text in fault.edited().items():
+        compile(text, path, "exec")
+
+
+def test_names_are_unique() -> None:
+    assert len({fault.name for fault in FAULTS}) == len(FAULTS)
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return compiled_source(tmp_path_factory.mktemp("planted"))
+
+
+@pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault.name in QUICK], ids=lambda fault: fault.name)
+def test_the_simulator_sees(fault: Fault, source: Path) -> None:
+    outcome = look(fault, source)
+    assert outcome.found, outcome.said

@@ -1,0 +1,6 @@
+"""The simulated disk, which lives with the simulator."""
+
+from quorate.sim.disk import OpenFile, PowerCut, SimDisk
+from quorate.sim.durable_image import SECTOR
+
+__all__ = ["SECTOR", "OpenFile", "PowerCut", "SimDisk"]

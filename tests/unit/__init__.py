@@ -1,0 +1,1 @@
+"""Unit tests: they run in one process and need no upstream etcd."""

@@ -1,0 +1,469 @@
+"""Watch: the conversation on one stream, what a slow client costs, and what is announced when nothing happens."""
+
+from itertools import pairwise
+
+import pytest
+
+from quorate import errors
+from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limits import BACKLOG_BYTES, Limits
+from quorate.server.shared.config import ServerConfig
+from quorate.wire import frames
+from quorate.wire.endpoint import TransportStats
+from quorate.wire.headers import encode_fields
+from quorate.wire.server import ServerConnection
+from tests.unit.api.fakes import Bench
+from tests.unit.wire.rig import Clock, grpc_message, request_fields
+
+PATH = "/etcdserverpb.Watch/Watch"
+SECOND = 1_000_000_000
+
+
+def create(key=b"k", **fields):
+    return pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key, **fields))
+
+
+def cancel(watch_id):
+    return pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch_id))
+
+
+PROGRESS = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
+
+
+@pytest.fixture
+def bench():
+    return Bench()
+
+
+def take(call):
+    return call.take(pb.WatchResponse)
+
+
+def test_create_events_cancel(bench):
+    call = bench.stream(PATH, create(prev_kv=True), create(b"other"))
+    first, second = take(call)
+    assert (first.watch_id, first.created, first.header.revision) == (0, True, 1)
+    assert second.watch_id == 1
+    bench.put(b"k", b"1")
+    bench.put(b"k", b"2")
+    bench.delete(b"k")
+    one, two, three = take(call)
+    assert one.watch_id == two.watch_id == three.watch_id == 0
+    assert [response.header.revision for response in (one, two, three)] == [2, 3, 4]
+    assert one.events[0].kv.value == b"1"
+    assert not one.events[0].HasField("prev_kv")
+    assert two.events[0].prev_kv.value == b"1"
+    assert (three.events[0].type, three.events[0].kv.mod_revision) == (1, 4)
+    call.receive(cancel(0))
+    canceled = take(call)
+    assert [(response.watch_id, response.canceled, response.cancel_reason) for response in canceled] == [(0, True, "")]
+    call.receive(cancel(0))
+    bench.put(b"k")
+    assert take(call) == []
+
+
+def test_half_close_changes_nothing(bench):
+    call = bench.stream(PATH, create())
+    call.half_close()
+    bench.put(b"k")
+    assert len(take(call)) == 2
+    assert not call.ended
+
+
+def test_requests_that_mean_nothing_are_ignored(bench):
+    call = bench.stream(PATH, pb.WatchRequest(), b"\xd2\x7f\x01a")
+    assert (take(call), call.ended) == ([], False)
+
+
+def test_watch_ids(bench):
+    call = bench.stream(PATH, create(watch_id=1), create(), create(), create(watch_id=-5), create(watch_id=1))
+    responses = take(call)
+    assert [response.watch_id for response in responses] == [1, 0, 2, -5, -1]
+    refused = responses[-1]
+    assert refused.created
+    assert refused.canceled
+    assert refused.cancel_reason == "mvcc: duplicate watch ID provided on the WatchStream"
+    call.receive(cancel(1))
+    call.receive(create(watch_id=1))
+    assert [(response.watch_id, response.created) for response in take(call)] == [(1, False), (1, True)]
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"start_revision": -1}, errors.COMPACTED.text),
+        ({"range_end": b"k"}, "mvcc: watcher range is empty"),
+        ({"range_end": b"a"}, "mvcc: watcher range is empty"),
+    ],
+)
+def test_watches_that_cannot_be(bench, fields, reason):
+    call = bench.stream(PATH, create(watch_id=7, **fields))
+    (response,) = take(call)
+    assert (response.watch_id, response.created, response.canceled, response.cancel_reason) == (-1, True, True, reason)
+    assert response.header.revision == 1
+    assert not call.ended
+
+
+def test_from_key_and_empty_key(bench):
+    call = bench.stream(PATH, create(b"m", range_end=b"\0"), create(b"", range_end=b"\0"), create(b""))
+    take(call)
+    bench.put(b"a")
+    bench.put(b"z")
+    assert sorted((response.watch_id, response.header.revision) for response in take(call)) == [(0, 3), (1, 2), (1, 3)]
+
+
+def test_of_many_filters_the_first_are_looked_at(bench):
+    call = bench.stream(PATH, create(filters=[5] * 15 + [0]), create(filters=[5] * 16 + [0]))
+    take(call)
+    bench.put(b"k", b"1")
+    assert [response.watch_id for response in take(call)] == [1]
+
+
+def test_filters(bench):
+    call = bench.stream(PATH, create(filters=[0]), create(filters=[1]), create(filters=[9]))
+    take(call)
+    bench.put(b"k")
+    assert sorted(response.watch_id for response in take(call)) == [1, 2]
+    bench.delete(b"k")
+    assert sorted(response.watch_id for response in take(call)) == [0, 2]
+
+
+def test_the_past_comes_after_created(bench):
+    for _ in range(3):
+        bench.put(b"k")
+    call = bench.stream(PATH, create(start_revision=2))
+    bench.turns()
+    created, past = take(call)
+    assert created.created
+    assert [event.kv.mod_revision for event in past.events] == [2, 3, 4]
+    assert past.header.revision == 4
+
+
+def test_the_compacted_past(bench):
+    for _ in range(4):
+        bench.put(b"k")
+    bench.call("/etcdserverpb.KV/Compact", pb.CompactionRequest(revision=4))
+    call = bench.stream(PATH, create(start_revision=3), create(b"x"), create(start_revision=4))
+    bench.turns()
+    by_id = {}
+    for response in take(call):
+        by_id.setdefault(response.watch_id, []).append(response)
+    created, ended = by_id[0]
+    assert created.created
+    assert (ended.canceled, ended.compact_revision, ended.cancel_reason) == (True, 4, "")
+    assert (ended.header.revision, ended.header.member_id) == (0, 7)
+    assert [event.kv.mod_revision for event in by_id[2][1].events] == [4, 5]
+    call.receive(PROGRESS)
+    assert take(call) == [], "the one that is over keeps its id, and suppresses announcements"
+    call.receive(cancel(0))
+    assert [response.canceled for response in take(call)] == [True]
+    call.receive(PROGRESS)
+    assert [(response.watch_id, response.header.revision) for response in take(call)] == [(-1, 5)]
+
+
+def test_progress_on_request(bench):
+    call = bench.stream(PATH, PROGRESS)
+    assert take(call) == [], "without watchers there is nothing to announce"
+    bench.put(b"k")
+    call.receive(create())
+    call.receive(create(start_revision=1))
+    call.receive(PROGRESS)
+    assert [response.watch_id for response in take(call)] == [0, 1], "one of them has not caught up"
+    bench.turns()
+    call.receive(PROGRESS)
+    responses = take(call)
+    assert [response.watch_id for response in responses] == [1, -1]
+    assert (responses[1].header.revision, len(responses[1].events)) == (2, 0)
+    call.receive(create(start_revision=100))
+    call.receive(PROGRESS)
+    assert [response.created for response in take(call)] == [True], "a revision to come has not been reached"
+
+
+def tick(bench):
+    loop = bench.server.loop
+    bench.turns()
+    assert loop.timers
+    loop.turn()
+
+
+def test_progress_notifications(bench):
+    call = bench.stream(PATH, create(progress_notify=True), create(b"quiet", progress_notify=True), create(b"none"))
+    take(call)
+    started = bench.server.loop.now_ns
+    tick(bench)
+    assert bench.server.loop.now_ns - started == SECOND + SECOND // 20, "the interval and up to a tenth"
+    assert [(response.watch_id, response.header.revision) for response in take(call)] == [(0, 1), (1, 1)]
+    bench.put(b"k")
+    take(call)
+    tick(bench)
+    assert [(response.watch_id, len(response.events)) for response in take(call)] == [(1, 0)]
+    tick(bench)
+    assert [response.watch_id for response in take(call)] == [0, 1]
+    call.receive(cancel(0))
+    call.receive(cancel(1))
+    take(call)
+    tick(bench)
+    assert (take(call), [timer for timer in bench.server.loop.timers if timer.call]) == ([], [])
+
+
+def test_progress_ticks_have_the_streams_phase(bench):
+    call = bench.stream(PATH)
+    started = bench.server.loop.now_ns
+    bench.server.loop.now_ns += SECOND // 2
+    call.receive(create(progress_notify=True))
+    tick(bench)
+    assert bench.server.loop.now_ns - started == SECOND + SECOND // 20
+    call.reset()
+    assert [timer for timer in bench.server.loop.timers if timer.call] == []
+
+
+def test_the_interval_has_a_minimum():
+    assert Bench(watch_progress_ns=1).services.watch.progress_ns == SECOND // 10
+
+
+def test_fragments():
+    bench = Bench(ServerConfig(max_request_bytes=1000 - 512 * 1024))
+    request = pb.TxnRequest(
+        success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k%d" % n, value=b"v" * 290)) for n in range(7)]
+    )
+    whole = bench.stream(PATH, create(range_end=b"l"))
+    parts = bench.stream(PATH, create(range_end=b"l", fragment=True))
+    take(whole)
+    take(parts)
+    bench.call("/etcdserverpb.KV/Txn", request)
+    bench.turns()
+    (one,) = take(whole)
+    sizes = [len(message) for message in parts.messages]
+    fragments = take(parts)
+    assert len(one.events) == 7
+    assert not one.fragment
+    assert [response.fragment for response in fragments] == [True, True, False]
+    assert [len(response.events) for response in fragments] == [2, 2, 3] or max(sizes) < 1000
+    assert [event for response in fragments for event in response.events] == list(one.events)
+    assert {(response.watch_id, response.header.revision) for response in fragments} == {(0, 2)}
+
+
+def test_an_event_larger_than_the_limit_travels_alone():
+    bench = Bench(ServerConfig(max_request_bytes=1000 - 512 * 1024))
+    call = bench.stream(PATH, create(range_end=b"l", fragment=True))
+    take(call)
+    big = pb.RequestOp(request_put=pb.PutRequest(key=b"k0", value=b"v" * 3000))
+    small = pb.RequestOp(request_put=pb.PutRequest(key=b"k1"))
+    bench.call("/etcdserverpb.KV/Txn", pb.TxnRequest(success=[big, small]))
+    bench.turns()
+    assert [(len(response.events), response.fragment) for response in take(call)] == [(1, True), (1, False)]
+    bench.put(b"k0", b"v" * 3000)
+    bench.turns()
+    assert [(len(response.events), response.fragment) for response in take(call)] == [(1, False)]
+
+
+def test_the_events_of_a_large_revision_are_sent_in_parts():
+    bench = Bench(ServerConfig(max_request_bytes=1000 - 512 * 1024))
+    calls = [bench.stream(PATH, create(range_end=b"l", watch_id=number)) for number in (0, 200)]
+    puts = [pb.RequestOp(request_put=pb.PutRequest(key=b"k%d" % n, value=b"v" * 290)) for n in range(7)]
+    bench.call("/etcdserverpb.KV/Txn", pb.TxnRequest(success=puts))
+    bench.turns()
+    for call in calls:
+        _, response = take(call)
+        assert [event.kv.key for event in response.events] == [put.request_put.key for put in puts]
+        assert len(call.pieces) == 3
+        assert max(len(piece.data) for piece in call.pieces) < 1000
+
+
+def test_an_event_is_framed_once_for_all(bench):
+    calls = [bench.stream(PATH, create()) for _ in range(3)]
+    for call in calls:
+        take(call)
+    bench.put(b"k")
+    assert len({bytes(call.messages[0]) for call in calls}) == 1
+
+
+def test_long_keys_that_are_watched_take_bounded_memory(bench):
+    memory = bench.server.budgets.long_keys
+    memory.limit = 4 * 1_000_000  # a client may use a quarter
+    long = create(b"k" * 300_000, range_end=b"l")
+    call = bench.stream(PATH, long, create(b"z" * 9000, range_end=b"a"), long, long, long, create())
+    reasons = [response.cancel_reason for response in take(call)]
+    assert reasons == ["", "mvcc: watcher range is empty", "", "", memory.reject().text, ""]
+    call.receive(cancel(0))
+    call.receive(long)
+    assert [response.created for response in take(call)] == [False, True]
+    assert 890_000 < memory.used < 900_000
+    call.reset()
+    bench.turns()
+    assert memory.used == 0
+
+
+def test_a_slow_client_misses_nothing(bench):
+    call = bench.stream(PATH, create(b"k"))
+    call.slow = True
+    take(call)
+    values = [b"%d" % number + b"v" * (BACKLOG_BYTES // 4) for number in range(12)]
+    for value in values:
+        bench.put(b"k", value)
+    assert call.waiting < 2 * BACKLOG_BYTES
+    seen = []
+    for _ in range(40):
+        seen += [event.kv.value for response in take(call) for event in response.events]
+        call.drain()
+        bench.server.loop.turn()
+    assert seen == values
+
+
+def watch_and_do_not_read(bench, stats, request):
+    """Return a new connection whose client lets nothing come."""
+    block = encode_fields([(name.encode(), value.encode()) for name, value in request_fields(PATH)])
+    conn = ServerConnection(bench.router, Limits(), Clock(), "10.0.0.1:5", stats)
+    conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
+    conn.receive(frames.frame(frames.HEADERS, 4, 1, block))
+    conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(request.SerializeToString())))
+    return conn
+
+
+def test_what_many_watch_and_do_not_read_is_kept_once(bench):
+    """Half of them want the previous values, too."""
+    stats = TransportStats()
+    conns = [watch_and_do_not_read(bench, stats, create(prev_kv=number % 2 == 0)) for number in range(20)]
+    for _ in range(2):
+        bench.put(b"k", bytes(200_000))
+    bench.turns()
+    assert min(conn.queued_bytes for conn in conns) > 400_000
+    assert 800_000 < stats.unsent.used < 810_000
+
+
+def write_a_large_revision(bench):
+    txn = bench.server.store.begin()
+    for number in range(120):
+        txn.put(b"k%03d" % number, bytes(20_000), 0, False)
+    txn.end()
+    bench.server.loop.run()
+
+
+def test_a_large_revision_is_held_once_for_all_clients_of_a_range():
+    bench = Bench(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
+    budgets = bench.server.budgets
+    stats = TransportStats(budgets)
+    bench.put(b"other")
+    requests = [create(range_end=b"l", fragment=number % 2 == 0, start_revision=number % 4) for number in range(20)]
+    conns = [watch_and_do_not_read(bench, stats, request) for request in requests[:10]]
+    write_a_large_revision(bench)
+    conns += [
+        watch_and_do_not_read(bench, stats, request)
+        for request in requests[10:]
+        if request.create_request.start_revision
+    ]
+    bench.turns()
+    assert min(conn.queued_bytes for conn in conns) > 2_400_000
+    assert 2_400_000 < budgets.watch_revisions.used < 2_500_000
+    assert budgets.unsent.used < 5000
+    for conn in conns:
+        conn.lost()
+    assert (budgets.unsent.used, budgets.watch_revisions.used) == (0, 0)
+
+
+def test_large_revisions_wait_for_their_budget_and_nothing_else_does():
+    bench = Bench(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
+    budget = bench.server.budgets.watch_revisions
+    budget.limit = 3_000_000
+    stats = TransportStats(bench.server.budgets)
+    stalled = [watch_and_do_not_read(bench, stats, create(b"k%03d" % number, range_end=b"l")) for number in range(2)]
+    write_a_large_revision(bench)
+    assert 4_700_000 < budget.used < 5_000_000
+    call = bench.stream(PATH, create(range_end=b"l", start_revision=1), create(b"k007", start_revision=1), create(b"x"))
+    bench.turns()
+    bench.put(b"x")
+    for _ in range(10):
+        bench.server.loop.turn()
+    assert [(response.watch_id, len(response.events)) for response in take(call)[3:]] == [(1, 1), (2, 1)]
+    assert (budget.rejections, budget.used < 5_000_000) == (1, True)
+    for _ in range(12):
+        stalled[0].clock.now_ns += SECOND
+        stalled[0].tick(stalled[0].clock.now_ns)
+    assert 'memory budget "watch_revisions"' in stalled[0].close_text
+    bench.server.loop.run()
+    assert [(response.watch_id, len(response.events)) for response in take(call)] == [(0, 120)]
+
+
+def test_requests_are_served_behind_a_backlog_of_events(bench):
+    call = bench.stream(PATH, create(watch_id=1))
+    take(call)
+    call.slow, call.waiting = True, 100 << 20
+    for request in (PROGRESS, cancel(1), create(watch_id=2), create(watch_id=3)):
+        call.receive(request)
+    assert [response.watch_id for response in take(call)] == [-1, 1, 2, 3]
+
+
+def unread_replies(call, size):
+    """Make each message to a client count as so many unread bytes."""
+    send = call.send
+
+    def counted(message):
+        send(message)
+        call.waiting += size
+
+    call.send = counted
+
+
+def test_a_client_that_asks_and_does_not_read_is_heard_when_it_has_read(bench):
+    call = bench.stream(PATH)
+    unread_replies(call, 64 << 10)
+    for number in range(12_000):
+        call.receive(create(b"/some/key", watch_id=number + 1))
+    assert not call.ended
+    answered = len(call.messages)
+    assert answered < 100
+    while call.waiting:
+        call.drain()
+    assert [response.watch_id for response in take(call)] == list(range(1, 12_001))
+
+
+def test_a_client_that_asks_and_cannot_be_made_to_wait_is_ended(bench):
+    call = bench.stream(PATH)
+    unread_replies(call, 64 << 10)
+    call.patient = False
+    streams = len(bench.server.watch_hub.streams)
+    for number in range(10_000_000):
+        call.receive(create(watch_id=number + 1))
+        if call.ended:
+            break
+    assert call.error.code == errors.RESOURCE_EXHAUSTED
+    assert number < 100
+    bench.turns()
+    assert len(bench.server.watch_hub.streams) == streams - 1
+
+
+def test_requests_that_waited_are_answered_in_order(bench):
+    call = bench.stream(PATH)
+    unread_replies(call, 3 << 20)
+    for number in range(1, 5):
+        call.receive(create(watch_id=number))
+    assert [response.watch_id for response in take(call)] == [1, 2]
+    call.drain()
+    assert [response.watch_id for response in take(call)] == [3, 4]
+
+
+def test_the_end_of_a_call_ends_its_watchers(bench):
+    call = bench.stream(PATH, create(), create(b"x", start_revision=1))
+    assert bench.server.watch_hub.watchers() == 2
+    call.reset()
+    bench.turns()
+    assert (bench.server.watch_hub.watchers(), len(bench.server.watch_hub.streams)) == (0, 0)
+    bench.put(b"k")
+    bench.turns()
+
+
+def test_a_client_with_very_many_watchers_leaves_in_parts_and_hears_no_more(bench):
+    count = 4000
+    call = bench.stream(PATH, *(create(b"k%04d" % number, range_end=b"\0") for number in range(count)))
+    take(call)
+    hub = bench.server.watch_hub
+    bench.server.loop.one_step_per_turn()
+    call.reset()
+    left = [count, hub.watchers()]
+    bench.put(b"z")
+    while len(hub.streams):
+        bench.server.loop.turn()
+        left.append(hub.watchers())
+    assert left[-1] == hub.slow_watchers() == 0
+    assert max(before - after for before, after in pairwise(left)) < count / 2
+    assert take(call) == []

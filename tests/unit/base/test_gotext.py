@@ -1,0 +1,68 @@
+"""Texts as Go prints and reads them; the examples are what real etcd and etcdctl have printed."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorate.base.gotext import encode, format_duration, parse_duration, quote, quote_all, scan_quoted, to_json
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [("0", 0), ("1h", 3600 * 10**9), ("1.5h30m", 7200 * 10**9), ("100ms", 10**8), ("-1s", -(10**9)), (".5s", 5 * 10**8),
+     ("1us", 1000), ("1µs", 1000), ("+2ns", 2)],
+)  # fmt: skip
+def test_durations(text: str, value: int) -> None:
+    assert parse_duration(text) == value
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("abc", 'time: invalid duration "abc"'),
+        ("", 'time: invalid duration ""'),
+        ("5", 'time: missing unit in duration "5"'),
+        ("5x", 'time: unknown unit "x" in duration "5x"'),
+        (".s", 'time: invalid duration ".s"'),
+        ("1s2", 'time: missing unit in duration "1s2"'),
+        ("+", 'time: invalid duration "+"'),
+    ],
+)
+def test_bad_durations(text: str, why: str) -> None:
+    with pytest.raises(ValueError) as caught:
+        parse_duration(text)
+    assert str(caught.value) == why
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [(0, "0s"), (10**8, "100ms"), (10**9, "1s"), (15 * 10**8, "1.5s"), (7200 * 10**9, "2h0m0s"), (60 * 10**9, "1m0s"),
+     (1, "1ns"), (1500, "1.5µs"), (-(10**9), "-1s")],
+)  # fmt: skip
+def test_durations_are_printed_as_go_prints_them(value: int, text: str) -> None:
+    assert format_duration(value) == text
+
+
+@given(st.integers(-(1 << 62), 1 << 62))
+def test_a_printed_duration_reads_back(value: int) -> None:
+    assert parse_duration(format_duration(value)) == value
+
+
+def test_quoting() -> None:
+    assert quote('a"b\\\n\x01é\u2028') == '"a\\"b\\\\\\n\\x01é\\u2028"'
+    assert (
+        quote('http://a"\\é\u200b\u00ad\u3000\u0085\udcff:x') == '"http://a\\"\\\\é\\u200b\\u00ad\\u3000\\u0085\\xff:x"'
+    )
+    assert quote_all(["a", 'b"']) == '["a" "b\\""]'
+
+
+@given(st.binary(max_size=40))
+def test_what_is_quoted_reads_back(data: bytes) -> None:
+    assert scan_quoted(quote(data) + " rest") == (data, " rest")
+    assert encode(data.decode("utf-8", "surrogateescape")) == data
+
+
+def test_json() -> None:
+    assert to_json({"endpoint": "1\b\f\x7f<\u2028\udcff"}) == '{"endpoint":"1\\b\\f\x7f\\u003c\\u2028\\ufffd"}'

@@ -1,0 +1,302 @@
+"""Order statistics against a sorted list; the documented example of etcd's key index; cost of a page."""
+
+from __future__ import annotations
+
+import random
+import tracemalloc
+from bisect import bisect_left
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from quorate.mvcc import key_index, sorted_keys
+from quorate.mvcc.key_index import KeyIndex
+from quorate.mvcc.sorted_keys import CHUNK_MAX, SortedKeys
+from quorate.mvcc.value_cache import ENTRY_OVERHEAD, ValueCache
+
+NAME = st.binary(min_size=1, max_size=2)
+
+
+def compare(fast: SortedKeys, slow: list[bytes], start: bytes, end: bytes, limit: int) -> None:
+    low = bisect_left(slow, start)
+    high = bisect_left(slow, end) if end else len(slow)
+    inside = slow[low : max(low, high)]
+    assert fast.length == len(slow)
+    assert fast.rank(start) == low
+    assert fast.count(start, end) == len(inside)
+    assert fast.page(start, end, limit) == (inside[:limit] if limit > 0 else inside)
+
+
+@settings(derandomize=True, deadline=None)
+@given(st.sets(NAME, max_size=300), st.lists(st.tuples(NAME, NAME, st.one_of(st.just(b""), NAME), st.integers(-1, 40))))
+def test_sorted_keys_and_a_sorted_list_agree(initial: set[bytes], steps: list[tuple[bytes, bytes, bytes, int]]) -> None:
+    fast = SortedKeys()
+    slow = sorted(initial)
+    fast.load(slow)
+    slow = list(slow)
+    for key, start, end, limit in steps:
+        place = bisect_left(slow, key)
+        if place < len(slow) and slow[place] == key:
+            fast.remove(key)
+            del slow[place]
+        else:
+            fast.add(key)
+            slow.insert(place, key)
+        compare(fast, slow, start, end, limit)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_many_keys_come_and_go_at_once(seed: int) -> None:
+    dice = random.Random(seed)
+    names = [b"%05d" % number for number in range(10 * sorted_keys.CHUNK_MAX)]
+    fast, slow = SortedKeys(), set[bytes]()
+    for _ in range(12):
+        low, high = sorted(dice.sample(range(len(names)), 2))
+        share = dice.choice([0.01, 0.5, 1.0])
+        some = [name for name in names[low:high] if dice.random() < share]
+        if dice.random() < 0.5:
+            fast.add_all([name for name in some if name not in slow])
+            slow.update(some)
+        else:
+            fast.remove_all([name for name in some if name in slow])
+            slow.difference_update(some)
+        compare(fast, sorted(slow), dice.choice(names), dice.choice([b"", dice.choice(names)]), dice.choice([0, 700]))
+        assert max(fast.chunk_lengths()) <= CHUNK_MAX
+    for name in dice.sample(names, 300):  # what is left is as good as before
+        (fast.remove if name in slow else fast.add)(name)
+        slow ^= {name}
+    compare(fast, sorted(slow), b"", b"", 0)
+
+
+@pytest.mark.parametrize("order", ["ascending", "descending", "mixed"])
+def test_chunks_split_and_vanish(order: str) -> None:
+    keys = [b"%06d" % n for n in range(5 * sorted_keys.CHUNK_MAX)]
+    arriving = {"ascending": keys, "descending": keys[::-1], "mixed": keys[::3] + keys[1::3] + keys[2::3]}[order]
+    fast = SortedKeys()
+    for key in arriving:
+        fast.add(key)
+    for start, end, limit in ((b"", b"", 0), (b"000900", b"004321", 0), (b"0012345", b"", 2000), (b"9", b"", 0)):
+        compare(fast, keys, start, end, limit)
+    for key in arriving[: len(keys) * 3 // 4]:
+        fast.remove(key)
+    left = sorted(arriving[len(keys) * 3 // 4 :])
+    compare(fast, left, b"", b"", 0)
+    compare(fast, left, b"0021", b"0044", 7)
+    for key in left:
+        fast.remove(key)
+    compare(fast, [], b"", b"", 0)
+    fast.add(b"x")
+    compare(fast, [b"x"], b"a", b"y", 1)
+
+
+def test_the_worked_example_of_etcd() -> None:
+    """put(1.0); put(2.0); tombstone(3.0); put(4.0); tombstone(5.0), from the head of etcd's key_index.go."""
+    index = KeyIndex()
+    assert index.put(b"foo", 1, 0) == (1, 1)
+    assert index.put(b"foo", 2, 0) == (1, 2)
+    index.tombstone(b"foo", 3, 0)
+    assert index.put(b"foo", 4, 0) == (4, 1)
+    index.tombstone(b"foo", 5, 0)
+    assert [index.at(b"foo", rev) for rev in range(7)] == [(0, 0), (1, 0), (2, 0), (0, 0), (4, 0), (0, 0), (0, 0)]
+    after = {2: [2, 3, 4, 5], 3: [3, 4, 5], 4: [4, 5], 5: [5], 6: []}
+    for rev, mains in after.items():
+        index.compact(b"foo", rev)
+        assert [main for main, _, _ in index.revisions(b"foo")] == mains
+    assert not index.entries
+    assert index.dead.length == 0
+
+
+def test_a_key_that_compaction_reduced_to_its_creation_is_small_again() -> None:
+    index = KeyIndex()
+    index.put(b"a", 2, 0)
+    index.tombstone(b"a", 3, 0)
+    index.put(b"a", 4, 0)
+    assert not isinstance(index.entries[b"a"], int)
+    index.compact(b"a", 4)
+    assert index.entries[b"a"] == 4
+    assert index.put(b"a", 5, 0) == (4, 2)
+
+
+def test_to_compact_a_hot_key_again_copies_nothing() -> None:
+    # A compaction does it once for each of the key's old revisions.
+    index = KeyIndex()
+    for main in range(2, 100):
+        index.put(b"counter", main, 0)
+    index.compact(b"counter", 50)
+    entry = index.entries[b"counter"]
+    assert isinstance(entry, key_index.History)
+    older = entry.older
+    index.compact(b"counter", 50)
+    assert entry.older is older
+    index.compact(b"counter", 60)
+    assert entry.older is older
+    assert [main for main, _, _ in index.revisions(b"counter")] == list(range(60, 100))
+
+
+def test_only_the_last_sub_revision_of_a_transaction_is_readable() -> None:
+    index = KeyIndex()
+    for sub in range(3):
+        index.put(b"a", 2, sub)
+    assert index.current(b"a") == index.at(b"a", 2) == (2, 2)
+    index.put(b"a", 3, 0)
+    assert index.at(b"a", 2) == (2, 2)
+    index.compact(b"a", 2)
+    assert index.revisions(b"a") == [(2, 2, False), (3, 0, False)]
+
+
+@settings(derandomize=True, deadline=None, max_examples=60)
+@given(
+    st.lists(st.tuples(NAME, st.booleans()), max_size=60),
+    st.tuples(NAME, st.one_of(st.just(b""), NAME)),
+    st.tuples(st.integers(1, 9), st.integers(1, 9)),
+    st.integers(0, 60),
+)
+def test_the_log_of_births_and_deaths_counts_as_a_walk_does(
+    steps: list[tuple[bytes, bool]], bounds: tuple[bytes, bytes], key_count_log: tuple[int, int], compacted: int
+) -> None:
+    start, end = bounds
+    index = KeyIndex(*key_count_log)
+    main = 1
+    counts = [0, 0]
+    for key, put in steps:
+        main += 1
+        if put:
+            index.put(key, main, 0)
+        elif index.current(key)[0]:
+            index.tombstone(key, main, 0)
+        inside = [k for k in index.entries if index.current(k)[0] and k >= start and (not end or k < end)]
+        counts.append(len(inside))
+    for key in list(index.entries):
+        index.compact(key, min(compacted, main))
+    for rev in range(max(1, min(compacted, main)), main + 1):
+        if rev >= index.key_count_log.since:
+            now = index.live.count(start, end)
+            assert now - index.key_count_log.net_births(start, end, rev) == counts[rev]
+        assert index.count_at(start, end, rev) == counts[rev]
+        whole = index.page_at(start, end, rev, 0)
+        assert len(whole) == counts[rev]
+        in_parts: list[tuple[bytes, int, int]] = []
+        count, at = 0, start
+        while at:
+            part, at = index.part_at(at, end, rev, *key_count_log)
+            assert len(part) <= key_count_log[0]
+            in_parts += part
+        assert in_parts == whole
+        at = start
+        while at:
+            number, at = index.count_part(at, end, rev, key_count_log[0])
+            count += number
+        assert count == counts[rev]
+
+
+class Bound(bytes):
+    """The end of a range; it knows how often keys are compared with it."""
+
+    compared = 0
+
+    def __lt__(self, other: bytes) -> bool:
+        self.compared += 1
+        return bytes(self) < other
+
+    def __le__(self, other: bytes) -> bool:
+        self.compared += 1
+        return bytes(self) <= other
+
+    def __gt__(self, other: bytes) -> bool:
+        self.compared += 1
+        return bytes(self) > other
+
+    def __ge__(self, other: bytes) -> bool:
+        self.compared += 1
+        return bytes(self) >= other
+
+
+def test_a_count_before_many_births_and_deaths_looks_at_few_of_them() -> None:
+    index = KeyIndex()
+    main = 1
+    for number in range(100_000):
+        main += 1
+        index.put(b"%05d" % (number * 7919 % 100_000), main, 0)
+        if number % 5 == 4:
+            main += 1
+            index.tombstone(b"%05d" % (number * 7919 % 100_000), main, 0)
+    for rev in (1, 2, 30_000, main - 10):
+        start = Bound(b"20000")
+        wanted = len(index.page_at(b"20000", b"70000", rev, 0))
+        assert index.quick_count_at(start, b"70000", rev) == wanted
+        assert start.compared < 6_000
+
+
+def test_a_page_at_an_older_revision_looks_at_a_page_of_keys_only() -> None:
+    index = KeyIndex()
+    for n in range(20_000):
+        index.put(b"%05d" % n, 2 + n, 0)
+    for n in range(50):
+        index.put(b"new%d" % n, 30_000 + n, 0)
+
+    class Counting(dict[bytes, Any]):
+        looked_at = 0
+
+        def get(self, *args: Any) -> Any:
+            Counting.looked_at += 1
+            return super().get(*args)
+
+    index.entries = Counting(index.entries)
+    assert len(index.page_at(b"1", b"", 29_000, 500)) == 500
+    assert index.count_at(b"0", b"", 29_000) == 20_000
+    assert Counting.looked_at < 1_100
+
+
+def test_value_cache_keeps_what_is_used_and_stays_in_its_budget() -> None:
+    entry = 100 + 5 + ENTRY_OVERHEAD
+    cache = ValueCache(20 * entry)
+    for n in range(1000):
+        cache.put(b"k%04d" % n, b"%0100d" % n)
+        assert cache.get(b"k0000") == b"%0100d" % 0
+        assert cache.size() <= 22
+    assert cache.get(b"k0999") == b"%0100d" % 999
+    assert cache.get(b"k0500") is None
+    cache.put(b"k0999", b"new")
+    assert cache.get(b"k0999") == b"new"
+    cache.drop(b"k0999")
+    assert cache.get(b"k0999") is None
+    for key in (b"k0000", b"never"):
+        cache.drop(key)
+    assert cache.get(b"k0000") is None
+
+
+def test_an_old_record_never_comes_back_through_the_older_generation() -> None:
+    cache = ValueCache(8 * (ENTRY_OVERHEAD + 6))
+    current: dict[bytes, bytes] = {}
+    for n in range(500):
+        key = b"%d" % (n * 7 % 11)
+        if n % 5 == 4:
+            cache.drop(key)
+            current.pop(key, None)
+        else:
+            current[key] = b"%d" % n
+            cache.put(key, current[key])
+        for known in (b"%d" % m for m in range(11)):
+            found = cache.get(known)
+            assert found is None or found == current[known]
+
+
+def test_long_keys_that_are_gone_take_little_memory() -> None:
+    index = KeyIndex()
+    tracemalloc.start()
+    try:
+        for number in range(100):
+            key = b"%03d" % number + bytes(1_000_000)
+            index.put(key, 2 * number + 2, 0)
+            index.tombstone(key, 2 * number + 3, 0)
+            index.compact(key, 2 * number + 4)
+        held, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert not index.entries
+    assert held < 40_000_000
+    for rev in range(index.key_count_log.since, 202):
+        assert index.key_count_log.net_births(b"", b"", rev) == (0 if rev % 2 else -1)
+    assert 0 < index.key_count_log.since < 190

@@ -1,0 +1,123 @@
+"""Signs of life on a stream, by the timeouts that a member is told."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.peer.codec import MESSAGE_HEARTBEAT, EntryRun, MessageDecoder
+from quorate.peer.exchange import Exchange, Reply, request_of
+from quorate.peer.owner import Owner
+from quorate.peer.stream import MESSAGE, OUTPUT_BYTES, StreamWriter
+from quorate.peer.versions import Identity
+from quorate.raft.types import MSG_APP, Entry, Message
+from quorate.sched.limits import Limits
+from quorate.wire.endpoint import TransportStats
+from quorate.wire.http1 import Http1Connection
+from quorate.wire.web import Field, FunctionHandler, HttpReply, HttpRequest
+from tests.unit.server.world import MS, SECOND, FakeLoop
+
+
+class Socket(HttpReply):
+    """A response whose socket takes nothing while it is stuck."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.stuck = False
+        self.written = b""
+        self.aborted = False
+
+    def start(self, status: int, headers: list[Field]) -> None:
+        """The writer's owner has done it."""
+
+    def write(self, data: bytes) -> None:
+        self.written += data
+
+    def queued_bytes(self) -> int:
+        return 1 if self.stuck else 0
+
+    def abort(self) -> None:
+        self.aborted = True
+
+
+class Down(Owner):
+    """Notes why streams end."""
+
+    def __init__(self) -> None:
+        self.reasons: list[str] = []
+
+    def writer_down(self, kind: int, reason: str) -> None:
+        self.reasons.append(reason)
+
+    def drained(self) -> None:
+        pass
+
+
+def test_timeouts_longer_than_usual() -> None:
+    loop, owner, reply = FakeLoop(1), Down(), Socket()
+    identity = Identity(1, 2, [], 12 * SECOND, 9 * SECOND)
+    writer = StreamWriter(loop, identity, MESSAGE, owner, EntryRun())
+    writer.attach(reply)
+    beats = []
+    for _ in range(100):
+        loop.advance(100 * MS)
+        writer.tick(loop.now_ns)
+        beats.append(reply.written.count(MESSAGE_HEARTBEAT))
+    # One at once, then three in a reader's timeout.
+    assert (beats[0], beats[38], beats[40], beats[80]) == (1, 1, 2, 3)
+    reply.stuck = True
+    writer.tick(loop.now_ns)
+    loop.advance(9 * SECOND)
+    writer.tick(loop.now_ns)
+    assert writer.attached
+    loop.advance(100 * MS)
+    writer.tick(loop.now_ns)
+    assert not writer.attached
+    assert reply.aborted
+    assert owner.reasons == ["i/o timeout"]
+
+
+class Read(Reply):
+    """What the other member reads of a stream."""
+
+    def __init__(self) -> None:
+        self.decoder = MessageDecoder()
+        self.messages: list[Message] = []
+
+    def on_body(self, data: bytes) -> None:
+        self.messages += self.decoder.feed(data)
+
+    def on_end(self, error: str) -> None:
+        raise AssertionError(error)
+
+
+@pytest.mark.parametrize(("count", "size", "bytes_a_second"), [(20, 700_000, 200_000), (4, 500_000, 30_000)])
+def test_a_slow_line_is_not_given_up_while_it_takes_something(count: int, size: int, bytes_a_second: int) -> None:
+    loop, owner, read = FakeLoop(1), Down(), Read()
+    began_ns = loop.now_ns
+    writer = StreamWriter(loop, Identity(1, 2, []), MESSAGE, owner, EntryRun())
+
+    def attach(_: HttpRequest, reply: HttpReply) -> None:
+        reply.start(200, [])
+        writer.attach(reply)
+
+    limits = Limits()
+    limits.output_high_bytes = OUTPUT_BYTES
+    server = Http1Connection(FunctionHandler(attach), limits, loop.monotonic_ns, "m2", TransportStats())
+    client = Exchange(loop.monotonic_ns, request_of(b"GET", "http://m1", "/", []), read, 5 * SECOND)
+    server.receive(client.take_output())
+    sent = [Message(MSG_APP, 2, 1, index=index, entries=[Entry(0, 1, index, bytes(size))]) for index in range(count)]
+    for message in sent:
+        writer.add(message)
+        writer.flush()
+    on_the_way = b""
+    while len(read.messages) < len(sent):
+        loop.advance(100 * MS)
+        writer.tick(loop.now_ns)
+        client.receive(on_the_way[: bytes_a_second // 10])
+        on_the_way = on_the_way[bytes_a_second // 10 :]
+        if len(on_the_way) < 65_536:  # as a socket's transport: it asks for more when little is left
+            on_the_way += server.take_output()
+        assert owner.reasons == []
+        client.tick(loop.now_ns)
+    assert [message.index for message in read.messages] == list(range(count))
+    assert loop.now_ns - began_ns > 60 * SECOND

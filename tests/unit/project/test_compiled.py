@@ -1,0 +1,131 @@
+"""What mypyc compiles to something else than Python does, and says nothing of: the compiled modules have none of it.
+
+Tried with mypyc 2.4. What it refuses to build, such as `break` inside a `finally`, needs no rule here. Two more traps
+cannot be seen in the source alone: `data[a:b]` of bytes is a SystemError, not b"", when b lies before a; and an object
+that may be None is true even if its `__len__` is 0.
+"""
+
+from __future__ import annotations
+
+import ast
+import fnmatch
+import importlib.util
+import tomllib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[3]
+SCOPES = (ast.FunctionDef, ast.Lambda, ast.ClassDef)
+
+Found = Iterator[tuple[int, str]]
+
+
+def compiled_modules() -> list[str]:
+    spec = importlib.util.spec_from_file_location("compiled", ROOT / "tools/compiled.py")
+    assert spec is not None
+    assert spec.loader is not None
+    tool = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(tool)
+    names: list[str] = tool.compiled_modules(ROOT)
+    return names
+
+
+def inside(scope: ast.AST) -> Iterator[ast.AST]:
+    """Everything in a function, without the functions in it."""
+    for node in ast.iter_child_nodes(scope):
+        yield node
+        if not isinstance(node, SCOPES):
+            yield from inside(node)
+
+
+def functions(tree: ast.AST) -> Iterator[ast.FunctionDef]:
+    return (node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef))
+
+
+def one_name_for_two_kinds_of_exceptions(tree: ast.AST) -> Found:
+    """The name has the type of the first clause: another exception there becomes a TypeError."""
+    for function in functions(tree):
+        kinds: dict[str, str] = {}
+        for node in inside(function):
+            if isinstance(node, ast.ExceptHandler) and node.name and node.type:
+                kind = ast.unparse(node.type)
+                if kinds.setdefault(node.name, kind) != kind:
+                    yield node.lineno, f"`{node.name}` is {kinds[node.name]} before and {kind} here"
+
+
+def a_loop_over_what_its_body_replaces(tree: ast.AST) -> Found:
+    """`for` looks its list, or the end of its range, up again each time round."""
+    for loop in ast.walk(tree):
+        if isinstance(loop, ast.For):
+            names = {node.id for node in ast.walk(loop.iter) if isinstance(node, ast.Name)}
+            for node in (node for statement in loop.body for node in ast.walk(statement)):
+                if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store) and node.id in names:
+                    yield node.lineno, f"`{node.id}` is what the loop goes over"
+
+
+def a_generator_that_has_to_clean_up(tree: ast.AST) -> Found:
+    """One that is dropped before its end never runs its `finally`, and one that is thrown into may crash."""
+    for function in functions(tree):
+        for node in inside(function):
+            if isinstance(node, (ast.Try, ast.With)) and any(
+                isinstance(part, (ast.Yield, ast.YieldFrom)) for part in inside(node)
+            ):
+                yield node.lineno, f"`{function.name}` yields from within"
+
+
+def numbers_that_overflow(tree: ast.AST) -> Found:
+    """The native integers wrap around."""
+    for node in ast.walk(tree):
+        if isinstance(node, ast.ImportFrom) and node.module == "mypy_extensions":
+            for name in node.names:
+                if name.name in ("i64", "i32", "i16", "u8"):
+                    yield node.lineno, f"{name.name} wraps around"
+
+
+RULES = [
+    one_name_for_two_kinds_of_exceptions,
+    a_loop_over_what_its_body_replaces,
+    a_generator_that_has_to_clean_up,
+    numbers_that_overflow,
+]
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_compiled_modules_have_none_of(rule: Callable[[ast.AST], Found]) -> None:
+    found = []
+    names = compiled_modules()
+    assert "quorate.server.consensus.raft_loop" in names
+    for name in names:
+        path = ROOT / "src" / (name.replace(".", "/") + ".py")
+        found += [f"{path.relative_to(ROOT)}:{line}: {text}" for line, text in rule(ast.parse(path.read_text()))]
+    assert found == []
+
+
+@pytest.mark.parametrize(
+    ("rule", "source"),
+    [
+        (RULES[0], "try: f()\nexcept KeyError as e: g(e)\nexcept OSError as e: g(e)"),
+        (RULES[0], "try: f()\nexcept KeyError as e: g(e)\ntry: f()\nexcept Exception as e: g(e)"),
+        (RULES[1], "for i in range(n): n = 3"),
+        (RULES[1], "for i, x in enumerate(xs):\n  if x: xs = []"),
+        (RULES[2], "try: yield 1\nfinally: f()"),
+        (RULES[2], "with f(): yield 1"),
+        (RULES[3], "from mypy_extensions import i64"),
+    ],
+)
+def test_the_rules_see_it(rule: Callable[[ast.AST], Found], source: str) -> None:
+    body = "def function():\n" + "".join(f"  {line}\n" for line in source.splitlines())
+    assert list(rule(ast.parse(body)))
+
+
+@pytest.mark.parametrize("key", ["compiled", "interpreted", "client", "hot"])
+def test_every_compile_pattern_matches_a_module(key: str) -> None:
+    """A stale pattern would silently leave a module interpreted, or the hot path unoptimized."""
+    source = ROOT / "src"
+    modules = [".".join(path.relative_to(source).with_suffix("").parts) for path in source.rglob("*.py")]
+    candidates = compiled_modules() if key in ("client", "hot") else modules
+    patterns = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["quorate"][key]
+    assert patterns
+    assert [pattern for pattern in patterns if not fnmatch.filter(candidates, pattern)] == []

@@ -1,0 +1,136 @@
+"""The scheduler's priorities, turns and deadline, and the memory budgets."""
+
+import pytest
+
+from quorate.sched import limits
+from quorate.sched.budget import Allocation, Budget, Budgets
+from quorate.sched.scheduler import BACKGROUND, BLOCKED, CLIENT, CONSENSUS, MORE, Job
+from tests.unit.mvcc.fakes import FakeLoop
+
+MS = 1_000_000
+
+
+class Endless(Job):
+    """A job whose steps take a millisecond each and are recorded."""
+
+    def __init__(self, client, loop, steps, state=MORE):
+        self.client = client
+        self.state = state
+        self._loop = loop
+        self._steps = steps
+
+    def step(self):
+        self._loop.now_ns += MS
+        self._steps.append(self)
+        return self.state
+
+
+def repeat(loop, priority, steps):
+    """Submit a call that records its priority and submits itself again."""
+
+    def call():
+        loop.now_ns += 2 * MS
+        steps.append(priority)
+        loop.scheduler.submit(priority, call)
+
+    loop.scheduler.submit(priority, call)
+
+
+def test_each_iteration_runs_consensus_then_clients_then_background():
+    loop, steps = FakeLoop(), []
+    jobs = [Endless(str(number), loop, steps) for number in range(50)]
+    for job in jobs:
+        loop.scheduler.add(job)
+    repeat(loop, BACKGROUND, steps)
+    repeat(loop, CONSENSUS, steps)
+    for first in range(0, 50, 2):
+        loop.turn()
+        assert steps == [CONSENSUS, *jobs[first : first + 2], BACKGROUND]
+        steps.clear()
+
+
+def test_a_client_with_many_jobs_gets_no_more_time_than_one_with_one():
+    loop, steps = FakeLoop(), []
+    for client in ["many"] * 100 + ["one"]:
+        loop.scheduler.add(Endless(client, loop, steps))
+    for _ in range(20):
+        loop.turn()
+    assert [job.client for job in steps] == ["many", "one"] * 20
+    assert len(set(steps)) == limits.ACTIVE_JOBS + 1
+
+
+@pytest.mark.parametrize(("others_ms", "jobs_ms"), [(0, 2), (5, 5), (50, 8)])
+def test_jobs_keep_pace_with_other_work(others_ms, jobs_ms):
+    loop, steps = FakeLoop(), []
+    loop.scheduler.add(Endless("c", loop, steps))
+    loop.turn()
+    steps.clear()
+    loop.now_ns += others_ms * MS
+    loop.turn()
+    assert len(steps) == jobs_ms
+
+
+def test_a_blocked_job_is_retried_and_does_not_stop_the_other_jobs_of_its_client():
+    loop, steps = FakeLoop(), []
+    blocked, running = Endless("c", loop, steps, BLOCKED), Endless("c", loop, steps)
+    loop.scheduler.add(blocked)
+    loop.scheduler.add(running)
+    for _ in range(3):
+        loop.turn()
+    assert steps == [blocked] + [running] * 5
+    running.state = BLOCKED
+    for _ in range(3):
+        loop.turn()
+    assert steps[-2:] == [blocked, running]
+
+
+def test_after_the_deadline_slices_shrink_to_a_step_except_for_consensus():
+    loop = FakeLoop()
+    scheduler = loop.scheduler
+    assert not scheduler.charge(CLIENT, limits.ITERATION_NS - 3 * MS)
+    assert scheduler.slice_end(CLIENT, 5 * MS) - loop.now_ns == 3 * MS
+    assert scheduler.charge(CLIENT, 10 * MS)
+    assert scheduler.slice_end(CLIENT, 5 * MS) - loop.now_ns == limits.STEP_NS
+    assert not scheduler.charge(CONSENSUS, MS)
+    assert scheduler.slice_end(CONSENSUS, 5 * MS) - loop.now_ns == 5 * MS
+    scheduler.next_iteration()
+    assert scheduler.slice_end(CLIENT, 5 * MS) - loop.now_ns == 5 * MS
+
+
+def test_jobs_yield_to_an_fsync_for_a_bounded_time():
+    loop, steps = FakeLoop(), []
+    loop.scheduler.add(Endless("c", loop, steps))
+    loop.turn()
+    loop.scheduler.syncing = lambda: True
+    began_ns, before = loop.now_ns, len(steps)
+    while len(steps) == before:
+        loop.turn()
+    assert loop.now_ns - began_ns == limits.FSYNC_YIELD_NS + limits.JOB_SLICE_NS
+
+
+def test_a_budget_limits_the_total_and_each_share():
+    budget = Budget("test", 100)
+    assert [budget.take(client, 40, 60) for client in "aabc"] == [True, False, True, False]
+    budget.release("a", 40)
+    assert (budget.used, budget.clients) == (40, {"b": 40})
+    assert 'memory budget "test" (100 bytes)' in budget.reject().text
+    assert budget.rejections == 1
+
+
+@pytest.mark.parametrize("responses", [0, limits.RESPONSES_BYTES, 16 << 30])
+def test_one_setting_bounds_the_sum_of_all_budgets(responses):
+    assert Budgets(0, responses).responses.limit == responses
+    assert sum(budget.limit for budget in Budgets().all) == 4 << 30
+    assert (1 << 30) - 10 < sum(budget.limit for budget in Budgets(1 << 30, responses).all) <= 1 << 30
+
+
+def test_an_allocation_is_charged_once_while_it_has_users():
+    budget, allocation, released = Budget("test", 100), Allocation(10), []
+    allocation.on_release = lambda: released.append(budget.used)
+    allocation.keep(budget)
+    allocation.keep(budget)
+    allocation.grow(5)
+    allocation.let_go()
+    assert (budget.used, released) == (15, [])
+    allocation.let_go()
+    assert released == [0]

@@ -1,0 +1,187 @@
+"""Starting on a --wal-dir that holds other files, and on a database that was restored from a snapshot."""
+
+from __future__ import annotations
+
+import os
+import random
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from quorate.base.start_error import StartError
+from quorate.interfaces import NullLog
+from quorate.ops.offline.files import Paths
+from quorate.ops.offline.restore import RestoreOptions, restore
+from quorate.ops.offline.verify import verify_directory
+from quorate.raft.types import ConfState, HardState, Snapshot
+from quorate.runtime.disk import OsDisk
+from quorate.server.boot.dirs import touch_directory
+from quorate.server.boot.restored_db import OldWalError
+from quorate.server.consensus.received_snapshot import save_received
+from quorate.server.shared.config import ServerConfig
+from quorate.storage.snapfile import SaveTimes, snap_db_name
+from quorate.storage.wal import Wal, has_segments
+from tests.support.fakes.disk import PowerCut, SimDisk
+from tests.unit.server.world import SECOND, Node, new_disk
+
+PEER = "http://127.0.0.1:2380"
+DB = "d/member/snap/db"
+OTHER_FILES = ("w/notes", "w/upload.tmp", "w/0.wal", "w/postgres/1", "w.tmp/1")
+
+
+def shared_disk() -> SimDisk:
+    disk = new_disk()
+    for path in OTHER_FILES:
+        disk.make_dirs(os.path.dirname(path))
+        disk.write(path, b"other")
+    for path in ("", "w"):
+        disk.sync_dir(path)
+    return disk
+
+
+def in_shared_directory(disk: SimDisk) -> Node:
+    return Node(disk, ServerConfig(dedicated_wal_dir="w", max_wals=1)).start()
+
+
+def test_other_files_in_the_wal_directory_survive_start_and_restart() -> None:
+    disk = shared_disk()
+    node = in_shared_directory(disk)
+    node.put(b"k", b"v")
+    node.stop()
+    assert in_shared_directory(disk).get(b"k") == b"v"
+    assert {disk.content(path) for path in OTHER_FILES} == {b"other"}
+
+
+def test_a_first_start_in_a_shared_wal_directory_survives_a_power_cut_at_any_point() -> None:
+    whole = shared_disk()
+    before = whole.operations
+    in_shared_directory(whole)
+    for operation in range(1, whole.operations - before + 1):
+        disk = shared_disk()
+        disk.stop_at(operation)
+        with suppress(PowerCut):
+            in_shared_directory(disk)
+        disk.crash(random.Random(operation))
+        in_shared_directory(disk).put(b"k", b"v")
+        disk.crash(random.Random(operation))
+        assert in_shared_directory(disk).get(b"k") == b"v"
+        assert {disk.content(path) for path in OTHER_FILES} == {b"other"}
+
+
+def test_the_wal_directory_is_used_in_place(tmp_path: Path) -> None:
+    """A mount point cannot be replaced, and a symlink must stay one."""
+    target, link = tmp_path / "volume", tmp_path / "link"
+    target.mkdir()
+    link.symlink_to(target)
+    inode = target.stat().st_ino
+    Wal.create(OsDisk(), str(link), b"", NullLog()).close()
+    assert link.is_symlink()
+    assert target.stat().st_ino == inode
+    assert has_segments(OsDisk(), str(target))
+
+
+def used(disk: SimDisk, snapshot_count: int = 10_000) -> SimDisk:
+    """Run a member, and leave a copy of its database in the file `backup`."""
+    node = Node(disk, ServerConfig(snapshot_count=snapshot_count)).start()
+    for number in range(12):
+        node.put(b"k%d" % number, b"v")
+    node.loop.advance(SECOND)
+    node.stop()
+    disk.write("backup", disk.content(DB))
+    return disk
+
+
+def restore_to(disk: SimDisk, data_dir: str, cluster: str = f"m1={PEER}", token: str = "t", bump: int = 0) -> None:
+    options = RestoreOptions("backup", "m1", data_dir, "", cluster, token, [PEER], True, bump, bump > 0)
+    restore(disk, options, NullLog())
+
+
+def reports_old_wal(disk: SimDisk) -> bool:
+    return any("not written by that restore" in each.text for each in verify_directory(disk, Paths("d")).findings)
+
+
+def test_verify_accepts_a_restored_directory() -> None:
+    assert not reports_old_wal(restored())
+
+
+def test_a_dangling_symlink_is_named(tmp_path: Path) -> None:
+    (tmp_path / "wal").symlink_to(tmp_path / "absent")
+    with pytest.raises(StartError, match="wal is a symlink whose target does not exist"):
+        touch_directory(OsDisk(), str(tmp_path / "wal"), NullLog(), "cannot write to WAL directory")
+
+
+def restored(bump: int = 0) -> SimDisk:
+    disk = used(new_disk())
+    disk.remove_tree("d")
+    restore_to(disk, "d", bump=bump)
+    return disk
+
+
+@pytest.mark.parametrize("cluster", [f"m1={PEER}", f"m1={PEER},m2=http://b:2380,m3=http://c:2380"], ids=["1", "3"])
+@pytest.mark.parametrize("snapshot_count", [5, 10_000])
+@pytest.mark.parametrize("old_wal_dir", [False, True])
+def test_a_restored_database_refuses_the_old_wal(cluster: str, snapshot_count: int, old_wal_dir: bool) -> None:
+    disk = used(new_disk(), snapshot_count)
+    original = disk.content(DB)
+    restore_to(disk, "new", cluster)
+    if old_wal_dir:
+        disk.rename("d/member/snap", "old")
+        disk.rename("new/member/snap", "d/member/snap")
+    else:
+        disk.write(DB, disk.content("new/member/snap/db"))
+    with pytest.raises(OldWalError, match="restored from a snapshot, but the WAL in d/member/wal was not written"):
+        Node(disk)
+    assert reports_old_wal(disk)
+    disk.write(DB, original)
+    assert not reports_old_wal(disk)
+    assert Node(disk).start().range(b"k0").kvs[0].version == 1
+
+
+@pytest.mark.parametrize(("token", "snapshot_count"), [("other", 10_000), ("t", 5)])
+def test_the_wal_of_an_earlier_restore_is_refused(token: str, snapshot_count: int) -> None:
+    disk = used(restored(), snapshot_count)
+    restore_to(disk, "new", token=token)
+    disk.write(DB, disk.content("new/member/snap/db"))
+    with pytest.raises(OldWalError):
+        Node(disk)
+
+
+def test_a_restored_member_starts_after_a_power_cut_at_any_point() -> None:
+    def live(disk: SimDisk) -> Node:
+        node = Node(disk, ServerConfig(snapshot_count=3)).start()
+        for _ in range(2):
+            node.put(b"new", b"v")
+        return node
+
+    whole = restored(bump=1000)
+    before = whole.operations
+    live(whole)
+    for operation in range(1, whole.operations - before + 1):
+        disk = restored(bump=1000)
+        disk.stop_at(operation)
+        with suppress(PowerCut):
+            live(disk)
+        disk.crash(random.Random(operation))
+        assert live(disk).range(b"k0").kvs[0].version == 1
+
+
+def test_a_restored_member_starts_after_a_crash_while_it_installed_a_snapshot_from_the_leader() -> None:
+    leader = Node(restored()).start()
+    leader.put(b"later", b"v")
+    leader.stop()
+    index, term = leader.server.applier.consistent_index, leader.server.applier.consistent_term
+    snapshot = Snapshot(b"{}", index, term, ConfState([leader.parts.member_id]))
+    disk = restored()
+    wal = Node(disk).parts.wal
+    disk.write(f"d/member/snap/{snap_db_name(index)}", leader.disk.read(DB))
+    save_received(disk, "d/member/snap", wal, NullLog(), snapshot, HardState(term, 0, index), [], SaveTimes(int))
+    disk.kill()
+    assert Node(disk).start().get(b"later") == b"v"
+
+
+def test_a_restored_member_starts_without_its_snap_file() -> None:
+    disk = restored()
+    for name in set(disk.list_dir("d/member/snap")) - {"db"}:
+        disk.remove(f"d/member/snap/{name}")
+    assert Node(disk).start().get(b"k0") == b"v"

@@ -1,0 +1,407 @@
+"""Reads that take many steps: of one revision, in slices, as fast as the client reads."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from quorate.api.lease import LeaseService
+from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
+from quorate.mvcc.index_cursor import IndexCursor
+from quorate.mvcc.store import StoreOptions
+from quorate.proto.kv_pb2 import KeyValue
+from quorate.proto.rpc_pb2 import (
+    LeaseLeasesRequest,
+    LeaseTimeToLiveRequest,
+    PutRequest,
+    RangeRequest,
+    RangeResponse,
+    RequestOp,
+    TxnRequest,
+)
+from quorate.server.kv.range_scan import RangeScan
+from quorate.server.shared.config import ServerConfig
+from quorate.storage.schema import LEASE, lease_key
+from quorate.wire.rpc import ServerCall
+from tests.unit.mvcc.fakes import Member
+from tests.unit.server.world import MS, SECOND, Node, interpreted_only
+
+
+class Reader(ServerCall):
+    """A client that takes a response in parts, when `read` is called."""
+
+    def __init__(self, measured: bool = True, name: str = "a:1") -> None:
+        self.path = b""
+        self.ended = False
+        self.on_message = None
+        self.on_half_close = None
+        self.on_end = None
+        self.on_drain = None
+        self.measured = measured
+        self.name = name
+        self.length = -1
+        self.got = b""
+        self.waiting = 0
+        self.error: RpcError | None = None
+
+    def peer(self) -> str:
+        return self.name
+
+    def portion(self) -> int:
+        return 200
+
+    def wants_length(self) -> bool:
+        return self.measured
+
+    def queued_bytes(self) -> int:
+        return self.waiting
+
+    def start_response(self, length: int) -> None:
+        self.length = length
+
+    def send_part(self, fields: bytes) -> None:
+        self.got += fields
+        self.waiting += len(fields)
+
+    def read(self) -> None:
+        self.waiting = 0
+        if self.on_drain is not None:
+            self.on_drain()
+
+    def read_all(self, node: Node) -> None:
+        while not self.ended:
+            self.read()
+            node.loop.advance(MS)
+
+    def end_response(self) -> None:
+        self.ended = True
+
+    def complete(self, response: bytes) -> None:
+        self.got = response
+        self.ended = True
+
+    def fail(self, error: RpcError) -> None:
+        self.error = error
+        self.ended = True
+
+
+def filled(keys: int = 300, **config: int) -> Node:
+    node = Node(config=ServerConfig(**{"range_part_rows": 10, **config})).start()  # type: ignore[arg-type]
+    for number in range(keys):
+        node.put(b"k%04d" % number, b"v%d" % number)
+    return node
+
+
+@pytest.mark.parametrize("memory", [1_000, 100_000])
+@pytest.mark.parametrize("measured", [True, False])
+@pytest.mark.parametrize("fields", [{}, {"keys_only": True}, {"limit": 250}, {"min_mod_revision": 50}])
+def test_a_long_range_is_of_one_revision_whatever_happens(measured: bool, memory: int, fields: dict[str, int]) -> None:
+    node = filled(max_response_memory_bytes=memory)
+    request = RangeRequest(key=b"k", range_end=b"l", **fields)  # type: ignore[arg-type]
+    at_once = node.server.applier.machine.range(request)
+    reader = Reader(measured)
+    node.server.reads.range(request, reader)
+    rng = random.Random(7)
+    while not reader.ended:
+        if rng.random() < 0.5:
+            node.delete(b"k%04d" % rng.randrange(300))
+        else:
+            node.put(b"k%04d" % rng.randrange(400), b"another")
+        node.loop.advance(30 * MS)
+        if rng.random() < 0.1:
+            node.server.store.compact(node.server.store.current_rev, None)
+        reader.read()
+    assert reader.error is None
+    assert reader.got == at_once
+    if measured:
+        assert reader.length == len(reader.got)
+    node.loop.advance(SECOND)
+    assert not node.server.store.compactor.busy(), "the compaction waited for the reader, and went on"
+
+
+def test_a_short_range_is_whole_when_others_hold_the_memory() -> None:
+    node = filled(max_response_memory_bytes=1_000)
+    assert node.server.reads.responses.memory.take("b:1", 600, 1_000)
+    at_once = node.server.applier.machine.range(RangeRequest(key=b"k0001", range_end=b"k0003"))
+    reader = Reader()
+    node.server.reads.range(RangeRequest(key=b"k0001", range_end=b"k0003"), reader)
+    reader.read_all(node)
+    assert reader.got == at_once
+
+
+def test_a_reader_who_stands_still_holds_up_compaction_for_a_while_only() -> None:
+    node = filled(max_response_memory_bytes=1_000)
+    reader = Reader()
+    node.server.reads.range(RangeRequest(key=b"k", range_end=b"l"), reader)
+    node.loop.advance(SECOND)
+    node.put(b"k0299", b"new")
+    node.server.store.compact(node.server.store.current_rev, None)
+    node.loop.advance(30 * SECOND)
+    assert node.server.store.compactor.busy()
+    node.loop.advance(40 * SECOND)
+    assert not node.server.store.compactor.busy()
+    reader.read_all(node)
+    assert reader.error is COMPACTED
+
+
+def test_who_has_gone_leaves_nothing_behind() -> None:
+    node = filled(max_response_memory_bytes=1_000)
+    reader = Reader()
+    node.server.reads.range(RangeRequest(key=b"k", range_end=b"l"), reader)
+    node.loop.advance(SECOND)
+    reader.ended = True
+    assert reader.on_end is not None
+    reader.on_end()
+    node.put(b"k0299", b"new")
+    node.server.store.compact(node.server.store.current_rev, None)
+    node.loop.advance(SECOND)
+    assert not node.server.store.compactor.busy()
+    assert node.server.loop.scheduler.waiting() == 0
+    assert node.server.reads.responses.memory.used == 0
+
+
+def test_who_asks_for_little_does_not_wait_for_who_asks_for_much() -> None:
+    node = filled(keys=2000)
+    many = [Reader(name="greedy:1") for _ in range(20)]
+    for reader in many:
+        node.server.reads.range(RangeRequest(key=b"k", range_end=b"l"), reader)
+    modest = Reader(name="modest:1")
+    node.server.reads.range(RangeRequest(key=b"k", range_end=b"k0050"), modest)
+    for _ in range(20):
+        node.loop.step()
+    assert modest.length > 0
+    assert not any(reader.length > 0 for reader in many)
+
+
+@interpreted_only
+def test_a_transaction_that_reads_much_and_gives_nothing_takes_turns() -> None:
+    node = filled()
+    store, pages = node.server.store, list[int]()
+    page = store.page
+
+    def slow(start: bytes, end: bytes, limit: int, keep: bool) -> tuple[list[bytes], bytes]:
+        pages[-1] += 1
+        node.loop.now_ns += MS
+        return page(start, end, limit, keep)
+
+    store.page = slow  # type: ignore[method-assign]
+    nothing = RequestOp(request_range=RangeRequest(key=b"k", range_end=b"l", min_mod_revision=1_000))
+    reader = Reader()
+    pages.append(0)
+    node.server.reads.txn(TxnRequest(success=[nothing] * 3), reader)
+    while not reader.ended:
+        pages.append(0)
+        node.loop.step()
+    assert reader.error is None
+    assert sum(pages) >= 90
+    assert max(pages) <= 3
+
+
+def test_what_must_be_whole_has_a_budget() -> None:
+    node = filled(max_response_memory_bytes=28_000)
+    whole = RangeRequest(key=b"k", range_end=b"l", sort_target=RangeRequest.SortTarget.VALUE)
+    reader = Reader()
+    node.server.reads.range(whole, reader)
+    node.loop.advance(SECOND)
+    other = Reader()
+    request = TxnRequest(success=[RequestOp(request_range=whole)])
+    node.server.reads.txn(request, other)
+    node.loop.advance(SECOND)
+    assert other.error is not None
+    assert other.error.code == RESOURCE_EXHAUSTED
+    reader.read_all(node)
+    assert len(RangeResponse.FromString(reader.got).kvs) == 300
+    again = Reader()
+    node.server.reads.txn(request, again)
+    again.read_all(node)
+    assert again.error is None
+
+
+def test_short_answers_are_given_when_the_memory_for_long_ones_is_taken() -> None:
+    node = filled(max_response_memory_bytes=1_000)
+    assert node.server.reads.responses.memory.take("b:1", 1_000, 1_000)
+    first = RangeRequest(key=b"k", range_end=b"l", sort_target=RangeRequest.SortTarget.CREATE, limit=1)
+    reader = Reader()
+    node.server.reads.range(first, reader)
+    other = Reader()
+    node.server.reads.txn(TxnRequest(success=[RequestOp(request_range=RangeRequest(key=b"k0001"))]), other)
+    node.loop.advance(SECOND)
+    assert reader.error is None
+    assert other.error is None
+    assert reader.ended
+    assert other.ended
+
+
+@pytest.mark.parametrize("limit", [0, 200])
+@pytest.mark.parametrize("in_txn", [True, False])
+def test_records_that_wait_to_be_sorted_have_a_budget(in_txn: bool, limit: int) -> None:
+    node = filled(range_part_rows=1, max_response_memory_bytes=2_000)
+    request = RangeRequest(
+        key=b"k",
+        range_end=b"l",
+        sort_target=RangeRequest.SortTarget.VALUE,
+        sort_order=RangeRequest.SortOrder.DESCEND,
+        limit=limit,
+    )
+    reader = Reader()
+    if in_txn:
+        node.server.reads.txn(TxnRequest(success=[RequestOp(request_range=request)]), reader)
+    else:
+        node.server.reads.range(request, reader)
+    walked = 0
+    while not reader.ended:
+        walked += 1
+        assert node.loop.step()
+    assert reader.error is not None
+    assert reader.error.code == RESOURCE_EXHAUSTED
+    assert walked < 10, "it was refused before everything was read"
+    assert node.server.reads.responses.memory.used == 0
+
+
+@pytest.mark.parametrize("of_one", [True, False])
+def test_lists_of_leases_and_of_their_keys_have_a_budget(of_one: bool) -> None:
+    node = Node(config=ServerConfig(max_response_memory_bytes=4 << 20)).start()
+    service = LeaseService(node.server)
+    node.grant(7, 600)
+    if of_one:
+        for number in range(20):
+            node.put(b"%02d" % number + b"k" * 50_000, b"", lease=7)
+    else:
+        for number in range(60_000):
+            node.server.lessor.grant(1 << 62 | number, 600, 0)
+    readers = [Reader(name=f"client:{number}") for number in range(10)]
+    for reader in readers:
+        if of_one:
+            service.time_to_live(reader, LeaseTimeToLiveRequest(ID=7, keys=True))
+        else:
+            service.leases(reader, LeaseLeasesRequest())
+    memory = node.server.reads.responses.memory
+    held = 0
+    for _ in range(2_000):
+        node.loop.step()
+        held = max(held, memory.used)
+    assert 2 << 20 < held <= 4 << 20
+    refused = [reader.error for reader in readers if reader.error is not None]
+    assert 0 < len(refused) < 10
+    assert {error.code for error in refused} == {RESOURCE_EXHAUSTED}
+    for reader in readers:
+        reader.read_all(node)
+        if reader.error is None:
+            assert reader.length == len(reader.got) > 700_000
+    assert memory.used == 0
+
+
+@pytest.mark.parametrize("order", [RangeRequest.SortOrder.ASCEND, RangeRequest.SortOrder.DESCEND])
+def test_to_find_the_first_by_revision_no_other_record_is_read(order: RangeRequest.SortOrder.ValueType) -> None:
+    member = Member(StoreOptions(cache_bytes=0))
+    for number in range(300):
+        member.store.put(b"k%03d" % (number * 7 % 300), b"%d" % number, 0, False)
+    read: list[bytes] = []
+    get_many = member.backend.get_many
+
+    def reading(bucket: bytes, keys: list[bytes]) -> list[bytes | None]:
+        read.extend(keys)
+        return get_many(bucket, keys)
+
+    member.backend.get_many = reading  # type: ignore[method-assign]
+    target = RangeRequest.SortTarget.CREATE
+    request = RangeRequest(
+        key=b"k", range_end=b"l", limit=1, sort_target=target, sort_order=order, max_create_revision=200
+    )
+    listing = RangeScan(member.store, request)
+    records: list[bytes] = []
+    while not listing.finished:
+        records += listing.step()
+    created = 2 if order == RangeRequest.SortOrder.ASCEND else 200
+    assert [KeyValue.FromString(record).create_revision for record in records] == [created]
+    assert (listing.more, listing.count, len(read)) == (True, 300, 1)
+
+
+@pytest.mark.parametrize("step", range(8))
+def test_a_read_goes_on_over_a_snapshot(step: int) -> None:
+    """Also when only the count is left to be found: the old index is taken apart."""
+    member, leader = Member(), Member()
+    for number in range(40):
+        for store in (member.store, leader.store):
+            store.put(b"k%02d" % number, b"%d" % number, 0, False)
+    request = RangeRequest(key=b"k", range_end=b"l", limit=9, sort_target=RangeRequest.SortTarget.VALUE)
+    listing = RangeScan(member.store, request, 3)
+    listing.pause()
+    records = [record for _ in range(step) if not listing.finished for record in listing.step()]
+    leader.store.put(b"k99", b"", 0, False)
+    old = member.store.index
+    member.receive(leader.backend.copy())
+    while old.shrink(10):
+        pass
+    while not listing.finished:
+        records += listing.step()
+    assert len(records) == 9
+    assert listing.count == 40
+    listing.close()
+
+
+def test_every_compaction_has_patience_also_when_a_snapshot_ended_the_last_one() -> None:
+    member, leader = Member(), Member()
+    for store in (member.store, leader.store):
+        for _ in range(3):
+            store.put(b"k", b"", 0, False)
+    for _ in range(2):
+        walk = IndexCursor(member.store, b"k", b"l", member.store.current_rev - 1)
+        walk.pause()
+        member.store.compact(member.store.current_rev, None)
+        member.loop.turn()
+        assert len(walk.step(1)) == 1
+        member.receive(leader.backend.copy())
+        walk.close()
+        member.loop.now_ns += 3600 * SECOND
+
+
+@pytest.mark.parametrize("keys", [10, 11, 39])
+def test_a_response_of_a_few_parts_does_not_wait_for_its_turn(keys: int) -> None:
+    node = filled(keys)
+    reader = Reader()
+    reader.portion = lambda: 1 << 20  # type: ignore[method-assign]
+    node.server.reads.range(RangeRequest(key=b"k", range_end=b"l", serializable=True), reader)
+    assert reader.ended
+    assert len(RangeResponse.FromString(reader.got).kvs) == keys
+
+
+def test_the_next_part_is_made_while_the_client_reads_the_last_one() -> None:
+    node = filled(300, max_response_memory_bytes=1_000)
+    reader = Reader()
+    node.server.reads.range(RangeRequest(key=b"k", range_end=b"l"), reader)
+    reads = 0
+    while not reader.ended:
+        node.loop.advance(MS)
+        assert reader.waiting < 3 * reader.portion() + 10 * 30
+        reader.read()
+        reads += 1
+    assert len(RangeResponse.FromString(reader.got).kvs) == 300
+
+
+@pytest.mark.parametrize("stray", [False, True])
+def test_keys_without_values_are_those_records_of_the_store(stray: bool) -> None:
+    node = filled(30)
+    for lease in (7, 1 << 62):
+        node.grant(lease, 100_000)
+    for number in range(0, 30, 4):
+        node.put(b"k%04d" % number, b"again", lease=(0, 7, 1 << 62)[number % 3])
+    node.delete(b"k0008")
+    node.put(b"k0008", b"anew")
+    node.txn(TxnRequest(success=[RequestOp(request_put=PutRequest(key=b"k%04d" % n)) for n in (3, 5, 99)]))
+    if stray:  # as in data of old versions
+        node.server.backend.delete(LEASE, lease_key(7))
+    for _ in range(2):
+        for target in range(5):
+            request = RangeRequest(key=b"k", range_end=b"l", keys_only=True, sort_target=target, revision=0)  # type: ignore[arg-type]
+            wanted = node.server.applier.machine.range(request)
+            reader = Reader(False)
+            node.server.reads.range(request, reader)
+            while not reader.ended:
+                node.loop.advance(30 * MS)
+                reader.read()
+            assert reader.got == wanted
+            assert len(RangeResponse.FromString(wanted).kvs) == 31
+        node.stop()
+        node = Node(node.disk).start()

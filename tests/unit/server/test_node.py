@@ -1,0 +1,767 @@
+"""One member in a virtual world: requests, reads, leases, alarms, snapshots, life and death."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from functools import partial
+
+import pytest
+
+from quorate import errors
+from quorate.base.start_error import StartError
+from quorate.errors import RpcError
+from quorate.interfaces import File, NullLog
+from quorate.membership.version import V3_7
+from quorate.proto.membership_pb2 import ClusterVersionSetRequest
+from quorate.proto.rpc_pb2 import (
+    AlarmRequest,
+    AlarmResponse,
+    CompactionRequest,
+    CompactionResponse,
+    DeleteRangeResponse,
+    LeaseCheckpoint,
+    LeaseCheckpointRequest,
+    LeaseGrantRequest,
+    LeaseGrantResponse,
+    LeaseRevokeRequest,
+    LeaseRevokeResponse,
+    PutRequest,
+    PutResponse,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+    TxnResponse,
+)
+from quorate.raft.types import NO_LIMIT, HardState, Snapshot
+from quorate.server.apply.proposals import NEVER_PROPOSED
+from quorate.server.boot.bootstrap import Bootstrap
+from quorate.server.consensus.durable_log import DurableLog
+from quorate.server.consensus.read_index import Read
+from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.entry import ALARM, CLUSTER_VERSION_SET, COMPACTION, LEASE_CHECKPOINT, PUT
+from quorate.server.shared.lease_lists import LeaseView
+from quorate.storage import schema, snapfile
+from quorate.storage.snapfile import snap_db_name
+from quorate.storage.view import ReadView
+from quorate.storage.wal import Wal, WalOptions
+from quorate.storage.wal_record import WalSnapshot
+from tests.support.fakes.disk import SimDisk
+from tests.unit.server.test_behind import log_of
+from tests.unit.server.world import MS, SECOND, Answer, Node
+
+
+def revoke(node: Node, lease_id: int) -> LeaseRevokeResponse:
+    return LeaseRevokeResponse.FromString(node.call(node.server.leasing.revoke, LeaseRevokeRequest(ID=lease_id)))  # type: ignore[arg-type]
+
+
+def alarm(node: Node, action: int, kind: int, member_id: int = 0) -> list[tuple[int, int]]:
+    request = AlarmRequest(action=action, memberID=member_id, alarm=kind)  # type: ignore[arg-type]
+    response = AlarmResponse.FromString(node.submit(ALARM, request))
+    return [(member.memberID, member.alarm) for member in response.alarms]
+
+
+def fails(error: RpcError, call: object, *args: object, **fields: object) -> None:
+    with pytest.raises(RpcError) as caught:
+        call(*args, **fields)  # type: ignore[operator]
+    assert caught.value is error
+
+
+def test_put_range_delete() -> None:
+    node = Node().start()
+    server = node.server
+    response = PutResponse.FromString(node.put(b"k", b"v"))
+    assert response.header.cluster_id == server.cluster_id
+    assert response.header.member_id == server.member_id
+    assert response.header.revision == 2
+    assert response.header.raft_term == server.raft.term == 2
+    assert PutResponse.FromString(node.put(b"k", b"w", prev_kv=True)).prev_kv.value == b"v"
+    found = node.range(b"k")
+    assert (found.kvs[0].value, found.kvs[0].version, found.header.revision) == (b"w", 2, 3)
+    assert node.range(b"k", revision=2).kvs[0].value == b"v"
+    fails(errors.FUTURE_REV, node.range, b"k", revision=9)
+    assert DeleteRangeResponse.FromString(node.delete(b"none")).header.revision == 3
+    assert DeleteRangeResponse.FromString(node.delete(b"k")).deleted == 1
+    assert node.get(b"k") is None
+
+
+def test_a_batch_is_one_entry_write_and_answers_in_order() -> None:
+    node = Node().start()
+    answers = [Answer() for _ in range(200)]
+    turns = node.server.stats.turns_total
+    for number, answer in enumerate(answers):
+        request = PutRequest(key=b"k%d" % number, value=b"v")
+        node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
+    assert not any(answer.done for answer in answers)
+    node.loop.run_until(lambda: all(answer.done for answer in answers))
+    revisions = [PutResponse.FromString(answer.response or b"").header.revision for answer in answers]
+    assert revisions == list(range(2, 202))
+    assert node.server.stats.turns_total - turns <= 3
+
+
+def test_nothing_is_answered_before_the_sync() -> None:
+    config = ServerConfig(sync_inline_ns=0)  # every sync goes to the storage thread
+    node = Node(config=config).start()
+    inline = node.server.stats.syncs_inline_total  # of the first configuration
+    answer = Answer()
+    request = PutRequest(key=b"k", value=b"v")
+    node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
+    node.loop.settle()
+    assert not answer.done
+    assert node.loop.jobs
+    # A read sees what was acknowledged, and does not wait for the disk.
+    read = Answer()
+    node.server.reads.range(RangeRequest(key=b"k"), read)
+    assert read.done
+    node.loop.run_until(lambda: answer.done)
+    assert node.server.stats.syncs_inline_total == inline
+    assert node.get(b"k") == b"v"
+
+
+def test_reads_before_the_first_entry_of_the_term_wait() -> None:
+    node = Node()
+    early = Answer()
+    node.server.reads.range(RangeRequest(key=b"k"), early)
+    local = Answer()
+    node.server.reads.range(RangeRequest(key=b"k", serializable=True), local)
+    assert local.done
+    assert not early.done
+    node.start()
+    assert early.response is not None
+
+
+def test_a_transaction_that_only_reads_needs_no_entry() -> None:
+    node = Node().start()
+    node.put(b"a", b"1")
+    index = node.server.applier.applied_index
+    request = TxnRequest(success=[RequestOp(request_range=RangeRequest(key=b"a"))])
+    response = TxnResponse.FromString(node.txn(request))
+    assert response.responses[0].response_range.kvs[0].value == b"1"
+    assert response.header.revision == 2
+    assert node.server.applier.applied_index == index
+
+
+def test_limits() -> None:
+    node = Node(config=ServerConfig(max_request_bytes=1000)).start()
+    node.put(b"k", b"x" * 900)
+    fails(errors.REQUEST_TOO_LARGE, node.put, b"k", b"x" * 1000)
+    node.server.raft.committed_index += 6000
+    fails(errors.TOO_MANY_REQUESTS, node.put, b"k", b"x")
+
+
+def test_large_requests_do_not_pile_up_while_nobody_leads() -> None:
+    node = Node()
+    node.server.budgets.proposals.limit = 10_000
+
+    def ask() -> list[Answer]:
+        answers = [Answer() for _ in range(30)]
+        for answer in answers:
+            request = PutRequest(key=b"k", value=bytes(1000))
+            node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
+        return answers
+
+    for _ in range(2):
+        answers = ask()
+        assert [answer.error for answer in answers] == [None] * 10 + [errors.TOO_MANY_REQUESTS] * 20
+        for _ in range(100):
+            node.server.raft.pass_tick()
+        assert all(answer.done for answer in answers)
+    answers = ask()
+    node.start()
+    assert answers[9].response is not None
+    assert node.server.raft.proposals.budget.used == 0
+
+
+def test_publication_and_versions() -> None:
+    node = Node().start()
+    member = node.server.cluster.member_list()[0]
+    assert (member.name, member.client_urls) == ("m1", ["http://127.0.0.1:2379"])
+    node.loop.advance(5 * SECOND)
+    assert node.server.cluster.version == V3_7
+    backend = node.server.backend
+    assert backend.get(schema.META, schema.STORAGE_VERSION) == b"3.7.0"
+    assert backend.get(schema.META, schema.CONF_STATE) == b'{"voters":[%d],"auto_leave":false}' % node.server.member_id
+    assert schema.decode_u64(backend.get(schema.META, schema.CONSISTENT_INDEX)) == node.server.applier.applied_index
+
+
+def test_compaction() -> None:
+    node = Node().start()
+    for number in range(10):
+        node.put(b"k", b"%d" % number)
+    compact = partial(node.server.proposer.submit, COMPACTION)
+    response = CompactionResponse.FromString(node.call(compact, CompactionRequest(revision=5)))  # type: ignore[arg-type]
+    assert response.header.revision == 11
+    fails(errors.COMPACTED, node.range, b"k", revision=4)
+    fails(errors.COMPACTED, node.call, compact, CompactionRequest(revision=5))
+    fails(errors.COMPACTED, node.call, compact, CompactionRequest(revision=5, physical=True))
+    fails(errors.FUTURE_REV, node.call, compact, CompactionRequest(revision=50))
+    before = node.loop.now_ns
+    node.call(compact, CompactionRequest(revision=8, physical=True))  # type: ignore[arg-type]
+    assert node.loop.now_ns > before
+    rows = node.server.backend.range(schema.META, b"", b"")
+    assert dict(rows)[schema.FINISHED_COMPACT_REV][:8] == (8).to_bytes(8, "big")
+
+
+@pytest.mark.parametrize("mode", ["periodic", "revision"])
+def test_auto_compaction(mode: str) -> None:
+    retention = 10 * SECOND if mode == "periodic" else 5
+    node = Node(config=ServerConfig(auto_compaction_mode=mode, auto_compaction_retention=retention)).start()
+    for number in range(20):
+        node.put(b"k", b"%d" % number)
+    rev = node.server.store.current_rev
+    node.loop.advance(9 * SECOND)
+    assert node.server.store.compact_rev == -1
+    node.loop.advance(3 * SECOND if mode == "periodic" else 300 * SECOND)
+    if mode == "periodic":
+        assert 1 <= node.server.store.compact_rev <= rev
+        node.loop.advance(20 * SECOND)
+        assert node.server.store.compact_rev == rev
+    else:
+        assert node.server.store.compact_rev == rev - 5
+
+
+def test_no_space_and_disarm() -> None:
+    node = Node(config=ServerConfig(quota_bytes=1)).start()
+    server = node.server
+    node.loop.advance(SECOND)
+    assert server.proposer.has_capacity(0)
+    assert not server.proposer.has_capacity(100)
+    node.loop.settle()
+    node.loop.advance(SECOND)
+    assert server.alarms.list() == [(1, server.member_id)]
+    fails(errors.NO_SPACE, node.put, b"k", b"v")
+    fails(errors.NO_SPACE, node.grant, 1, 10)
+    node.delete(b"k")
+    put = TxnRequest(success=[RequestOp(request_put=PutRequest(key=b"a"))])
+    nested = TxnRequest(success=[RequestOp(request_txn=put)])
+    fails(errors.NO_SPACE, node.txn, put)
+    fails(errors.NO_SPACE, node.txn, nested)
+    assert alarm(node, 0, 0) == [(server.member_id, 1)]
+    assert alarm(node, 2, 1, 0) == []
+    assert alarm(node, 2, 1, server.member_id) == [(server.member_id, 1)]
+    # Without the alarm a write is executed, and then reported as one too many.
+    rev = server.store.current_rev
+    fails(errors.NO_SPACE, node.put, b"k", b"v")
+    assert server.store.current_rev == rev + 1
+    node.loop.advance(SECOND)
+    assert alarm(node, 0, 1) == [(server.member_id, 1)]
+
+
+def test_corrupt_alarm_stops_writes() -> None:
+    node = Node().start()
+    node.grant(1, 100)
+    assert alarm(node, 1, 2, 77) == [(77, 2)]
+    fails(errors.CORRUPT, node.put, b"k", b"v")
+    fails(errors.CORRUPT, node.delete, b"k")
+    fails(errors.CORRUPT, node.grant, 5, 10)
+    fails(errors.CORRUPT, revoke, node, 1)
+    fails(errors.CORRUPT, node.submit, COMPACTION, CompactionRequest(revision=1))
+    assert node.get(b"k") is None
+    assert alarm(node, 1, 0) == []
+    assert alarm(node, 2, 2, 77) == [(77, 2)]
+    node.put(b"k", b"v")
+
+
+def test_lease_life() -> None:
+    node = Node().start()
+    server = node.server
+    granted = LeaseGrantResponse.FromString(node.grant(0, 10))
+    assert granted.ID > 0
+    assert granted.TTL == 10
+    assert LeaseGrantResponse.FromString(node.grant(5, 1)).TTL == 2
+    fails(errors.LEASE_EXIST, node.grant, 5, 10)
+    fails(errors.LEASE_TTL_TOO_LARGE, node.grant, 6, 9_000_000_001)
+    node.put(b"b", b"1", lease=5)
+    node.put(b"a", b"1", lease=5)
+    rev = server.store.current_rev
+    renewed: list[tuple[int, RpcError | None]] = []
+    for _ in range(5):
+        node.loop.advance(SECOND)
+        server.leasing.renew(5, lambda ttl, error: renewed.append((ttl, error)))
+    assert renewed == [(2, None)] * 5
+    assert node.get(b"a") == b"1"
+    node.loop.advance(3 * SECOND)
+    assert node.get(b"a") is None
+    assert not server.lessor.exists(5)
+    assert server.store.current_rev == rev + 1
+    assert server.stats.lease_expired_total == 1
+    looks: list[tuple[LeaseView | None, RpcError | None]] = []
+    server.leasing.time_to_live(granted.ID, False, "", lambda *look: looks.append(look))
+    server.leasing.time_to_live(5, False, "", lambda *look: looks.append(look))
+    assert looks[0][0] is not None
+    assert looks[0][0].remaining_s == 2
+    assert looks[1] == (None, None)
+    server.leasing.renew(5, lambda ttl, error: renewed.append((ttl, error)))
+    assert renewed[-1] == (0, None)
+
+
+def test_checkpoints_are_stored_from_version_3_6_on() -> None:
+    node = Node().start()
+    node.grant(5, 1000)
+
+    def stored() -> int:
+        request = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=5, remaining_TTL=700)])
+        outcomes: list[RpcError | None] = []
+        node.server.proposer.propose(LEASE_CHECKPOINT, request, outcomes.append)
+        node.loop.run_until(lambda: bool(outcomes))
+        record = node.server.backend.get(schema.LEASE, schema.lease_key(5))
+        assert record is not None
+        return schema.decode_lease(record)[2]
+
+    set_cluster_version(node, "3.5.0")
+    assert stored() == 0
+    set_cluster_version(node, "3.6.0")
+    assert stored() == 700
+
+
+def test_a_renewal_clears_the_checkpoint_everywhere() -> None:
+    """Checkpoints are off here; another member, or this one before, had them on."""
+    node = Node().start()
+    node.grant(5, 1000)
+    node.server.lessor.checkpoint(5, 3, persist=True)
+    renewed: list[object] = []
+    node.server.leasing.renew(5, lambda *outcome: renewed.append(outcome))
+    node.loop.run_until(lambda: bool(renewed))
+    assert renewed == [(1000, None)]
+    node.stop()
+    again = Node(disk=node.disk, loop=node.loop).start()
+    again.loop.advance(10 * SECOND)
+    assert again.server.lessor.exists(5)
+
+
+def test_revoking_deletes_in_one_revision() -> None:
+    node = Node().start()
+    node.grant(5, 100)
+    rev = node.server.store.current_rev
+    assert revoke(node, 5).header.revision == rev
+    fails(errors.LEASE_NOT_FOUND, revoke, node, 5)
+    node.grant(5, 100)
+    for number in range(5):
+        node.put(b"k%d" % number, b"", lease=5)
+    rev = node.server.store.current_rev
+    assert revoke(node, 5).header.revision == rev + 1
+    assert node.range(b"k0", b"k9").count == 0
+
+
+def test_renewing_an_expired_lease_waits_for_its_end() -> None:
+    node = Node().start()
+    server = node.server
+    node.grant(5, 2)
+    lease = server.lessor.lookup(5)
+    assert lease is not None
+    lease.expiry_ns = node.loop.now_ns - 1
+    renewed: list[tuple[int, RpcError | None]] = []
+    server.leasing.renew(5, lambda ttl, error: renewed.append((ttl, error)))
+    assert renewed == []
+    node.loop.advance(3 * SECOND)
+    assert renewed == [(0, None)]
+    assert not server.lessor.exists(5)
+
+
+def test_many_leases_end_together() -> None:
+    node = Node().start()
+    for lease_id in range(1, 101):
+        node.grant(lease_id, 5)
+        node.put(b"k%d" % lease_id, b"", lease=lease_id)
+    most = 0
+
+    def watch() -> bool:
+        nonlocal most
+        most = max(most, node.server.leasing._revoking)
+        return not node.server.lessor.leases()
+
+    node.loop.run_until(watch)
+    assert most == 16
+    assert node.range(b"k", b"l").count == 0
+    assert node.server.stats.lease_expired_total == 100
+
+
+def test_leases_outlive_a_restart() -> None:
+    node = Node().start()
+    node.grant(5, 10)
+    node.put(b"k", b"v", lease=5)
+    node.loop.advance(5 * SECOND)
+    node.stop()
+    again = Node(disk=node.disk, loop=node.loop).start()
+    assert again.server.lessor.lookup(5).keys == {b"k"}  # type: ignore[union-attr]
+    # The new leader extends it: its whole TTL and an election timeout.
+    again.loop.advance(10 * SECOND)
+    assert again.get(b"k") == b"v"
+    again.loop.advance(3 * SECOND)
+    assert again.get(b"k") is None
+
+
+def test_snapshots_cut_the_log_and_a_restart_begins_there() -> None:
+    config = ServerConfig(snapshot_count=100, snapshot_catchup_entries=20)
+    node = Node(config=config).start()
+    for number in range(350):
+        node.put(b"k%d" % (number % 50), b"%d" % number)
+        node.loop.advance(MS)
+    node.loop.advance(SECOND)
+    storage = node.parts.raft_storage
+    index = storage.snapshot().index
+    assert index >= 300
+    assert storage.first_index() == index - 20 + 1
+    names = [name for name in node.disk.list_dir("d/member/snap") if name.endswith(".snap")]
+    assert len(names) == 3
+    node.loop.advance(40 * SECOND)
+    revision = node.server.store.current_rev
+    node.stop()
+    again = Node(disk=node.disk, loop=node.loop, config=config)
+    assert again.parts.raft_storage.snapshot().index == index
+    again.start()
+    assert again.server.store.current_rev == revision
+    assert again.get(b"k7") == b"307"
+    assert again.server.cluster.member_list()[0].name == "m1"
+
+
+def test_the_log_is_cut_between_snapshots_to_a_follower_that_can_take_none() -> None:
+    node = Node(config=ServerConfig(snapshot_count=10, snapshot_catchup_entries=5)).start()
+    storage = node.parts.raft_storage
+    for attempt in range(4):
+        views: list[ReadView] = []
+        node.server.snapshots.make(lambda _, view, views=views: views.append(view))
+        for number in range(30):
+            node.put(b"k", b"%d" % number)
+            node.loop.advance(MS)
+        views[0].close()
+        assert storage.last_index() - storage.first_index() < 20, attempt
+
+
+def test_large_entries_do_not_pile_up_in_memory() -> None:
+    limit = 100_000
+    node = Node(config=ServerConfig(snapshot_log_bytes=limit)).start()
+    storage = node.parts.raft_storage
+    most = 0
+    for _ in range(300):
+        node.put(b"k", b"x" * 5_000)
+        node.loop.advance(MS)
+        entries = storage.entries(storage.first_index(), storage.last_index() + 1, NO_LIMIT)
+        most = max(most, sum(len(entry.data or b"") for entry in entries))
+    assert limit < most < 3 * limit
+    assert storage.snapshot().index >= storage.last_index() - limit // 5_000
+
+
+def test_old_files_are_purged() -> None:
+    config = ServerConfig(snapshot_count=10, max_snapshots=2)
+    node = Node(config=config).start()
+    for number in range(100):
+        node.put(b"k", b"%d" % number)
+        node.loop.advance(MS)
+    node.loop.advance(31 * SECOND)
+    names = [name for name in node.disk.list_dir("d/member/snap") if name.endswith(".snap")]
+    assert len(names) == 2
+
+
+def test_a_second_process_waits_for_the_lock_before_it_touches_anything() -> None:
+    node = Node().start()
+    names = ["db.tmp.7", "tmp0001"]  # a defragmentation and a download under way
+    for name in names:
+        node.disk.write(f"d/member/snap/{name}", b"x")
+    with pytest.raises(AssertionError, match="would wait for a lock"):
+        Node(disk=node.disk)
+    assert all(node.disk.exists(f"d/member/snap/{name}") for name in names)
+
+
+class SlowLock(SimDisk):
+    """Somebody has the database until `wait` returns."""
+
+    wait: Callable[[], None] | None = None
+
+    def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
+        wait, self.wait = (self.wait, None) if path.endswith("/db") else (None, self.wait)
+        if wait is not None:
+            wait()
+        return super().open(path, create, read_only, mode)
+
+
+def test_a_successor_goes_by_what_its_predecessor_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Bootstrap, "_wal_options", lambda _: WalOptions(segment_bytes=1 << 12))
+    disk = SlowLock()
+    config = ServerConfig(snapshot_count=10, snapshot_catchup_entries=5, max_snapshots=1, max_wals=1)
+    node = Node(disk=disk, config=config).start()
+    for number in range(15):
+        node.put(b"k", b"%d" % number)
+
+    def predecessor() -> None:
+        for _ in range(40):
+            node.put(b"k", b"last")
+            node.loop.advance(MS)
+        node.loop.advance(31 * SECOND)
+        assert len([name for name in disk.list_dir("d/member/wal") if name.endswith(".wal")]) == 1
+        node.stop()
+
+    disk.wait = predecessor
+    assert Node(disk=disk, config=config).start().get(b"k") == b"last"
+
+
+def test_a_state_is_replaced_between_syncs_and_until_then_slow_ones_keep_to_their_thread() -> None:
+    node = Node(config=ServerConfig(sync_inline_ns=0)).start()
+    node.loop.settle()
+    log = DurableLog(node.parts)
+    log.sync_in_thread(lambda _result, _error: log.synced([], 0))
+    replaced: list[bool] = []
+    assert not log.is_short([])
+    log.stay_on_loop(lambda: replaced.append(log.syncing()))
+    assert not replaced
+    node.loop.advance(SECOND)
+    assert replaced == [False]
+    assert log.is_short([])
+    log.may_leave_loop()
+    assert not log.is_short([])
+
+
+def test_a_log_directory_that_takes_no_new_segments_is_no_surprise_for_later() -> None:
+    node = Node().start()
+    node.put(b"k", b"v")
+    node.disk.kill()  # type: ignore[attr-defined]
+    node.disk.fail("open", errno.EACCES, path="wal/.touch")  # type: ignore[attr-defined]
+    with pytest.raises(StartError, match=r"^cannot write to WAL directory: open d/member/wal/.touch: "):
+        Node(disk=node.disk)
+
+
+def test_a_start_makes_room_before_it_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Bootstrap, "_wal_options", lambda _: WalOptions(segment_bytes=1 << 10))
+    node = Node(config=ServerConfig(snapshot_count=5)).start()
+    for _ in range(20):
+        node.put(b"k", bytes(500))
+    node.loop.advance(SECOND)
+    node.disk.kill()  # type: ignore[attr-defined]
+    before = node.disk.list_dir("d/member/wal")
+    again = Node(disk=node.disk, config=ServerConfig(max_wals=2))
+    after = again.disk.list_dir("d/member/wal")
+    assert len(after) < len(before) // 2
+    assert set(after) <= set(before)
+
+
+def test_nobody_is_new_where_a_restore_was_cut_short() -> None:
+    disk = SimDisk()
+    disk.make_dirs("d/member.tmp/snap")
+    with pytest.raises(StartError, match="not restored to its end in d; remove it, and restore again"):
+        Node(disk=disk)
+
+
+def test_received_databases_that_were_never_installed_are_removed_at_the_start() -> None:
+    node = Node().start()
+    node.put(b"k", b"v")
+    node.stop()
+    node.disk.write(f"d/member/snap/{snap_db_name(5)}", b"x" * 100)
+    assert Node(disk=node.disk).start().get(b"k") == b"v"
+    assert node.disk.list_dir("d/member/snap") == ["db"]
+
+
+def test_a_snapshot_that_was_stored_by_half_may_come_into_force_later() -> None:
+    node = Node().start()
+    node.put(b"k", b"early")
+    node.stop()
+    snap_dir, wal_dir = node.config.snap_dir, node.config.wal_dir
+    early = SimDisk()
+    for directory in (snap_dir, wal_dir):
+        early.make_dirs(directory)
+        for name in node.disk.list_dir(directory):
+            early.write(f"{directory}/{name}", node.disk.content(f"{directory}/{name}"))  # type: ignore[attr-defined]
+    late = Node(disk=node.disk).start()
+    late.put(b"k", b"late")
+    entries = log_of(late)
+    last, conf_state = entries[-1], late.server.applier.membership.conf_state
+    snapshot = Snapshot(late.server.cluster.snapshot_data(), last.index, last.term, conf_state)
+    late.stop()
+
+    # Killed between the record of a snapshot from the leader and the hard state that commits it ...
+    snapfile.save(early, snap_dir, snapshot, NullLog())
+    early.write(f"{snap_dir}/{snap_db_name(last.index)}", late.disk.content(f"{snap_dir}/db"))  # type: ignore[attr-defined]
+    wal, contents = Wal.open(early, wal_dir, WalSnapshot(), NullLog())
+    wal.save_snapshot(WalSnapshot(last.index, last.term, conf_state))
+    wal.close()
+    Node(disk=early)
+    early.kill()
+    # ... and once more after another leader has sent the entries, which the database has not seen yet.
+    wal, _ = Wal.open(early, wal_dir, WalSnapshot(), NullLog())
+    new = [entry for entry in entries if entry.index > contents.entries[-1].index]
+    wal.save(HardState(last.term, 0, last.index), new)
+    wal.close()
+    assert Node(disk=early).start().get(b"k") == b"late"
+
+
+def test_stop_finishes_what_is_under_way() -> None:
+    node = Node(config=ServerConfig(sync_inline_ns=0)).start()
+    answer = Answer()
+    request = PutRequest(key=b"k", value=b"v")
+    node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
+    node.stop()
+    assert answer.response is not None
+    late = Answer()
+    node.server.proposer.submit(PUT, request, b"", late)
+    assert late.error is errors.STOPPED
+    read = Answer()
+    node.server.reads.linearizable(lambda error: None)
+    node.server.reads.range(RangeRequest(key=b"k", serializable=True), read)
+    again = Node(disk=node.disk).start()
+    assert again.get(b"k") == b"v"
+
+
+def test_a_failed_sync_is_fatal() -> None:
+    for inline in (0, 10**12):
+        node = Node(config=ServerConfig(sync_inline_ns=inline)).start()
+        node.disk.fail("sync", errno.EIO, 0, "member/wal")
+        answer = Answer()
+        request = PutRequest(key=b"k", value=b"v")
+        node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
+        node.loop.advance(SECOND)
+        assert isinstance(node.loop.dead, OSError)
+        assert not answer.done
+        assert node.server.raft.dead
+
+
+def test_without_a_leader_requests_time_out() -> None:
+    node = Node().start()
+    node.server.raft.leader = 0
+    node.server.raft.reads_at_once = False
+    node.server.raft.sole_voter = False
+    answer, read = Answer(), Answer()
+    request = PutRequest(key=b"k", value=b"v")
+    node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
+    errors_seen: list[RpcError | None] = []
+    node.server.reads.linearizable(errors_seen.append)
+    called: list[int] = []
+    node.server.no_leader_calls.append(lambda: called.append(1))
+    assert read.done is False
+    node.loop.advance(6900 * MS)
+    assert not answer.done
+    assert called
+    node.loop.advance(300 * MS)
+    assert answer.error is NEVER_PROPOSED
+    assert node.server.raft.proposals.queue == []
+
+
+def set_cluster_version(node: Node, version: str) -> None:
+    """As long as an older member is in the cluster: until the next look at the versions."""
+    request = ClusterVersionSetRequest(ver=version)
+    outcomes: list[RpcError | None] = []
+    node.server.proposer.propose(CLUSTER_VERSION_SET, request, outcomes.append)
+    node.loop.run_until(lambda: bool(outcomes))
+    assert str(node.server.cluster.version) == version
+    stored = node.server.backend.get(schema.META, schema.STORAGE_VERSION)
+    assert stored == (None if version == "3.5.0" else version.encode())
+
+
+def test_reserved_requests_of_services() -> None:
+    node = Node().start()
+    outcomes: list[object] = []
+    node.server.transfers.move(node.server.member_id, outcomes.append)
+    node.server.transfers.move(77, outcomes.append)
+    node.server.versions.downgrade(0, "3.6", outcomes.append)
+    node.server.versions.downgrade(0, "3.5", outcomes.append)
+    node.server.versions.downgrade(0, "x", outcomes.append)
+    assert outcomes == [
+        None,
+        errors.BAD_LEADER_TRANSFEREE,
+        None,
+        errors.INVALID_DOWNGRADE_TARGET_VERSION,
+        errors.WRONG_DOWNGRADE_VERSION_FORMAT,
+    ]
+    node.server.members.remove(node.server.member_id, outcomes.append)
+    assert outcomes[-1] is errors.MEMBER_NOT_ENOUGH_STARTED
+    node.server.members.update(node.server.member_id, ["http://127.0.0.1:9999"], outcomes.append)
+    node.loop.run_until(lambda: len(outcomes) == 7)
+    assert outcomes[-1] is None
+    assert node.server.cluster.member_list()[0].peer_urls == ["http://127.0.0.1:9999"]
+    node.server.members.promote(77, outcomes.append)
+    assert outcomes[-1] is errors.MEMBER_NOT_FOUND
+    nobody: list[object] = []
+    node.server.members.remove(0, nobody.append)
+    node.loop.run_until(lambda: len(nobody) == 1)
+    node.server.members.update(0, ["http://127.0.0.1:9998"], nobody.append)
+    node.loop.run_until(lambda: len(nobody) == 2)
+    assert nobody == [errors.MEMBER_NOT_FOUND] * 2
+    assert node.server.cluster.downgrade.enabled is False
+    node.server.versions.downgrade(1, "3.6", outcomes.append)
+    node.loop.run_until(lambda: len(outcomes) == 9)
+    node.server.versions.downgrade(1, "3.6", outcomes.append)
+    assert outcomes[-1] is errors.DOWNGRADE_IN_PROCESS
+    node.loop.advance(10 * SECOND)
+    assert str(node.server.cluster.version) == "3.6.0"
+    assert node.server.backend.get(schema.META, schema.STORAGE_VERSION) == b"3.6.0"
+    node.server.versions.downgrade(2, "", outcomes.append)
+    node.loop.advance(10 * SECOND)
+    assert outcomes[-1] is None
+    assert node.server.cluster.downgrade.enabled is False
+    assert str(node.server.cluster.version) == "3.7.0"
+
+
+class Lines(NullLog):
+    def __init__(self) -> None:
+        self.raft: list[str] = []
+
+    def info(self, caller: str, msg: str, **fields: object) -> None:
+        if fields.get("logger") == "raft":
+            self.raft.append(msg)
+
+
+def test_a_change_of_leader_is_said_as_etcd_says_it() -> None:
+    log = Lines()
+    node = Node(log=log).start()
+    mine = f"{node.server.member_id:x}"
+    assert f"raft.node: {mine} elected leader {mine} at term 2" in log.raft
+    node.server.raft._note_leader(0)
+    node.server.raft._note_leader(7)
+    node.server.raft._note_leader(10)
+    assert log.raft[-3:] == [
+        f"raft.node: {mine} lost leader {mine} at term 2",
+        f"raft.node: {mine} elected leader 7 at term 2",
+        f"raft.node: {mine} changed leader from 7 to a at term 2",
+    ]
+
+
+def test_reads_that_take_long_leave_the_rest_for_the_next_turn() -> None:
+    node = Node().start()
+    node.put(b"k", b"v")
+    ran: list[tuple[int, int]] = []
+    turns = 0
+
+    def slow(number: int) -> Callable[[RpcError | None], None]:
+        def then(error: RpcError | None) -> None:
+            assert error is None
+            node.loop.now_ns += 10_000_000
+            ran.append((turns, number))
+
+        return then
+
+    node.server.reads.run([Read(None, None, slow(number), 0) for number in range(30)])
+    assert len(ran) == 7
+    while len(ran) < 30:
+        turns += 1
+        assert turns < 50
+        node.loop.step()
+    assert [number for _, number in ran] == list(range(30))
+    assert max(sum(1 for turn, _ in ran if turn == one) for one in range(turns + 1)) <= 8
+    node.stop()
+
+
+def test_an_expired_lease_that_was_granted_anew_is_not_revoked() -> None:
+    node = Node().start()
+    for lease_id in range(1, 101):
+        node.grant(lease_id, 5)
+    node.loop.run_until(lambda: bool(node.server.leasing._to_revoke))
+    last = node.server.leasing._to_revoke[0]
+    revocation, grant = LeaseRevokeRequest(ID=last), LeaseGrantRequest(ID=last, TTL=100)
+    answers = [Answer(), Answer()]
+    node.server.leasing.revoke(revocation, revocation.SerializeToString(), answers[0])
+    node.server.leasing.grant(grant, grant.SerializeToString(), answers[1])
+    node.loop.run_until(lambda: len(node.server.lessor.leases()) <= 1)
+    assert [answer.error for answer in answers] == [None, None]
+    assert [lease.id for lease in node.server.lessor.leases()] == [last]
+
+
+def test_a_renewal_counts_although_a_checkpoint_is_on_its_way() -> None:
+    node = Node(config=ServerConfig(lease_checkpoint=True, lease_checkpoint_persist=True)).start()
+    node.grant(5, 1000)
+    proposals = node.server.raft.proposals
+    node.loop.run_until(lambda: len(proposals) > 0, 400 * SECOND)
+    renewed: list[object] = []
+    node.server.leasing.renew(5, lambda *outcome: renewed.append(outcome))
+    node.loop.run_until(lambda: bool(renewed) and len(proposals) == 0)
+    assert renewed == [(1000, None)]
+    lease = node.server.lessor.lookup(5)
+    assert lease is not None
+    assert lease.remaining_ttl_s == 0

@@ -1,0 +1,193 @@
+"""RangeStream beside slow and vanished readers, writes and compactions. What it says is in tests/unit/api."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from quorate.errors import COMPACTED
+from quorate.mvcc.select import KEY, MOD, VALUE, Row, Selection
+from quorate.proto.rpc_pb2 import (
+    PutRequest,
+    RangeRequest,
+    RangeResponse,
+    RangeStreamResponse,
+    RequestOp,
+    TxnRequest,
+)
+from quorate.sched.limits import SHORT_RESPONSE_BYTES
+from quorate.server.kv.range_scan import PART_ROWS
+from quorate.server.read.range_stream import RangeStream
+from tests.unit.server.test_long_reads import Reader, filled
+from tests.unit.server.world import MS, SECOND, Node, interpreted_only
+
+ALL = RangeRequest(key=b"k", range_end=b"l")
+
+
+class Listener(Reader):
+    """A client that takes one message after another."""
+
+    def __init__(self, name: str = "a:1") -> None:
+        super().__init__(name=name)
+        self.messages: list[bytes] = []
+        self.pieces: list[int] = []
+
+    def send(self, message: bytes) -> None:
+        self.messages.append(message)
+        self.waiting += len(message)
+
+    def start_response(self, length: int) -> None:
+        assert self.length in (-1, len(self.messages[-1]) if self.messages else 0), "the message before is complete"
+        super().start_response(length)
+        self.messages.append(b"")
+
+    def send_part(self, fields: bytes) -> None:
+        super().send_part(fields)
+        self.messages[-1] += fields
+        self.pieces.append(len(fields))
+
+    def finish(self) -> None:
+        self.ended = True
+
+    def merged(self) -> RangeResponse:
+        return RangeStreamResponse.FromString(b"".join(self.messages)).range_response
+
+
+def response(node: Node, request: RangeRequest) -> RangeResponse:
+    return RangeResponse.FromString(node.server.applier.machine.range(request))
+
+
+@pytest.mark.parametrize("fields", [{}, {"keys_only": True}, {"limit": 250}, {"count_only": True}, {"revision": 200}])
+def test_all_messages_are_of_one_revision_whatever_happens(fields: dict[str, int]) -> None:
+    node = filled()
+    request = RangeRequest(key=b"k", range_end=b"l", **fields)  # type: ignore[arg-type]
+    at_once = response(node, request)
+    reader = Listener()
+    RangeStream(node.server.reads, request, reader, node.config.max_request_bytes).start()
+    rng = random.Random(7)
+    while not reader.ended:
+        if rng.random() < 0.5:
+            node.delete(b"k%04d" % rng.randrange(300))
+        else:
+            node.put(b"k%04d" % rng.randrange(400), b"another")
+        node.loop.advance(30 * MS)
+        if rng.random() < 0.1:
+            node.server.store.compact(node.server.store.current_rev, None)
+        reader.read()
+    assert reader.error is None
+    assert reader.merged() == at_once
+    node.loop.advance(SECOND)
+    assert not node.server.store.compactor.busy(), "the compaction waited for the reader, and went on"
+
+
+@interpreted_only
+@pytest.mark.parametrize("stream", [False, True])
+@pytest.mark.parametrize("since", ["created", "deleted"])
+def test_a_page_ends_soon_where_all_keys_behind_it_are_of_another_time(since: str, stream: bool) -> None:
+    node = filled()
+    store = node.server.store
+    rev = 21
+    if since == "deleted":
+        node.delete(b"k0020", b"l")
+        rev = store.current_rev
+        node.put(b"k0000", b"again")
+    request = RangeRequest(key=b"k", range_end=b"l", revision=rev, limit=20)
+    at_once, page_at, parts = response(node, request), store.page_at, list[int]()
+
+    def counted(start: bytes, end: bytes, rev: int, limit: int, *looks: int) -> tuple[list[bytes], bytes]:
+        parts.append(limit)
+        return page_at(start, end, rev, limit, *looks)
+
+    store.page_at = counted  # type: ignore[method-assign]
+    reader = Listener()
+    if stream:
+        RangeStream(node.server.reads, request, reader, node.config.max_request_bytes).start()
+    else:
+        node.server.reads.range(request, reader)
+    reader.read_all(node)
+    answer = reader.merged() if stream else RangeResponse.FromString(reader.got)
+    assert answer == at_once
+    assert (len(answer.kvs), answer.count, answer.more) == (20, 20, False)
+    assert len(parts) < 10
+
+
+@interpreted_only
+@pytest.mark.parametrize("target", [KEY, MOD, VALUE])
+def test_however_long_a_message_is_it_is_made_in_short_steps(target: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Node().start()
+    for part in range(4):
+        puts = [PutRequest(key=b"k%04d" % key, value=b"%04d" % (-key % 4000)) for key in range(part, 4000, 4)]
+        node.txn(TxnRequest(success=[RequestOp(request_put=put) for put in puts]))
+    sort, sorted_rows = Selection.sort, [0]
+
+    def counted(selection: Selection, rows: list[Row], kvs: list[bytes]) -> list[Row]:
+        sorted_rows.append(len(rows) + len(kvs))
+        return sort(selection, rows, kvs)
+
+    request = RangeRequest(key=b"k", range_end=b"l", limit=-1, sort_target=target)  # type: ignore[arg-type]
+    at_once = response(node, request)
+    monkeypatch.setattr(Selection, "sort", counted)
+    reader = Listener()
+    RangeStream(node.server.reads, request, reader, node.config.max_request_bytes).start()
+    reader.read_all(node)
+    assert len(reader.messages) == 1
+    assert reader.merged() == at_once
+    assert max(sorted_rows) <= PART_ROWS
+    assert max(reader.pieces) <= PART_ROWS * (at_once.ByteSize() // 4000 + 1)
+    assert reader.length == sum(reader.pieces)
+
+
+def test_who_does_not_read_gets_one_message_and_no_memory() -> None:
+    node = filled(keys=3)
+    for number in range(200):
+        node.put(b"k%04d" % number, b"v" * 100_000)
+    reader = Listener()
+    RangeStream(node.server.reads, ALL, reader, node.config.max_request_bytes).start()
+    node.loop.advance(5 * SECOND)
+    assert len(reader.messages) == 1
+    assert 0 < node.server.reads.responses.memory.used < 5 * SHORT_RESPONSE_BYTES, "one more message is ready"
+    assert node.server.loop.scheduler.waiting() == 0
+    reader.read_all(node)
+    assert reader.merged() == response(node, ALL)
+    assert node.server.reads.responses.memory.used == 0
+
+
+def test_a_message_ends_early_where_there_is_no_memory() -> None:
+    node = filled(keys=3, max_response_memory_bytes=300_000)
+    for number in range(30):
+        node.put(b"k%04d" % number, b"v" * 100_000)
+    reader = Listener()
+    RangeStream(node.server.reads, ALL, reader, node.config.max_request_bytes).start()
+    reader.read_all(node)
+    assert reader.merged() == response(node, ALL)
+    assert max(map(len, reader.messages)) < 800_000, "ten records would be a megabyte"
+
+
+def test_who_stands_still_holds_up_compaction_for_a_while_only() -> None:
+    node = filled()
+    reader = Listener()
+    RangeStream(node.server.reads, ALL, reader, node.config.max_request_bytes).start()
+    node.put(b"k0299", b"new")
+    node.server.store.compact(node.server.store.current_rev, None)
+    node.loop.advance(30 * SECOND)
+    assert node.server.store.compactor.busy()
+    node.loop.advance(40 * SECOND)
+    assert not node.server.store.compactor.busy()
+    reader.read_all(node)
+    assert reader.error is COMPACTED
+
+
+def test_who_has_gone_leaves_nothing_behind() -> None:
+    node = filled()
+    reader = Listener()
+    RangeStream(node.server.reads, ALL, reader, node.config.max_request_bytes).start()
+    node.loop.advance(SECOND)
+    reader.ended = True
+    assert reader.on_end is not None
+    reader.on_end()
+    node.server.store.compact(node.server.store.current_rev, None)
+    node.loop.advance(SECOND)
+    assert not node.server.store.compactor.busy()
+    assert node.server.loop.scheduler.waiting() == 0
+    assert node.server.reads.responses.memory.used == 0

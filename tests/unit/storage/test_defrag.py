@@ -1,0 +1,445 @@
+"""Defragmentation: the same content in less space, while everything goes on, and whole at every crash."""
+
+import errno
+import gc
+import os
+import random
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from quorate.interfaces import File, Log
+from quorate.runtime.disk import OsDisk
+from quorate.storage.backend import Backend, BackendOptions
+from quorate.storage.defrag import ROOM_BYTES, SYNC_BYTES
+from quorate.storage.purge import STEP_BYTES
+from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
+from tests.support.fakes.disk import PowerCut, SimDisk
+from tests.unit.storage.loop import FakeLoop, Lines
+from tests.unit.storage.test_backend import LOG, check, committed, dump, rev, start, view_of
+
+
+def fragmented(
+    disk: SimDisk, loop: FakeLoop, count: int = 3000, options: BackendOptions | None = None, log: Log = LOG
+) -> Backend:
+    """Return a backend most of whose file is free."""
+    backend = start(disk, loop, options, log)
+    for main in range(2, count):
+        backend.append_revision(rev(main), b"v" * 200)
+        backend.put(LEASE, b"%05d" % main, b"lease")
+    committed(backend, loop)
+    for main in range(2, count):
+        if main % 10:
+            backend.delete(KEY, rev(main))
+            backend.delete(LEASE, b"%05d" % main)
+    committed(backend, loop)
+    backend.put(META, b"x", b"1")
+    committed(backend, loop)
+    return backend
+
+
+def content(backend: Backend) -> dict[bytes, list[tuple[bytes, bytes]]]:
+    return {name: backend.range(name, b"", b"") for name in BUCKETS}
+
+
+def test_it_shrinks_and_keeps_everything() -> None:
+    disk, loop, log = SimDisk(), FakeLoop(), Lines()
+    backend = fragmented(disk, loop, log=log)
+    before, size, in_use = content(backend), backend.size(), backend.size_in_use()
+    assert in_use < size / 3
+    view = view_of(backend, loop)
+    seen = dump(view)
+    outcome: list[Exception | None] = []
+    backend.defragment(outcome.append)
+    backend.defragment(outcome.append)
+    assert backend.defragmenting
+    loop.run_until(lambda: outcome)
+    assert outcome == [None, None]
+    assert not backend.defragmenting
+    assert content(backend) == before
+    assert backend.size() <= in_use
+    assert disk.list_dir("d") == ["db"]
+    assert backend.defrag_seconds.counts[0] == 1
+    assert [msg for msg, _ in log.lines] == ["defragmenting", "finished defragmenting directory"]
+    assert log.lines[1][1]["current-db-size-bytes-diff"] == backend.size() - size
+    # The old file serves its views until they are closed.
+    assert dump(view) == seen
+    backend.append_revision(rev(9999), b"after")
+    committed(backend, loop)
+    assert dump(view) == seen
+    assert backend.open_read_txs == 2
+    view.close()
+    assert backend.open_read_txs == 1
+    backend.close()
+    check(disk)
+    assert Backend(loop, disk, "d/db", LOG).get(KEY, rev(9999)) == b"after"
+
+
+def test_a_backup_made_of_hard_links_stays_whole() -> None:
+    disk, loop = SimDisk(), FakeLoop()
+    backend = fragmented(disk, loop, 40_000)
+    disk.link("d/db", "d/backup")
+    before = disk.content("d/backup")
+    assert len(before) > 2 * STEP_BYTES
+    outcome: list[Exception | None] = []
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: outcome)
+    loop.advance(10**9)
+    assert disk.content("d/backup") == before
+    check(disk, "d/backup")
+
+
+class NoSpace(OsDisk):
+    """A real disk that is full as soon as a copy of the database is to be synced."""
+
+    def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
+        file = super().open(path, create, read_only, mode)
+        if ".tmp." in path:
+
+            def sync() -> None:
+                raise OSError(errno.ENOSPC, "No space left on device", path)
+
+            file.sync = sync  # type: ignore[method-assign]
+        return file
+
+
+@pytest.mark.skipif(not os.path.exists("/proc/self/fd"), reason="asks the kernel what is open")
+@pytest.mark.parametrize("end", ["done", "failed", "replaced"])
+def test_the_space_of_what_it_leaves_behind_is_given_back(end: str, tmp_path: Path) -> None:
+    disk, loop = NoSpace() if end == "failed" else OsDisk(), FakeLoop()
+    backend = Backend(loop, disk, f"{tmp_path}/db", LOG)
+    backend.create_bucket(KEY)
+    backend.append_revision(rev(2), b"x" * 10_000_000)
+    committed(backend, loop)
+    shutil.copy(f"{tmp_path}/db", f"{tmp_path}/received")
+    outcome: list[object] = []
+    gc.disable()  # what is left must not wait for the collector, which runs seldom
+    try:
+        backend.defragment(outcome.append)
+        if end == "replaced":
+            loop.run_until(lambda: loop.next_job() == "_rename")
+            backend.adopt(f"{tmp_path}/received", lambda: outcome.append("adopted"))
+            loop.run_until(lambda: "adopted" in outcome)
+        loop.run_until(lambda: outcome)
+        loop.advance(10**9)
+        assert nameless_bytes(tmp_path) == 0
+    finally:
+        gc.enable()
+    assert os.listdir(tmp_path) == ["db"] or end != "replaced"
+    backend.close()
+
+
+def test_one_that_is_asked_for_while_a_snapshot_is_put_in_place_keeps_what_is_written_after() -> None:
+    disk, loop = SimDisk(), FakeLoop()
+    backend = fragmented(disk, loop)
+    disk.make_dirs("received")
+    received = Backend(loop, disk, "received/db", LOG)
+    for name in BUCKETS:
+        received.create_bucket(name)
+    for main in range(2, 3000):
+        received.append_revision(rev(main), b"received")
+    committed(received, loop)
+    received.close()
+    outcome: list[object] = []
+    backend.adopt("received/db", lambda: outcome.append("adopted"))
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: "adopted" in outcome)
+    index = 0
+    while backend.defragmenting:
+        index += 1
+        backend.put(META, CONSISTENT_INDEX, index.to_bytes(8, "big"))
+        backend.delete(KEY, rev(1 + index))
+        committed(backend, loop)
+        loop.wait()
+    assert outcome == ["adopted", None]
+    assert index > 1
+    assert backend.get(META, CONSISTENT_INDEX) == index.to_bytes(8, "big")
+    assert backend.range(KEY, b"", b"", 1) == [(rev(2 + index), b"received")]
+
+
+def test_a_large_snapshot_is_put_in_place_in_steps() -> None:
+    # The storage thread keeps the loop from running while it looks at pages.
+    disk, loop = SimDisk(), FakeLoop()
+    backend = start(disk, loop)
+    disk.make_dirs("received")
+    received = Backend(loop, disk, "received/db", LOG)
+    received.create_bucket(KEY)
+    for main in range(2, 2000):
+        received.append_revision(rev(main), b"v" * 3000)
+    committed(received, loop)
+    received.close()
+    outcome: list[str] = []
+    backend.adopt("received/db", lambda: outcome.append("adopted"))
+    jobs = 0
+    while not outcome:
+        loop.turn()
+        jobs += loop.job()
+    pages = backend.size() // 4096
+    assert pages > 1000
+    assert jobs > pages / 300
+    assert len(backend.range(KEY, b"", b"")) == 1998
+
+
+class PartsOnly(SimDisk):
+    """Notes how much of a defragmentation's copy each sync had to write."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.synced: list[int] = []
+
+    def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
+        file = super().open(path, create, read_only, mode)
+        if ".tmp." in path:
+            node, write = self.node(path), file.sync
+
+            def sync() -> None:
+                self.synced.append(sum([len(data) for _, _, data in node.unsynced]))  # type: ignore[attr-defined]
+                write()
+
+            file.sync = sync  # type: ignore[method-assign]
+        return file
+
+
+def test_the_copy_is_never_synced_much_at_once() -> None:
+    disk, loop = PartsOnly(), FakeLoop()
+    backend = start(disk, loop)
+    for main in range(2, 2000):
+        backend.append_revision(rev(main), b"v" * 10_000)
+    committed(backend, loop)
+    outcome: list[object] = []
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: outcome)
+    assert outcome == [None]
+    assert sum(disk.synced) > 19_000_000
+    assert max(disk.synced) < 2 * SYNC_BYTES
+
+
+class Name(bytes):
+    """A key that counts how often it is compared."""
+
+    compared = 0
+
+    def __lt__(self, other: bytes) -> bool:
+        Name.compared += 1
+        return bytes(self) < bytes(other)
+
+
+def test_many_keys_that_change_meanwhile_are_not_sorted_at_once() -> None:
+    disk, loop = SimDisk(), FakeLoop()
+    backend = fragmented(disk, loop)
+    outcome: list[object] = []
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: loop.next_job() == "_compact")
+    slow = loop.jobs.popleft()
+    names = [Name(b"%05d" % number) for number in range(10_000)]
+    random.Random(1).shuffle(names)
+    for first in range(0, len(names), 1000):
+        for name in names[first : first + 1000]:
+            backend.put(LEASE, name, b"changed")
+        committed(backend, loop)
+    loop.jobs.append(slow)
+    most = 0
+    while not outcome:
+        before = Name.compared
+        assert loop.turn() or loop.job() or loop.wait()
+        most = max(most, Name.compared - before)
+    assert outcome == [None]
+    assert most < 50_000
+    assert backend.range(LEASE, b"", b"") == [(b"%05d" % number, b"changed") for number in range(10_000)]
+
+
+def nameless_bytes(directory: Path) -> int:
+    """Return how much space is taken by files of a directory that this process has open, and that have no name."""
+    held = 0
+    for link in Path("/proc/self/fd").iterdir():
+        with suppress(OSError):
+            target = os.readlink(link)
+            if target.startswith(str(directory)) and target.endswith("(deleted)"):
+                held += os.stat(link).st_blocks * 512
+    return held
+
+
+def test_an_empty_database_can_be_defragmented() -> None:
+    disk, loop = SimDisk(), FakeLoop()
+    backend = start(disk, loop)
+    outcome: list[Exception | None] = []
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: outcome)
+    assert outcome == [None]
+    assert view_of(backend, loop).buckets() == sorted(BUCKETS)
+    backend.close()
+    check(disk)
+
+
+@pytest.mark.parametrize("seed", range(25))
+def test_writes_go_on_meanwhile(seed: int) -> None:
+    rng = random.Random(seed)
+    disk, loop = SimDisk(), FakeLoop(seed)
+    backend = fragmented(disk, loop, 800, BackendOptions(defrag_slice_pairs=40, defrag_short_pass_pairs=20))
+    model = {name: dict(rows) for name, rows in content(backend).items()}
+    outcome: list[Exception | None] = []
+    backend.defragment(outcome.append)
+    main = 1000
+    writes = 0
+    for _ in range(20_000):
+        if outcome:
+            break
+        if rng.random() < 0.3 and writes < 1500:
+            writes += 1
+            main += 1
+            model[KEY][rev(main)] = b"%d" % main
+            backend.append_revision(rev(main), b"%d" % main)
+            gone = rng.choice(list(model[KEY]))
+            if rng.random() < 0.3:
+                del model[KEY][gone]
+                backend.delete(KEY, gone)
+            lease = b"%05d" % rng.randrange(800)
+            model[LEASE][lease] = b"%d" % main
+            backend.put(LEASE, lease, b"%d" % main)
+            if rng.random() < 0.2:
+                backend.create_bucket(b"new%d" % (main % 3))
+                model.setdefault(b"new%d" % (main % 3), {})
+        if rng.random() < 0.1:
+            backend.commit()
+        loop.step()
+        assert loop.fatal_error is None
+    assert outcome == [None]
+    for name, rows in model.items():
+        assert backend.range(name, b"", b"") == sorted(rows.items())
+    view = view_of(backend, loop)
+    assert dump(view) == model
+    view.close()
+    backend.close()
+    check(disk)
+
+
+class TightDisk(SimDisk):
+    """Notes how little room there ever was."""
+
+    least = 1 << 60
+
+    def need(self, more: int, path: str) -> None:
+        super().need(more, path)
+        self.least = min(self.least, self.free_space(path) - max(more, 0))
+
+
+def test_it_leaves_room_for_the_member() -> None:
+    disk, loop = TightDisk(), FakeLoop()
+    backend = fragmented(disk, loop, 40_000)
+    free = backend.size_in_use()
+    disk.capacity = disk.used() + free
+    outcome: list[Exception | None] = []
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: outcome)
+    assert isinstance(outcome[0], OSError)
+    assert outcome[0].errno == errno.ENOSPC
+    assert disk.least > free // 2 - (2 << 20)
+    loop.advance(10**9)
+    assert disk.list_dir("d") == ["db"]
+
+
+def test_it_is_the_way_out_of_a_disk_that_is_nearly_full() -> None:
+    disk, loop = SimDisk(), FakeLoop()
+    backend = fragmented(disk, loop)
+    disk.capacity = disk.used() + 3 * backend.size_in_use()
+    assert disk.free_space("d") < ROOM_BYTES
+    outcome: list[Exception | None] = []
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: outcome)
+    assert outcome == [None]
+
+
+@pytest.mark.parametrize("kind", ["open", "write", "sync", "truncate"])
+def test_an_error_on_the_copy_ends_it_and_not_the_member(kind: str) -> None:
+    disk, loop = SimDisk(), FakeLoop()
+    backend = fragmented(disk, loop)
+    before = content(backend)
+    disk.fail(kind, errno.ENOSPC, path="db.tmp")
+    outcome: list[Exception | None] = []
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: outcome)
+    assert isinstance(outcome[0], OSError)
+    assert outcome[0].errno == errno.ENOSPC
+    loop.advance(10**9)
+    assert loop.fatal_error is None
+    assert disk.list_dir("d") == ["db"]
+    assert content(backend) == before
+    assert backend.open_read_txs == 1
+    outcome.clear()
+    backend.append_revision(rev(9999), b"x")
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: outcome)
+    assert outcome == [None]
+
+
+@pytest.mark.parametrize("kind", ["rename", "sync_dir"])
+def test_a_swap_that_may_or_may_not_have_happened_is_fatal(kind: str) -> None:
+    disk, loop = SimDisk(), FakeLoop()
+    backend = fragmented(disk, loop)
+    backend.defragment(lambda error: None)
+    loop.run_until(lambda: any(".tmp." in name for name in disk.list_dir("d")))
+    disk.fail(kind)
+    loop.run_until(lambda: loop.fatal_error)
+    assert isinstance(loop.fatal_error, OSError)
+    operations = disk.operations
+    backend.append_revision(rev(9999), b"x")
+    loop.advance(10**9)
+    assert disk.operations == operations
+
+
+@pytest.mark.parametrize("steps", range(22))
+def test_closing_in_the_middle_leaves_the_old_file(steps: int) -> None:
+    disk, loop = SimDisk(), FakeLoop(steps)
+    backend = fragmented(disk, loop)
+    before = content(backend)
+    outcome: list[Exception | None] = []
+    backend.defragment(outcome.append)
+    for _ in range(steps):
+        loop.step()
+    assert not outcome
+    backend.close()
+    for _ in range(1000):
+        loop.step()
+    assert loop.fatal_error is None
+    assert disk.list_dir("d") == ["db"]
+    assert content(Backend(loop, disk, "d/db", LOG)) == before
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_a_crash_at_any_operation_leaves_a_whole_file(seed: int) -> None:
+    """etcd issue 14685: the consistent index in the file always fits the entries in it."""
+    rng = random.Random(seed)
+    disk, loop = SimDisk(seed), FakeLoop(seed)
+    backend = fragmented(disk, loop, 300, BackendOptions(defrag_short_pass_pairs=20))
+    disk.sync_dir("")
+    index = 0
+    durable = 0
+    backend.before_commit = lambda: backend.put(META, CONSISTENT_INDEX, index.to_bytes(8, "big"))
+
+    def acknowledge(upto: int) -> None:
+        nonlocal durable
+        durable = max(durable, upto)
+
+    disk.stop_at(seed * 2 + 1)
+    try:
+        while True:
+            if not backend.defragmenting:
+                backend.defragment(lambda error: None)
+            if rng.random() < 0.5:
+                index += 1
+                backend.append_revision(rev(5000 + index), b"entry")
+                backend.put(LEASE, b"%05d" % (index % 30), b"%d" % index)
+                if rng.random() < 0.2:
+                    backend.commit(lambda upto=index: acknowledge(upto))
+            loop.step()
+            assert loop.fatal_error is None
+    except PowerCut:
+        disk.crash(rng)
+    check(disk)
+    backend = Backend(FakeLoop(), disk, "d/db", LOG)
+    found = int.from_bytes(backend.get(META, CONSISTENT_INDEX) or b"", "big")
+    assert durable <= found <= index
+    entries = [key for key, _ in backend.range(KEY, rev(5000), b"")]
+    assert entries == [rev(5000 + i) for i in range(1, found + 1)]

@@ -1,0 +1,77 @@
+"""Removing old files in steps."""
+
+from quorate.interfaces import LOCK_OFD, NullLog
+from quorate.storage.purge import STEP_BYTES, Eraser, Purge, take_away
+from tests.support.fakes.disk import SimDisk
+from tests.unit.storage.loop import FakeLoop
+
+LOG = NullLog()
+
+
+def run(disk: SimDisk, keep: int, suffix: str = "snap") -> list[str]:
+    loop, done = FakeLoop(), []
+    job = Purge(loop, disk, "d", suffix, keep, LOG)
+    job.start(lambda: done.append(1))
+    loop.run_until(lambda: done)
+    return job.removed
+
+
+def make(disk: SimDisk, *names: str, size: int = 10) -> None:
+    disk.make_dirs("d")
+    for name in names:
+        file = disk.open(f"d/{name}", create=True)
+        file.allocate(size)
+        file.close()
+
+
+def test_it_keeps_the_newest_and_other_kinds() -> None:
+    disk = SimDisk()
+    make(disk, "1.snap", "2.snap", "3.snap", "1.snap.db", "db")
+    assert run(disk, 2, "snap") == ["d/1.snap"]
+    assert run(disk, 0, "snap") == []
+    assert disk.list_dir("d") == ["1.snap.db", "2.snap", "3.snap", "db"]
+
+
+def test_a_locked_file_and_all_after_it_stay() -> None:
+    disk = SimDisk()
+    make(disk, "1.snap", "2.snap", "3.snap", "4.snap", "0.tmp")
+    held = disk.open("d/2.snap")
+    assert held.lock(LOCK_OFD, wait=False)
+    assert run(disk, 1) == ["d/1.snap"]
+    held.close()
+    assert run(disk, 1) == ["d/2.snap", "d/3.snap"]
+    assert disk.list_dir("d") == ["0.tmp", "4.snap"]
+
+
+def test_a_large_file_loses_its_name_and_then_its_space_in_steps() -> None:
+    disk, loop = SimDisk(), FakeLoop()
+    make(disk, "1.snap", "2.snap", size=3 * STEP_BYTES + 5)
+    sizes = []
+    file = take_away(disk, "d/1.snap")
+    assert disk.list_dir("d") == ["2.snap"]
+    done: list[int] = []
+    Eraser(loop, file, lambda: done.append(1)).start()
+    while not done:
+        sizes.append(file.size())
+        loop.job()
+        loop.wait() if not done else None
+    assert sizes == [3 * STEP_BYTES + 5, 2 * STEP_BYTES + 5, STEP_BYTES + 5, 5]
+
+
+def test_what_somebody_links_or_reads_keeps_its_content() -> None:
+    disk = SimDisk()
+    make(disk, "1.snap", "2.snap", "3.snap", size=3 * STEP_BYTES)
+    disk.make_dirs("backup")
+    disk.link("d/1.snap", "backup/1.snap")
+    reader = disk.open("d/2.snap", read_only=True)
+    assert run(disk, 1) == ["d/1.snap", "d/2.snap"]
+    assert len(disk.content("backup/1.snap")) == reader.size() == 3 * STEP_BYTES
+
+
+def test_after_a_failed_removal_the_next_purge_goes_on() -> None:
+    disk = SimDisk()
+    make(disk, "1.snap", "2.snap", "3.snap", "4.snap")
+    disk.fail("remove", path="2.snap")
+    assert run(disk, 1) == ["d/1.snap"]
+    assert run(disk, 1) == ["d/2.snap", "d/3.snap"]
+    assert disk.list_dir("d") == ["4.snap"]

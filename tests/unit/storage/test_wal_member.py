@@ -1,0 +1,143 @@
+"""The log of a follower through changes of leaders, snapshots of both kinds, and crashes at any write: after each
+restart it holds exactly what raft had left there, or was about to."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from quorate.raft.types import ConfState, Entry, HardState, Snapshot
+from quorate.server.consensus.received_snapshot import save_received
+from quorate.sim.disk import PowerCut, SimDisk
+from quorate.storage import snapfile
+from quorate.storage.wal import Wal, WalOptions
+from quorate.storage.wal_reader import valid_snapshots
+from quorate.storage.wal_record import WalSnapshot
+from tests.unit.storage.test_wal import LOG, META, entry, purge
+
+VOTERS = ConfState([1])
+
+
+class Leaders:
+    """The leaders' log as the terms of its entries, the first `committed` of which are there for good."""
+
+    def __init__(self, rng: random.Random) -> None:
+        self.rng = rng
+        self.term = 1
+        self.terms = [1]
+        self.committed = 0
+
+    def resume(self, other: list[int]) -> None:
+        """Append, commit, or have another leader, whose log may be `other`."""
+        rng = self.rng
+        if rng.random() < 0.3:
+            if other[: self.committed] == self.terms[: self.committed]:
+                self.terms = rng.choice((self.terms, other))
+            self.term += 1
+            self.terms = [*self.terms[: rng.randrange(self.committed, len(self.terms) + 1)], self.term]
+        self.terms = self.terms + [self.term] * rng.randrange(4)
+        if rng.random() < 0.5 and self.terms[-1] == self.term:
+            self.committed = rng.randrange(max(self.committed, self.terms.index(self.term) + 1), len(self.terms) + 1)
+
+
+class Follower:
+    """A member's log on its disk. `possible` are the logs that a crash may leave."""
+
+    def __init__(self, leaders: Leaders, disk: SimDisk) -> None:
+        self.leaders = leaders
+        self.rng = leaders.rng
+        self.disk = disk
+        self.times = snapfile.SaveTimes(lambda: 0)
+        disk.make_dirs("d/snap")
+        disk.sync_dir("")
+        disk.sync_dir("d")
+        self.wal = Wal.create(disk, "d/wal", META, LOG, WalOptions(segment_bytes=4096))
+        self.terms: list[int] = []
+        self.possible: list[list[int]] = [[]]
+        self.commit = 0
+        self.snapshot = 0
+
+    def entries(self, start: int, end: int) -> list[Entry]:
+        size = self.rng.choice((10, 300, 900))
+        return [entry(index, self.leaders.terms[index - 1], size) for index in range(start + 1, end + 1)]
+
+    def append(self) -> None:
+        """Take what the leader sends: from the first entry that differs on."""
+        theirs = self.leaders.terms
+        end = self.rng.randrange(self.commit, len(theirs) + 1)
+        same = 0
+        while same < min(end, len(self.terms)) and self.terms[same] == theirs[same]:
+            same += 1
+        if same < end:
+            self.possible += [theirs[:last] for last in range(same + 1, end + 1)]
+        commit = max(self.commit, min(self.leaders.committed, end))
+        self.wal.save(HardState(self.leaders.term, 0, commit), self.entries(same, end))
+        self.wal.sync()
+        self.commit = commit
+        self.settle(theirs[:end] if same < end else self.terms)
+
+    def settle(self, terms: list[int]) -> None:
+        self.terms = terms
+        self.possible = [terms]
+
+    def take_snapshot(self) -> None:
+        """As it does by itself every so many entries."""
+        index = self.rng.randrange(self.snapshot, self.commit + 1)
+        if index > self.snapshot:
+            snapshot = Snapshot(b"", index, self.terms[index - 1], VOTERS)
+            snapfile.save(self.disk, "d/snap", snapshot, LOG, self.times)
+            self.wal.save_snapshot(WalSnapshot(index, snapshot.term, VOTERS))
+            self.snapshot = index
+            self.wal.release_to(index)
+
+    def receive_snapshot(self) -> None:
+        """From the leader: it replaces the log, unless that has its last entry."""
+        theirs, index = self.leaders.terms, self.leaders.committed
+        if index <= self.commit or self.terms[:index] == theirs[:index]:
+            return
+        last = self.rng.randrange(index, len(theirs) + 1)
+        self.possible += [theirs[:end] for end in range(index, last + 1)]
+        state = HardState(self.leaders.term, 0, index)
+        snapshot = Snapshot(b"", index, theirs[index - 1], VOTERS)
+        save_received(self.disk, "d/snap", self.wal, LOG, snapshot, state, self.entries(index, last), self.times)
+        self.commit = self.snapshot = index
+        self.settle(theirs[:last])
+        self.wal.release_to(index)
+
+    def restart(self) -> None:
+        """After a crash: what is read must be possible."""
+        found = snapfile.load_newest(self.disk, "d/snap", valid_snapshots(self.disk, "d/wal", LOG), LOG)
+        start = WalSnapshot() if found is None else WalSnapshot(found.index, found.term, found.conf_state)
+        self.wal, contents = Wal.open(self.disk, "d/wal", start, LOG, WalOptions(segment_bytes=4096))
+        terms = self.leaders.terms[: start.index] + [entry.term for entry in contents.entries]
+        assert terms in self.possible
+        assert [entry.index for entry in contents.entries] == list(range(start.index + 1, len(terms) + 1))
+        assert self.snapshot <= start.index <= contents.hard_state.commit <= len(terms)
+        self.snapshot, self.commit = start.index, max(self.commit, contents.hard_state.commit)
+        self.settle(terms)
+        self.wal.save(contents.hard_state, [])
+
+
+@pytest.mark.parametrize("seed", range(100))
+def test_a_followers_log_after_crashes_is_what_raft_left(seed: int) -> None:
+    rng = random.Random(seed)
+    disk = SimDisk(seed)
+    leaders = Leaders(rng)
+    follower = Follower(leaders, disk)
+    for _ in range(8):
+        disk.stop_at(rng.randrange(1, 120))
+        try:
+            while True:
+                leaders.resume(follower.terms)
+                rng.choice((follower.append, follower.append, follower.take_snapshot, follower.receive_snapshot))()
+                if rng.random() < 0.1:
+                    purge(disk, 1)
+        except PowerCut:
+            pass
+        disk.stop_at(None)
+        if rng.random() < 0.5:
+            disk.crash(rng)
+        else:
+            disk.kill()
+        follower.restart()

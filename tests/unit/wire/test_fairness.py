@@ -1,0 +1,466 @@
+"""What one client may take from the others: time of a turn, and memory for replies that are not read."""
+
+import gzip
+
+import pytest
+
+from quorate import errors
+from quorate.sched.limits import Limits
+from quorate.wire import frames
+from quorate.wire.headers import encode_fields
+from quorate.wire.pieces import Piece
+from tests.unit.wire.rig import SECOND, Server, goaway_of, grpc_message, request_fields, split_frames
+
+
+def block_of(path, **more):
+    return encode_fields([(name.encode(), value.encode()) for name, value in request_fields(path, **more)])
+
+
+def test_a_request_that_waits_is_forgotten_when_it_is_reset():
+    limits = Limits()
+    limits.max_queued_bytes = 1000
+    limits.free_streams = 0
+    server = Server(limits)
+    server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
+    block = block_of("/test.Echo/Big")
+    for stream in (1, 3, 5):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block))
+        server.conn.receive(frames.frame(frames.DATA, 1, stream, grpc_message(b"1500")))
+    assert server.method("Big").handled[0] == 1
+    assert server.stats.unsent.used == 1505
+    assert server.stats.requests.used > 0
+    server.conn.receive(frames.rst_stream(3, frames.CANCEL))
+    server.conn.receive(frames.rst_stream(1, frames.CANCEL))
+    server.conn.take_output()
+    assert server.method("Big").handled[0] == 2
+    assert (server.stats.requests.used, server.method("Big").handled[1]) == (0, 1)
+    server.conn.lost()
+    assert server.stats.unsent.used == 0
+
+
+def test_no_connection_holds_up_the_others_for_longer_than_its_slice():
+    server = Server()
+
+    def slow(call, message):
+        server.clock.now_ns += 15_000_000
+        call.complete(message)
+
+    server.router.unary("/test.Echo/Slow", slow)
+    block = block_of("/test.Echo/Slow")
+    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+    for number in range(100):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, 2 * number + 1, block))
+        server.conn.receive(frames.frame(frames.DATA, 1, 2 * number + 1, grpc_message(b"m")))
+    method = server.method("Slow")
+    assert method.handled[0] == 8
+    turns = 0
+    while server.conn.has_output():
+        done = method.handled[0]
+        server.conn.take_output()
+        assert method.handled[0] - done <= 2
+        turns += 1
+    assert method.handled[0] == 100
+
+
+def test_when_too_much_waits_to_be_read_who_reads_nothing_is_cut_off():
+    limits = Limits()
+    limits.reserve_bytes = 3000
+    servers = [Server(limits) for _ in range(2)]
+    servers[0].stats.unsent.limit = 10_000
+    servers[1].conn.stats = servers[0].stats
+    for server in servers:
+        server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
+        block = block_of("/test.Echo/Big")
+        server.conn.receive(frames.frame(frames.HEADERS, 4, 1, block))
+    servers[0].conn.receive(frames.frame(frames.DATA, 1, 1, grpc_message(b"9000")))
+    servers[1].conn.receive(frames.frame(frames.DATA, 1, 1, grpc_message(b"2000")))
+    for second in range(13):
+        for server in servers:
+            server.clock.now_ns += SECOND
+            server.conn.tick(server.clock.now_ns)
+        assert servers[0].conn.closed == (second > 10)
+    assert not servers[1].conn.closed, "it has no more than its share"
+
+
+def test_who_leaves_a_byte_of_each_answer_is_cut_off_for_what_these_hold():
+    limits = Limits()
+    limits.reserve_bytes = 3000
+    server = Server(limits)
+    server.stats.unsent.limit = 10_000
+    server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 904)]))
+    for stream in range(1, 41, 2):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Big")))
+        server.conn.receive(frames.frame(frames.DATA, 1, stream, grpc_message(b"900")))
+        server.conn.take_output()
+    answers = server.conn.queued_bytes
+    assert answers > 10
+    assert server.conn.unread_bytes == server.stats.unsent.used == answers * 905
+    for _ in range(13):
+        server.clock.now_ns += SECOND
+        server.conn.tick(server.clock.now_ns)
+    assert server.conn.closed
+    assert (server.conn.unread_bytes, server.stats.unsent.used) == (0, 0)
+
+
+def test_streams_that_were_given_up_do_not_pile_up_behind_a_closed_window():
+    server = Server()
+    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+    server.conn.send_window = 0
+    block = block_of("/test.Echo/Unary")
+    for stream in range(1, 2001, 2):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block))
+        server.conn.receive(frames.frame(frames.DATA, 1, stream, grpc_message(b"m")))
+        if stream % 100 != 1:
+            server.conn.receive(frames.rst_stream(stream, frames.CANCEL))
+    assert len(server.conn.streams) == 20
+    assert len(server.conn._ring) < 200
+    server.conn.receive(frames.window_update(0, 1 << 20))
+    while server.conn.has_output():
+        server.conn.take_output()
+    assert (len(server.conn.streams), server.conn._left, server.stats.unsent.used) == (0, 0, 0)
+
+
+def test_a_response_leaves_while_it_is_made():
+    server = Server()
+    calls = []
+    server.router.unary("/test.Echo/Parts", lambda call, message: calls.append(call))
+    server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 8)]))
+    for stream in (1, 3):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Parts")))
+        server.conn.receive(frames.frame(frames.DATA, 1, stream, grpc_message(b"m")))
+    server.conn.take_output()
+    drained = []
+    for call in calls:
+        call.start_response(6)
+        call.send_part(b"abcd")
+        call.on_drain = lambda: drained.append(1)
+        assert call.queued_bytes() == 1
+    server.conn.receive(frames.window_update(1, 100))
+    assert drained == [1]
+    calls[0].send_part(b"ef")
+    calls[0].end_response()
+    calls[1].fail(errors.COMPACTED)
+    output = server.conn.take_output()
+    assert frames.frame(frames.DATA, 0, 1, b"d") + frames.frame(frames.DATA, 0, 1, b"ef") in output
+    assert output.endswith(frames.rst_stream(3, frames.INTERNAL_ERROR)), "what is incomplete must not look complete"
+    method = server.method("Parts")
+    assert (method.handled[0], method.handled[errors.COMPACTED.code]) == (1, 1)
+    assert server.stats.unsent.used == 0
+
+
+def test_calls_that_wait_for_their_turn_are_answered_however_their_messages_came():
+    limits = Limits()
+    limits.slice_ns = -1
+    server = Server(limits)
+    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+    message = grpc_message(b"m" * 300)
+    for stream in range(1, 81, 2):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Unary")))
+        if stream % 4 == 1:
+            server.conn.receive(frames.frame(frames.DATA, 1, stream, message))
+        else:
+            server.conn.receive(frames.frame(frames.DATA, 0, stream, message[:100]))
+            server.conn.receive(frames.frame(frames.DATA, 1, stream, message[100:]))
+    while server.conn.has_output():
+        server.conn.take_output()
+    assert server.method("Unary").handled[0] == 40
+    assert server.stats.requests.used == 0
+
+
+def test_what_a_client_sends_is_taken_in_slices():
+    """Messages of a stream are served as they are parsed: parsing goes on in the next turn when they take long."""
+    server = Server()
+    seen = []
+
+    def slow(call):
+        def on_message(message):
+            server.clock.now_ns += 1_000_000
+            seen.append(message)
+
+        call.on_message = on_message
+
+    server.router.stream("/test.Echo/Slow", "bidi_stream", slow)
+    changes = []
+    server.conn.reading_changed = lambda conn: changes.append(conn.reading_paused)
+    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+    server.conn.receive(frames.frame(frames.HEADERS, 4, 1, block_of("/test.Echo/Slow")))
+    server.conn.take_output()
+    sent = [b"%d" % number for number in range(200)]
+    data = b"".join([frames.frame(frames.DATA, 0, 1, grpc_message(message)) for message in sent])
+    server.conn.receive(data[:3000])
+    assert changes == [True]
+    server.conn.receive(data[3000:])
+    turns = 0
+    while server.conn.reading_paused:
+        assert len(seen) <= 40 * (turns + 1)
+        server.conn.take_output()
+        turns += 1
+    assert seen == sent
+    assert changes == [True, False]
+    assert turns > 4
+
+
+def test_messages_that_have_gathered_are_served_in_slices():
+    """As when a service that had paused its client goes on."""
+    server = Server()
+    seen = []
+
+    def slow(call):
+        def on_message(message):
+            server.clock.now_ns += 1_000_000
+            seen.append(message)
+
+        call.on_message = on_message
+        call.on_half_close = lambda: seen.append(b"end")
+
+    server.router.stream("/test.Echo/Slow", "bidi_stream", slow)
+    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+    sent = [b"%d" % number for number in range(200)]
+    together = b"".join(map(grpc_message, sent))
+    for stream in (1, 3):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Slow")))
+    server.conn.take_output()
+    server.conn.receive(frames.frame(frames.DATA, frames.FLAG_END_STREAM, 1, together))
+    turns = 0
+    while len(seen) < 201:
+        assert len(seen) <= 20 * (turns + 1)
+        server.conn.take_output()
+        turns += 1
+    assert seen == [*sent, b"end"]
+    assert turns > 4
+    assert server.stats.requests.used == 0
+    server.conn.receive(frames.frame(frames.DATA, 0, 3, together))
+    server.conn.lost()
+    assert len(seen) < 250
+    assert server.stats.requests.used == 0
+
+
+@pytest.mark.parametrize("method", ["Bidi", "Unary"])
+@pytest.mark.parametrize("together", [True, False])
+def test_of_long_messages_that_came_compressed_one_is_served_in_a_turn(method, together):
+    """A thousand bytes make a megabyte, so that what has come does not tell how long it takes."""
+    server = Server()
+    seen = []
+    if method == "Bidi":
+        server.router.stream("/test.Echo/Long", "bidi_stream", lambda call: setattr(call, "on_message", seen.append))
+    else:
+        server.router.unary("/test.Echo/Long", lambda call, message: seen.append(message))
+    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+    server.conn.take_output()
+    asked = []
+    server.conn.wants_write = asked.append
+    packed = gzip.compress(bytes(1_000_000))
+    message = b"\1" + len(packed).to_bytes(4, "big") + packed
+    head = block_of("/test.Echo/Long", grpc_encoding="gzip")
+    if method == "Unary":
+        streams = range(1, 41, 2)
+        parts = [frames.frame(frames.HEADERS, 4, n, head) + frames.frame(frames.DATA, 1, n, message) for n in streams]
+    else:
+        server.conn.receive(frames.frame(frames.HEADERS, 4, 1, head))
+        parts = [frames.frame(frames.DATA, 0, 1, message * 10)] * 2
+    for data in [b"".join(parts)] if together else parts:
+        server.conn.receive(data)
+    for turn in range(1, 20):
+        assert len(seen) == turn
+        assert asked.pop() is server.conn
+        server.conn.take_output()
+    while asked:
+        asked.clear()
+        server.conn.take_output()
+    assert not server.conn.reading_paused
+    assert server.method("Long").received == 20
+    server.conn.lost()
+    assert server.stats.requests.used == 0
+
+
+@pytest.mark.parametrize("kind", ["unary", "server_stream"])
+def test_long_requests_count_until_their_calls_are_over(kind):
+    limits = Limits()
+    limits.max_assembly_bytes = 3_500_000
+    server = Server(limits)
+    calls = []
+    if kind == "unary":
+        server.router.unary("/test.Echo/Wait", lambda call, message: calls.append(call))
+    else:
+
+        def serve(call):
+            call.on_message = lambda message: calls.append(call)
+
+        server.router.stream("/test.Echo/Wait", kind, serve)
+    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+    head = block_of("/test.Echo/Wait", grpc_encoding="gzip")
+    packed = gzip.compress(bytes(1_000_000))
+
+    def ask(stream):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, head))
+        server.conn.receive(frames.frame(frames.DATA, 1, stream, b"\1" + len(packed).to_bytes(4, "big") + packed))
+        return server.conn.take_output() + server.conn.take_output()
+
+    for stream in (1, 3, 5):
+        ask(stream)
+    assert (len(calls), server.stats.requests.used) == (3, 3_000_000)
+    assert b'memory budget "requests"' in ask(7)
+    assert (len(calls), server.stats.requests.used) == (3, 3_000_000)
+    calls[0].complete(b"answer")
+    server.conn.receive(frames.rst_stream(3, frames.CANCEL))
+    server.conn.take_output()
+    assert server.stats.requests.used == 1_000_000
+    ask(9)
+    assert (len(calls), server.stats.requests.used) == (4, 2_000_000)
+    server.conn.lost()
+    assert server.stats.requests.used == 0
+
+
+def test_window_settings_cost_as_many_streams_as_they_touch():
+    server = Server()
+    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+    block = block_of("/test.Echo/Bidi")
+    for stream in range(1, 20_000, 2):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block))
+    for number in range(1500):
+        server.conn.receive(frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 65535 + number % 2)]))
+        server.conn.take_output()
+        if server.conn.closed:
+            break
+    assert 20 < number < 100
+
+
+def test_when_too_much_waits_to_be_read_who_reads_a_byte_now_and_then_is_cut_off():
+    limits = Limits()
+    limits.reserve_bytes = 10_000
+    trickling, reading = Server(limits), Server(limits)
+    reading.conn.stats = trickling.conn.stats
+    trickling.stats.unsent.limit = 1_000_000
+    for server in (trickling, reading):
+        server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
+        for _ in range(20):  # in which there was nothing to read
+            server.clock.now_ns += SECOND
+            server.conn.tick(server.clock.now_ns)
+    for server in (trickling, reading):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, 1, block_of("/test.Echo/Big")))
+        server.conn.receive(frames.frame(frames.DATA, 1, 1, grpc_message(b"900000")))
+    for _ in range(15):
+        for server, taken in ((trickling, 1), (reading, 20_000)):
+            server.conn.receive(frames.window_update(1, taken) + frames.window_update(0, taken))
+            server.conn.take_output()
+            server.clock.now_ns += SECOND
+            server.conn.tick(server.clock.now_ns)
+    assert trickling.conn.closed
+    assert not reading.conn.closed
+
+
+def test_what_many_are_sent_counts_once_until_the_last_of_them_has_it():
+    servers = [Server() for _ in range(3)]  # of a listener each
+    calls = []
+    for server in servers:
+        server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+        server.conn.receive(frames.frame(frames.HEADERS, 4, 1, block_of("/test.Echo/Bidi")))
+        calls += server.service.calls
+    rest = Piece(bytes(100_000))
+    for call in calls:
+        call.send_pieces(b"head", [rest])
+    assert [call.queued_bytes() > 30_000 for call in calls] == [True] * 3
+    servers[0].conn.lost()
+    for server in servers[1:]:
+        assert [one.stats.unsent.used for one in servers] == [100_000, 0, 0]
+        output = server.conn.take_output()
+        server.conn.receive(frames.window_update(0, 100_000) + frames.window_update(1, 100_000))
+        output += server.conn.take_output()
+        message = b"".join(payload for kind, _, _, payload in split_frames(output) if kind == frames.DATA)
+        assert message == grpc_message(b"head" + rest.data)
+    assert [one.stats.unsent.used for one in servers] == [0, 0, 0]
+
+
+def open_streams(server, count, window=0):
+    """Open streaming calls whose client grants each `window` bytes; return them."""
+    server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, window)]))
+    server.conn.receive(frames.window_update(0, 1 << 30))
+    for stream in range(1, 2 * count, 2):
+        server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Bidi")))
+    return server.service.calls[:]
+
+
+def is_served(server, stream=1001):
+    """Make a unary call; tell whether the service has got it."""
+    before = server.method("Unary").handled[0]
+    server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Unary")))
+    server.conn.receive(frames.frame(frames.DATA, 1, stream, grpc_message(b"m")))
+    server.conn.take_output()
+    return server.method("Unary").handled[0] > before
+
+
+def test_an_exhausted_budget_delays_only_the_connections_that_hold_it():
+    hog, other = Server(), Server()
+    other.conn.stats = hog.stats
+    hog.stats.unsent.limit = 10_000
+    held = open_streams(hog, 4)
+    for call in held[:3]:
+        call.send(bytes(100_000))
+    assert [call.backpressured() for call in held] == [True] * 4
+    assert is_served(hog), "the backlog of streaming calls does not delay unary ones"
+    (call,) = open_streams(other, 1)
+    call.send(bytes(100))
+    assert not call.backpressured()
+    assert is_served(other)
+    for _ in range(12):
+        for server in (hog, other):
+            server.clock.now_ns += SECOND
+            server.conn.tick(server.clock.now_ns)
+    assert (hog.conn.closed, other.conn.closed, hog.stats.unsent.rejections) == (True, False, 1)
+    assert b'memory budget "unsent_responses"' in goaway_of(hog.conn.take_output())[1]
+
+
+@pytest.mark.parametrize(
+    ("stalled", "window", "exhausted"), [(1, 0, False), (1, 0, True), (2, 10, True), (100, 10, False)]
+)
+def test_the_backlog_of_a_stream_does_not_stop_other_calls_of_its_connection(stalled, window, exhausted):
+    server = Server()
+    server.limits.max_queued_bytes = 1000
+    if exhausted:
+        server.stats.unsent.limit = 1000
+    *calls, idle = open_streams(server, stalled + 1, window)
+    for call in calls:
+        call.send(bytes(20_000))
+    assert calls[0].backpressured()
+    assert not idle.backpressured()
+    assert is_served(server)
+
+
+def test_a_stream_that_is_read_does_not_hide_a_stalled_one():
+    server = Server()
+    server.stats.unsent.limit = 1_000_000
+    stalled, live = open_streams(server, 2)
+    stalled.send(bytes(2_000_000))
+    for _ in range(12):
+        live.send(bytes(100_000))
+        server.conn.receive(frames.window_update(3, 100_005))
+        server.conn.take_output()
+        server.clock.now_ns += SECOND
+        server.conn.tick(server.clock.now_ns)
+    assert 'memory budget "unsent_responses"' in server.conn.close_text
+
+
+def test_a_backpressured_stream_still_delivers_its_requests():
+    server = Server()
+    server.limits.max_queued_bytes = 1000
+    server.limits.slice_ns = -1
+    (call,) = open_streams(server, 1)
+    call.send(bytes(20_000))
+    seen = []
+    call.on_message = seen.append
+    server.conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(b"m") * 100))
+    for _ in range(100):
+        server.conn.take_output()
+    assert len(seen) == 100
+
+
+def test_the_window_updates_and_pings_of_a_go_client_are_not_a_flood():
+    """grpc-go answers each message of 10 kB with two window updates and a ping."""
+    server = Server()
+    (call,) = open_streams(server, 1, 65535)
+    for _ in range(10_000):
+        call.send(bytes(10_000))
+        server.conn.take_output()
+        updates = frames.window_update(0, 10_005) + frames.window_update(1, 10_005)
+        server.conn.receive(updates + frames.PING_HEAD + bytes(8))
+    assert not server.conn.closed

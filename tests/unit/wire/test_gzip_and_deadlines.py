@@ -1,0 +1,121 @@
+"""Responses to gzip calls, and calls whose deadline has passed before they are served."""
+
+import gzip
+import random
+
+import pytest
+
+from quorate import errors
+from quorate.sched.limits import COMPRESSED_BYTES, COMPRESSED_RESPONSE_BYTES
+from tests.unit.wire.rig import SECOND
+from tests.unit.wire.test_server import Peer
+
+EXPIRED = (errors.DEADLINE_EXCEEDED, "context deadline exceeded")
+
+
+def messages(data: bytes) -> list[tuple[int, bytes]]:
+    """Return the compressed flag and the uncompressed content of each message."""
+    found = []
+    while data:
+        end = 5 + int.from_bytes(data[1:5], "big")
+        assert end <= len(data)
+        found.append((data[0], gzip.decompress(data[5:end]) if data[0] else data[5:end]))
+        data = data[end:]
+    return found
+
+
+def hanging(peer: Peer):
+    stream = peer.call(b"", "/test.Echo/Hang", grpc_encoding="gzip")
+    return stream, peer.server.service.hanging[-1][0]
+
+
+@pytest.mark.parametrize(("size", "flag"), [(0, 0), (1, 1), (COMPRESSED_BYTES, 1), (COMPRESSED_BYTES + 1, 0)])
+def test_response_is_compressed_unless_empty_or_too_long(size, flag):
+    peer = Peer()
+    stream = peer.call(b"%d" % size, "/test.Echo/Big", grpc_encoding="gzip", grpc_timeout="1S")
+    assert peer.headers[stream][b"grpc-encoding"] == b"gzip"
+    assert messages(peer.data[stream]) == [(flag, b"x" * size)]
+    assert peer.status(stream) == (0, "")
+
+
+def test_compression_per_iteration_is_bounded():
+    peer = Peer()
+    size = COMPRESSED_BYTES // 2
+    for _ in range(2):
+        stream = peer.call(b"3 %d" % size, "/test.Echo/ServerStream", grpc_encoding="gzip")
+        assert messages(peer.data[stream]) == [(flag, b"m" * size) for flag in (1, 1, 0)]
+
+
+def test_response_in_parts_is_one_gzip_message():
+    peer = Peer()
+    stream, call = hanging(peer)
+    parts = [b"a" * 100_000, b"", random.Random(1).randbytes(COMPRESSED_BYTES + 99), b"end"]
+    call.start_response(sum(map(len, parts)))
+    for part in parts:
+        call.send_part(part)
+    call.end_response()
+    peer.turn()
+    assert messages(peer.data[stream]) == [(1, b"".join(parts))]
+    assert peer.status(stream) == (0, "")
+    assert peer.server.stats.unsent.used == 0
+
+
+def test_response_that_is_too_long_to_buffer_leaves_uncompressed_at_once():
+    peer = Peer()
+    stream, call = hanging(peer)
+    call.start_response(COMPRESSED_RESPONSE_BYTES + 1)
+    call.send_part(b"first")
+    peer.turn()
+    assert peer.data[stream] == (COMPRESSED_RESPONSE_BYTES + 1).to_bytes(5, "big") + b"first"
+
+
+@pytest.mark.parametrize("canceled", [False, True])
+def test_compressed_parts_are_charged_until_the_call_ends(canceled):
+    peer = Peer()
+    stream, call = hanging(peer)
+    call.start_response(100_000)
+    call.send_part(random.Random(1).randbytes(50_000))
+    assert peer.server.stats.unsent.used >= 50_000
+    if canceled:
+        peer.h2.reset_stream(stream)
+    else:
+        call.fail(errors.COMPACTED)
+    peer.turn()
+    assert peer.server.stats.unsent.used == 0
+    assert stream not in peer.data
+    assert canceled or peer.status(stream)[0] == errors.COMPACTED.code
+
+
+@pytest.mark.parametrize("path", ["/test.Echo/Unary", "/test.Echo/Bidi"])
+def test_call_with_a_timeout_of_zero_is_not_executed(path):
+    peer = Peer()
+    for timeout in ("0n", "0S"):
+        assert peer.status(peer.call(b"x", path, grpc_timeout=timeout)) == EXPIRED
+    assert peer.server.service.calls == []
+
+
+@pytest.mark.parametrize("path", ["/test.Echo/Unary", "/test.Echo/Bidi"])
+def test_message_that_arrives_after_the_deadline_is_not_executed(path):
+    peer = Peer()
+    stream = peer.open(path, grpc_timeout="1S")
+    peer.turn()
+    peer.server.clock.now_ns += SECOND
+    peer.send(stream, b"late", end=True)
+    peer.turn()
+    assert peer.status(stream) == EXPIRED
+    assert stream not in peer.data
+
+
+def test_queued_call_is_not_executed_after_its_deadline():
+    peer = Peer()
+    late, timely = peer.open(grpc_timeout="1S"), peer.open(grpc_timeout="2S")
+    peer.send(late, b"late", end=True)
+    peer.send(timely, b"timely", end=True)
+    peer.server.conn._late = True  # the connection has used its time slice
+    peer.feed(peer.h2.data_to_send())
+    peer.server.clock.now_ns += SECOND
+    assert peer.server.conn.take_output() == b""  # the next iteration begins, and serves what has waited
+    peer.turn()
+    assert (peer.status(late), peer.status(timely)) == (EXPIRED, (0, ""))
+    assert len(peer.server.service.calls) == 1
+    assert peer.server.stats.requests.used == 0

@@ -1,0 +1,160 @@
+"""What an honest client may do, however much of it at once: it costs at most the calls that it was about."""
+
+from quorate.sched.limits import Limits
+from quorate.wire import frames
+from quorate.wire.frames import FLAG_END_HEADERS, FLAG_END_STREAM
+from quorate.wire.headers import encode_fields
+from tests.unit.wire.rig import Server, grpc_message, request_fields, resets_of, split_frames
+
+
+def greeted(limits: Limits | None = None) -> Server:
+    server = Server(limits)
+    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
+    server.conn.take_output()
+    return server
+
+
+def opening(stream: int, path: str, **more: str) -> bytes:
+    block = encode_fields([(name.encode(), value.encode()) for name, value in request_fields(path, **more)])
+    return frames.header_frames(0, stream, block)
+
+
+def call(stream: int, path: str, message: bytes = b"") -> bytes:
+    return opening(stream, path) + frames.frame(frames.DATA, FLAG_END_STREAM, stream, grpc_message(message))
+
+
+def test_calls_that_are_not_answered_for_long():
+    """grpc's C core announces a window twice for each call, before any answer."""
+    server = greeted()
+    for stream in range(1, 18_000, 2):
+        server.conn.receive(call(stream, "/test.Echo/Hang"))
+        server.conn.receive(frames.window_update(0, 5) + frames.window_update(stream, 5))
+    assert not server.conn.closed
+    assert len(server.conn.streams) == 9000
+
+
+def test_all_calls_given_up_at_once():
+    for path, message in (("/test.Echo/Hang", b""), ("/test.Echo/Bidi", b"m")):
+        server = greeted()
+        last = 2 * server.limits.max_concurrent_streams
+        for stream in range(1, last, 2):
+            server.conn.receive(opening(stream, path) + frames.frame(frames.DATA, 0, stream, grpc_message(message)))
+            server.conn.take_output()
+        for stream in range(1, last, 2):
+            server.conn.receive(frames.rst_stream(stream, frames.CANCEL))
+        assert not server.conn.closed
+        assert server.conn.streams == {}
+
+
+def test_streams_that_were_answered_are_given_up_for_ever():
+    server = greeted()
+    for stream in range(1, 60_000, 2):
+        server.conn.receive(opening(stream, "/test.Echo/Bidi"))
+        server.conn.receive(frames.frame(frames.DATA, 0, stream, grpc_message(b"m")))
+        server.conn.receive(frames.rst_stream(stream, frames.CANCEL))
+        server.conn.take_output()
+    assert not server.conn.closed
+
+
+def test_the_rest_of_requests_that_were_refused():
+    """What was sent before the refusal came still arrives: up to a window of it for each call."""
+    server = greeted()
+    size = 4 << 20
+    for stream in range(1, 200, 2):
+        server.conn.receive(opening(stream, "/test.Echo/Unary"))
+        server.conn.receive(frames.frame(frames.DATA, 0, stream, b"\0" + size.to_bytes(4, "big")))
+    assert server.method("Unary").started == 0
+    assert server.conn.streams == {}
+    for _ in range(size // 16384):
+        for stream in range(1, 200, 2):
+            server.conn.receive(frames.frame(frames.DATA, 0, stream, bytes(16384)))
+        server.conn.take_output()
+    assert not server.conn.closed
+
+
+def test_metadata_beyond_the_limit_cost_their_call():
+    server = greeted()
+    server.conn.receive(call(1, "/test.Echo/Bidi"))
+    for number, size in enumerate((70_000, 200_000, 1_000_000)):
+        stream = 3 + 2 * number
+        block = opening(stream, "/test.Echo/Unary", x_big="v" * size)
+        server.conn.receive(block + frames.frame(frames.DATA, FLAG_END_STREAM, stream, grpc_message(b"")))
+        answer = [payload for kind, _, where, payload in split_frames(server.conn.take_output()) if where == stream]
+        assert b"received metadata larger than max" in answer[0]
+    many = "/test.Echo/Unary", {f"x_{number}": "" for number in range(3000)}
+    server.conn.receive(opening(9, many[0], **many[1]))
+    assert b"received metadata larger than max" in server.conn.take_output()
+    assert not server.conn.closed
+    server.conn.receive(call(11, "/test.Echo/Unary"))
+    assert server.method("Unary").handled[0] == 1
+    assert server.stats.requests.used == 0
+
+
+def test_a_table_goes_on_after_metadata_beyond_the_limit():
+    """What such a block adds to the header table holds for the blocks behind it."""
+    server = greeted()
+    fields = encode_fields([(name.encode(), value.encode()) for name, value in request_fields("/test.Echo/Meta")])
+    added = b"\x40\x03x-a\x03one"
+    big = encode_fields([(b"x-big", b"v" * 70_000)])
+    server.conn.receive(frames.header_frames(FLAG_END_STREAM, 1, fields + big + added))
+    server.conn.take_output()
+    server.conn.receive(frames.frame(frames.HEADERS, FLAG_END_HEADERS, 3, fields + b"\xbe"))
+    server.conn.receive(frames.frame(frames.DATA, FLAG_END_STREAM, 3, grpc_message(b"x-a")))
+    assert grpc_message(b"one") in server.conn.take_output()
+
+
+def test_messages_wait_until_the_service_wants_them():
+    """A service that pauses gets no more messages, and the client no more window, until it goes on."""
+    server = greeted()
+    seen = []
+    calls = []
+
+    def picky(call):
+        def on_message(message):
+            seen.append(message)
+            call.pause()
+
+        calls.append(call)
+        call.on_message = on_message
+        call.on_half_close = lambda: seen.append(b"end")
+
+    server.router.stream("/test.Echo/Picky", "bidi_stream", picky)
+    server.conn.receive(opening(1, "/test.Echo/Picky"))
+    server.conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(b"a") + grpc_message(b"b")))
+    server.conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(b"c")[:3]))
+    server.conn.receive(frames.frame(frames.DATA, FLAG_END_STREAM, 1, grpc_message(b"c")[3:]))
+    assert seen == [b"a"]
+    assert server.stats.requests.used > 0
+    for expected in (b"b", b"c", b"end"):
+        calls[0].resume()
+        assert seen[-1] == expected
+    assert server.stats.requests.used == 0
+    server.conn.receive(opening(3, "/test.Echo/Picky"))
+    for _ in range(server.limits.stream_window // 16384):
+        server.conn.receive(frames.frame(frames.DATA, 0, 3, grpc_message(bytes(16379))))
+    assert not [one for one in split_frames(server.conn.take_output()) if one[0] == frames.WINDOW_UPDATE and one[2]]
+    server.conn.receive(frames.frame(frames.DATA, 0, 3, b"x"))
+    assert resets_of(server.conn.take_output()) == {3: frames.FLOW_CONTROL_ERROR}
+
+
+def test_metadata_with_space_at_its_ends():
+    server = greeted()
+    server.conn.receive(opening(1, "/test.Echo/Meta", x_a=" v\t "))
+    server.conn.receive(frames.frame(frames.DATA, FLAG_END_STREAM, 1, grpc_message(b"x-a")))
+    assert grpc_message(b" v\t ") in server.conn.take_output()
+
+
+def test_many_large_messages_may_be_under_way_at_once():
+    """Go's clients send their messages in turns, a frame of each."""
+    server = greeted()
+    message = grpc_message(b"x" * 1_000_000)
+    streams = range(1, 201, 2)
+    for stream in streams:
+        server.conn.receive(opening(stream, "/test.Echo/Unary"))
+    for at in range(0, len(message), frames.DEFAULT_FRAME_SIZE):
+        piece = message[at : at + frames.DEFAULT_FRAME_SIZE]
+        flags = FLAG_END_STREAM if at + len(piece) == len(message) else 0
+        for stream in streams:
+            server.conn.receive(frames.frame(frames.DATA, flags, stream, piece))
+            assert b"memory budget" not in server.conn.take_output()
+    assert server.conn.stats.received_bytes == 100 * 1_000_000

@@ -1,0 +1,104 @@
+"""What HTTP/1.1 clients leave unread: it is counted, bounded, and in the end cut off, as over HTTP/2."""
+
+from __future__ import annotations
+
+from quorate.sched.limits import Limits
+from quorate.wire.endpoint import TransportStats
+from quorate.wire.http1 import Http1Connection
+from quorate.wire.pieces import Piece
+from quorate.wire.web import HttpReply
+from tests.unit.wire.rig import SECOND, Clock
+from tests.unit.wire.test_http1 import Handler, get
+
+LIMITS = Limits()
+PIECE = bytes(range(256)) * 4096
+
+
+class Clients:
+    """Connections that share a listener's counts, each with a streamed reply under way."""
+
+    def __init__(self, count: int) -> None:
+        self.clock = Clock()
+        self.stats = TransportStats()
+        self.stats.unsent.limit = 4 << 20
+        self.conns: list[Http1Connection] = []
+        self.replies: list[HttpReply] = []
+        for _ in range(count):
+            handler = Handler()
+            conn = Http1Connection(handler, LIMITS, self.clock, "10.0.0.1:5", self.stats)
+            conn.receive(get("/pieces"))
+            conn.take_output()
+            self.conns.append(conn)
+            self.replies += handler.kept
+
+
+def test_a_long_reply_leaves_in_parts() -> None:
+    clients = Clients(1)
+    conn, reply = clients.conns[0], clients.replies[0]
+    drained: list[int] = []
+    reply.on_drain = lambda: drained.append(len(parts))
+    reply.write(PIECE)
+    reply.write(b"end")
+    parts: list[bytes] = []
+    while conn.has_output():
+        assert not drained
+        parts.append(conn.take_output())
+        assert clients.stats.unsent.used >= reply.queued_bytes()
+    assert clients.stats.unsent.used == 0
+    assert drained == [len(parts) - 1]
+    assert max(map(len, parts)) <= LIMITS.output_high_bytes
+    assert b"".join(parts) == b"100000\r\n" + PIECE + b"\r\n3\r\nend\r\n"
+
+
+def test_who_leaves_more_than_a_share_unread_is_crowded_when_all_leave_much() -> None:
+    clients = Clients(5)
+    greedy, modest = clients.replies[0], clients.replies[-1]
+    greedy.write(PIECE)
+    greedy.write(PIECE)
+    assert not greedy.backpressured()
+    for reply in clients.replies[1:4]:
+        reply.write(PIECE)
+    assert greedy.backpressured()
+    assert not modest.backpressured()
+    for conn in clients.conns:
+        conn.lost()
+    assert clients.stats.unsent.used == 0
+
+
+def test_who_takes_nothing_then_is_cut_off() -> None:
+    clients = Clients(2)
+    for reply in clients.replies:
+        reply.write(PIECE)
+        reply.write(PIECE)
+    for _ in range(15):
+        clients.clock.now_ns += SECOND
+        clients.conns[1].take_output()
+        clients.replies[1].write(PIECE[: LIMITS.output_high_bytes])
+        for conn in clients.conns:
+            conn.tick(clients.clock.now_ns)
+    assert [conn.closed for conn in clients.conns] == [True, False]
+    assert clients.replies[0].ended
+    assert not clients.conns[0].has_output()
+
+
+def test_pieces_that_are_written_together_make_one_chunk() -> None:
+    clients = Clients(1)
+    clients.replies[0].write_pieces([Piece(b"ab"), Piece(b"cde")])
+    assert clients.conns[0].take_output() == b"5\r\nabcde\r\n"
+
+
+def test_what_all_get_is_kept_and_counted_once() -> None:
+    clients = Clients(3)
+    piece = Piece(PIECE)
+    for reply in clients.replies:
+        reply.write(b"head")
+        reply.write_pieces([piece])
+        assert reply.queued_bytes() > len(PIECE)
+    assert clients.stats.unsent.used < 1.1 * len(PIECE)
+    clients.conns[0].lost()
+    for conn in clients.conns[1:]:
+        sent = b""
+        while conn.has_output():
+            sent += conn.take_output()
+        assert sent == b"4\r\nhead\r\n100000\r\n" + PIECE + b"\r\n"
+    assert clients.stats.unsent.used == 0
