@@ -1,0 +1,16 @@
+"""The runbook of each check, for `quorate doctor --explain CHECK` and docs/monitoring.md.
+
+A runbook is self-contained, because docs/ is not installed. Shell completion imports this package for the keys of
+`RUNBOOKS`, so it must not import anything heavy.
+
+Reading order: `model` (the structure and its markup), `procedures` (recovery procedures that several runbooks share),
+then the runbooks in `consensus`, `data`, `performance` and `security`. After a change, run tools/gen_monitoring_doc.py.
+"""
+
+from __future__ import annotations
+
+from quorate.ops.doctor.runbooks import consensus, data, performance, security
+from quorate.ops.doctor.runbooks.model import Runbook
+
+RUNBOOKS: dict[str, Runbook] = {**consensus.RUNBOOKS, **data.RUNBOOKS, **performance.RUNBOOKS, **security.RUNBOOKS}
+"""The runbooks by check identifier."""

@@ -1,0 +1,386 @@
+"""Runbooks for quorum, leadership, membership and versions."""
+
+from __future__ import annotations
+
+from quorate.ops.doctor import thresholds as limit
+from quorate.ops.doctor.runbooks.model import runbook
+from quorate.ops.doctor.runbooks.procedures import (
+    RECOVER_QUORUM,
+    REPLACE_MEMBER,
+    RESOLVE_DIVERGENCE,
+    RESTORE_SNAPSHOT,
+    TEST_PEER_NETWORK,
+)
+
+RUNBOOKS = {
+    "members-down": runbook(
+        "Members are down",
+        meaning="""
+            A member does not respond to doctor, and either it hangs or no other member reports a connection to it. This
+            is an error if quorum is lost or one more failure would lose it. Otherwise it is a warning.
+        """,
+        impact="""
+            Quorum is a majority of the voters: 2 of 3, or 3 of 5. Without quorum, all writes and linearizable reads
+            fail. Learners do not count toward quorum.
+        """,
+        confirm="""
+            - On the member's machine, find out why it stopped.
+              $ systemctl status etcd
+              $ journalctl -u etcd -n 100
+              $ df -h /var/lib/etcd
+            - If the log reports corruption, check the stopped member's files. The command changes nothing. It exits
+              with 0 if they are intact, 1 if it cannot read them, and 2 if they are corrupt.
+              $ quorate utl verify --data-dir=/var/lib/etcd
+        """,
+        fix="""
+            - If doctor also reports `corrupt`, `member-lists-differ`, `leaders-differ` or `clusters-differ`, copy the
+              member's data directory before you start it, and do not remove any member. Follow the runbook of that
+              check.
+            - If the member's data is intact, fix the cause and start it. It catches up automatically. This is the only
+              fix for quorum loss that cannot lose writes, so try it first, also for members that were added but never
+              started.
+              $ systemctl start --no-block etcd
+            - If the member's data is lost or corrupt and the cluster has quorum, follow "Replace a member". Never start
+              a member with an empty data directory under its old member ID.
+            - If a majority of the voters is permanently lost, follow "Recover from quorum loss".
+        """,
+        procedures=(REPLACE_MEMBER, RECOVER_QUORUM, RESTORE_SNAPSHOT),
+    ),
+    "members-unknown": runbook(
+        "The member list is not available",
+        meaning="""
+            Only learners responded, and a learner does not serve the member list. This is an error if the learners have
+            no peer connection. Otherwise it is a warning.
+        """,
+        impact="Doctor could not check the voters. If the learners have no peer connection, the cluster may be down.",
+        confirm="""
+            - Look at the IS LEARNER column.
+              $ etcdctl endpoint status -w table
+        """,
+        fix="""
+            - Run doctor against the voters.
+              $ ETCDCTL_ENDPOINTS=https://etcd1:2379,https://etcd2:2379,https://etcd3:2379 quorate doctor
+            - If no voter responds, start the voters.
+              $ quorate doctor --explain members-down
+        """,
+    ),
+    "no-leader": runbook(
+        "A member has no leader",
+        meaning="""
+            A running member reports no leader. Either the cluster has lost quorum, the member is partitioned from the
+            others, or an election is in progress. This is an error.
+        """,
+        impact="Writes and linearizable reads fail on that member. Its serializable reads may return stale data.",
+        confirm="""
+            - Watch the cluster for ten seconds. An election normally completes within a few seconds.
+              $ quorate top
+        """,
+        fix="""
+            - If members are down, start them. If a majority is permanently lost, recover from quorum loss.
+              $ quorate doctor --explain members-down
+            - If a majority is running, follow "Test the peer network".
+            - If the network works, look for a stalled disk on each member.
+              $ quorate doctor --explain stuck
+        """,
+        procedures=(TEST_PEER_NETWORK,),
+    ),
+    "no-agreement": runbook(
+        "The cluster has a leader but cannot commit",
+        meaning="""
+            Members respond and follow a leader that is not down, but a linearizable read failed on every voter within
+            `--command-timeout`. This is an error.
+        """,
+        impact="Writes and linearizable reads fail on all members.",
+        confirm="""
+            - Try a linearizable read and a serializable read. Only the second one should succeed.
+              $ etcdctl get health
+              $ etcdctl get health --consistency=s
+            - On each member, starting with the leader, look for a full or stalled disk.
+              $ df -h /var/lib/etcd
+              $ iostat -x 1 5
+              $ journalctl -u etcd -n 100
+        """,
+        fix="""
+            - If the leader's disk has stalled, stop the leader so that the others elect a new one.
+              $ systemctl stop etcd
+            - If the disks work, follow "Test the peer network".
+            - Do not use `--force-new-cluster`. The members still have their data.
+        """,
+        procedures=(TEST_PEER_NETWORK,),
+    ),
+    "stuck": runbook(
+        "A member responds but makes no progress",
+        meaning="""
+            A voter follows a leader, but a linearizable read failed on it while it succeeded on another voter. The
+            usual cause is a stalled WAL disk. This is an error.
+        """,
+        impact="""
+            Clients of that member time out. The member may not acknowledge writes, so doctor counts it as down when it
+            computes how many more failures the cluster tolerates.
+        """,
+        confirm="""
+            - Try a linearizable read on the member, here `etcd2`.
+              $ ETCDCTL_ENDPOINTS=https://etcd2:2379 etcdctl get health
+            - On its machine, look for I/O errors and a full or stalled disk.
+              $ journalctl -u etcd -n 100
+              $ dmesg | tail -n 50
+              $ df -h /var/lib/etcd
+              $ iostat -x 1 5
+        """,
+        fix="""
+            - Do not restart any other member until this one has recovered.
+            - Fix the disk or the network, then restart the member if it does not recover.
+              $ systemctl restart etcd
+            - If the disk has failed, follow "Replace a member".
+        """,
+        procedures=(REPLACE_MEMBER,),
+    ),
+    "leaders-differ": runbook(
+        "Members follow different leaders",
+        meaning="""
+            The members report more than one leader. This is normal for a moment during an election. If it persists, the
+            network is partitioned or the cluster has split in two. This is an error.
+        """,
+        impact="""
+            During a partition, only the side with quorum accepts writes. If the cluster has split, both sides accept
+            writes and their data diverges.
+        """,
+        confirm="""
+            - Run doctor again after ten seconds.
+              $ quorate doctor
+        """,
+        fix="""
+            - If doctor also reports `member-lists-differ` or `clusters-differ`, the cluster has split. Do not remove
+              any member.
+              $ quorate doctor --explain clusters-differ
+            - Otherwise follow "Test the peer network".
+        """,
+        procedures=(TEST_PEER_NETWORK,),
+    ),
+    "clusters-differ": runbook(
+        "The endpoints belong to different clusters",
+        meaning="""
+            The endpoints report different cluster IDs, or they belong to separate clusters with the same ID (split
+            brain). A split happens if old members return after `--force-new-cluster`, or if several members were
+            started without `--initial-cluster`. This is an error.
+        """,
+        impact="""
+            Clients that use these endpoints see different data depending on the endpoint. Doctor checked only the first
+            cluster.
+        """,
+        confirm="""
+            - Compare the cluster ID and the member list of each endpoint.
+              $ for m in etcd1 etcd2 etcd3; do echo $m; ETCDCTL_ENDPOINTS=https://$m:2379 \\
+                  etcdctl member list --consistency=s -w fields | grep -E '^"(ClusterID|Name)"'; done
+        """,
+        fix="""
+            - If an endpoint of an unrelated cluster was listed by mistake, correct the endpoint list, also in your
+              clients. Nothing else is needed.
+            - If these members should form one cluster, each side may hold writes that the other lacks. Follow "Resolve
+              diverged data".
+        """,
+        procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT),
+    ),
+    "member-lists-differ": runbook(
+        "Members report different member lists",
+        meaning="""
+            The members disagree about the cluster's membership. This is normal for a moment after a membership change.
+            If it persists, a member is partitioned or the cluster has split in two, for example after
+            `--force-new-cluster`. This is an error.
+        """,
+        impact="If the cluster has split, both sides can accept writes and their data diverges.",
+        confirm="""
+            - Wait ten seconds, then compare the member lists.
+              $ for m in etcd1 etcd2 etcd3; do echo $m; ETCDCTL_ENDPOINTS=https://$m:2379 \\
+                  etcdctl member list --consistency=s; done
+        """,
+        fix="""
+            - Do not add or remove any member yet.
+            - If the member with the outdated list is lagging or partitioned, and nobody used `--force-new-cluster`,
+              restore its peer connections and let it catch up.
+              $ quorate doctor --explain peers-apart
+            - If each side has its own leader, follow "Resolve diverged data".
+        """,
+        procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT),
+    ),
+    "peers-apart": runbook(
+        "Two members are not connected to each other",
+        meaning=f"""
+            Two members have been running for more than {limit.PEER_GRACE_S} seconds, but at least one of them reports
+            no peer connection to the other. This is a warning.
+        """,
+        impact="""
+            The cluster works while a third member is the leader, and `etcdctl endpoint health` shows no problem. If
+            that leader fails, the two members may be unable to elect a new one.
+        """,
+        confirm="""
+            - On both members, list the peer connections. Every other member should have the value 1.
+              $ curl -s http://127.0.0.1:2381/metrics | grep ^etcd_network_active_peers
+        """,
+        fix="""
+            - Do not restart the leader until the connection is back.
+            - Follow "Test the peer network". The peer port must be open in both directions.
+        """,
+        procedures=(TEST_PEER_NETWORK,),
+    ),
+    "leader-changes": runbook(
+        "The leader changes frequently",
+        meaning=f"""
+            A member saw at least {limit.RECENT_LEADER_CHANGES} leader changes while doctor ran. Or, since it started,
+            it saw more than {limit.LEADER_CHANGES_PER_HOUR} per hour and more than {limit.LEADER_CHANGES_PER_MEMBER}
+            per member of the cluster, which is more than a rolling restart causes. This is a warning.
+        """,
+        impact="Writes pause during each election, and requests in flight may fail.",
+        confirm="""
+            - Watch the FSYNC and CPU columns, and press `e` to list elections.
+              $ quorate top
+            - Look for late heartbeats and elections in the server log.
+              $ journalctl -u etcd --since=-1h | grep -E 'heartbeat|elected leader|lost leader'
+        """,
+        fix="""
+            - Fix any `slow-sync` or `slow-peers` finding first. Slow disks are the most common cause.
+            - Make sure that the members are not short of CPU, throttled by a container limit, or swapping.
+              $ vmstat 1 5
+            - If the latency cannot be reduced, raise the timeouts on all members and restart them one at a time. For
+              example, set `ETCD_HEARTBEAT_INTERVAL=250` and `ETCD_ELECTION_TIMEOUT=2500`. Failover then takes longer.
+        """,
+    ),
+    "lagging": runbook(
+        "A member is behind in applying the Raft log",
+        meaning=f"""
+            A member's applied index is more than {limit.LAG_ENTRIES:,} entries behind the highest Raft index in the
+            cluster. This is a warning.
+        """,
+        impact="""
+            On that member, linearizable reads are slow, serializable reads are stale, and watch events are late. It
+            rejects writes with `too many requests` while more than 5,000 committed entries wait to be applied.
+        """,
+        confirm="""
+            - Watch the LAG column. After a restart or a join, it should fall steadily.
+              $ quorate top
+        """,
+        fix="""
+            - If the lag is falling, wait.
+            - If the member's FSYNC or COMMIT latency is high, fix its disk.
+              $ quorate doctor --explain slow-sync
+            - Otherwise check its CPU and its network link to the leader, or reduce the write rate. In `quorate top`,
+              press `p` to see the prefixes with the most writes.
+        """,
+    ),
+    "even-voters": runbook(
+        "The cluster has an even number of voters",
+        meaning="All voters are running and their number is even. This is a warning.",
+        impact="""
+            The extra voter adds no fault tolerance. Four voters tolerate one failure, as three do. Two voters tolerate
+            none.
+        """,
+        confirm="""
+            - Count the members that are not learners.
+              $ etcdctl member list -w table
+        """,
+        fix="""
+            - If you are in the middle of adding or replacing members, finish that.
+            - To grow the cluster, add a learner, start it with the printed settings, and promote it.
+              $ etcdctl member add etcd5 --learner --peer-urls=https://etcd5:2380
+              $ etcdctl member promote MEMBER_ID
+            - To shrink the cluster instead, remove a follower and let it exit on its own.
+              $ etcdctl member remove MEMBER_ID
+        """,
+    ),
+    "unstarted": runbook(
+        "A member has never started",
+        meaning="""
+            A member was added, or listed in `--initial-cluster`, but has never joined. This is an error if it is a
+            voter and one more failure would lose quorum. Otherwise it is a warning.
+        """,
+        impact="An unstarted voter counts toward the quorum size but cannot vote, so it acts as a failed member.",
+        confirm="""
+            - Look for a member without client URLs, and check its peer URL.
+              $ etcdctl member list --consistency=s -w table
+            - On its machine, read the server log.
+              $ journalctl -u etcd -n 100
+        """,
+        fix="""
+            - Start the member. If it was added with `etcdctl member add`, it needs an empty data directory and the
+              settings that the command printed, including `ETCD_INITIAL_CLUSTER_STATE=existing`.
+              $ systemctl start etcd
+            - If it was added by mistake, remove it. This requires quorum. Do not remove it while doctor reports that
+              members have diverged.
+              $ etcdctl member remove MEMBER_ID
+            - If adding it cost the cluster its quorum and it cannot be started, recover from quorum loss.
+              $ quorate doctor --explain members-down
+        """,
+    ),
+    "learners": runbook(
+        "A learner has not been promoted",
+        meaning="A running member is a learner. This is a warning.",
+        impact="A learner replicates the data but does not vote, so it adds no fault tolerance.",
+        confirm="""
+            - Check that all voters are up and that the learner's LAG is close to 0.
+              $ quorate top
+        """,
+        fix="""
+            - Start any voter that is down. A promotion can raise the quorum size.
+            - If the cluster has one voter, promote the learner only if a third member will follow. Two voters tolerate
+              no failure.
+            - Promote the learner. The leader refuses until the learner has caught up, so retry if needed.
+              $ etcdctl member promote MEMBER_ID
+        """,
+    ),
+    "versions-differ": runbook(
+        "Members run different versions",
+        meaning="The members report more than one etcd version. This is a warning, and is expected during an upgrade.",
+        impact="The cluster operates at the lowest minor version. Mixed versions are meant to be temporary.",
+        confirm="""
+            - Compare the VERSION column.
+              $ etcdctl endpoint status --cluster -w table
+        """,
+        fix="""
+            - Start any member that is down, then take a backup.
+              $ etcdctl snapshot save backup.db
+            - If a member runs etcd 3.5, upgrade it to the latest 3.5 release before you move to a later minor version.
+            - Finish the upgrade or downgrade one member at a time. Install the new version, restart the member, and
+              wait until all members are healthy.
+              $ systemctl restart etcd
+              $ etcdctl endpoint health --cluster
+        """,
+    ),
+    "old-version": runbook(
+        "A member runs an unsafe or unmaintained version",
+        meaning=f"""
+            A member runs a version older than {".".join(map(str, limit.OLDEST_MAINTAINED))}, or one of
+            {", ".join(limit.DATA_LOSS_RELEASES)}. This is a warning.
+        """,
+        impact="""
+            The listed releases can skip committed writes after a crash, so members diverge silently. Unmaintained
+            versions get no security fixes.
+        """,
+        confirm="""
+            - Look at the VERSION column.
+              $ etcdctl endpoint status --cluster -w table
+        """,
+        fix="""
+            - Check that doctor does not report `corrupt`, then take a backup.
+              $ etcdctl snapshot save backup.db
+            - Upgrade to the latest patch release of the current minor version, then one minor version at a time.
+              Restart one member at a time, and wait until all members are healthy.
+              $ systemctl restart etcd
+              $ etcdctl endpoint health --cluster
+        """,
+    ),
+    "downgrade-open": runbook(
+        "A downgrade is in progress",
+        meaning="A downgrade was enabled and has been neither completed nor canceled. This is a warning.",
+        impact="The cluster operates at the target version, so features of the newer version are unavailable.",
+        confirm="""
+            - Look at the VERSION and DOWNGRADE columns.
+              $ etcdctl endpoint status --cluster -w table
+        """,
+        fix="""
+            - To complete the downgrade, restart each member with the target version, one at a time. The downgrade ends
+              automatically after the last member.
+            - To abandon it instead, cancel it, and upgrade any member that already runs the older version.
+              $ etcdctl downgrade cancel
+        """,
+    ),
+}

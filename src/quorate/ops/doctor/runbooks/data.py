@@ -1,0 +1,193 @@
+"""Runbooks for data integrity, database space and backups."""
+
+from __future__ import annotations
+
+from quorate.ops.doctor import thresholds as limit
+from quorate.ops.doctor.runbooks.model import runbook
+from quorate.ops.doctor.runbooks.procedures import RECLAIM_SPACE, RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT
+
+RUNBOOKS = {
+    "corrupt": runbook(
+        "Members have diverged, or the CORRUPT alarm is active",
+        meaning="""
+            The CORRUPT alarm is active, members have different hashes at the same revision, or members have different
+            revisions at the same applied index. This is an error. Neither the alarm nor the majority identifies the
+            correct member.
+        """,
+        impact="""
+            Clients get different data from different members. While the alarm is active, the cluster rejects writes.
+            Replacing a member now can destroy the only correct copy.
+        """,
+        confirm="""
+            - List the alarms, and compare the hashes of all voters. Hashes are comparable only at the same revision, so
+              stop the clients first.
+              $ etcdctl alarm list
+              $ etcdctl endpoint hashkv --cluster -w table
+        """,
+        fix="""
+            - If doctor reports that all members now hold the same data, take a backup and clear the alarm. Nothing else
+              is needed.
+              $ etcdctl snapshot save backup.db
+              $ etcdctl alarm disarm
+            - In every other case, follow "Resolve diverged data".
+        """,
+        procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT),
+    ),
+    "no-space": runbook(
+        "The NOSPACE alarm is active",
+        meaning="""
+            A member's database reached `--quota-backend-bytes` and raised the NOSPACE alarm. The alarm stays active
+            until you disarm it. This is an error.
+        """,
+        impact="""
+            All members reject puts and lease grants with `database space exceeded`. Reads, deletes, compaction and
+            defragmentation still work.
+        """,
+        confirm="""
+            - List the alarms, and compare each member's database size with its quota.
+              $ etcdctl alarm list
+              $ etcdctl endpoint status --cluster -w table
+        """,
+        fix="""
+            - Follow "Reclaim space".
+            - When every member is below its quota, clear the alarm. This command clears all alarms, so do not run it
+              while a CORRUPT alarm is active.
+              $ etcdctl alarm disarm
+            - Check that writes work.
+              $ etcdctl put nospace-test ok
+              $ etcdctl del nospace-test
+            - If history filled the database, enable automatic compaction on all members, for example with
+              `ETCD_AUTO_COMPACTION_RETENTION=1h`.
+        """,
+        procedures=(RECLAIM_SPACE,),
+    ),
+    "quota": runbook(
+        "A database is close to its quota, or quotas differ",
+        meaning=f"""
+            A member's database file has reached {limit.QUOTA_WARNING:.0%} of its quota (a warning) or
+            {limit.QUOTA_ERROR:.0%} (an error). Doctor also warns if a member's quota is at most half of the largest
+            quota in the cluster.
+        """,
+        impact="When any one member reaches its quota, it raises the NOSPACE alarm and the whole cluster rejects puts.",
+        confirm="""
+            - Compare each member's database size, size in use and quota.
+              $ etcdctl endpoint status --cluster -w table
+        """,
+        fix="""
+            - If the quotas differ, set the same `--quota-backend-bytes` on all members and restart them one at a time.
+            - If much of the file is not in use, defragmentation is enough. It keeps the history.
+              $ etcdctl --command-timeout=5m defrag --cluster
+            - Otherwise follow "Reclaim space".
+        """,
+        procedures=(RECLAIM_SPACE,),
+    ),
+    "filling": runbook(
+        "A database will reach its quota soon",
+        meaning=f"""
+            At its current growth rate, a database will reach its quota within {limit.FORECAST_DAYS} days and within
+            {limit.FORECAST_FACTOR} times the observed period. This is a warning. Only `quorate console` reports it,
+            because it needs about 15 minutes of samples.
+        """,
+        impact="At the quota, the member raises the NOSPACE alarm and the whole cluster rejects puts.",
+        confirm="""
+            - See which prefixes use the space, and how much of it is history.
+              $ quorate du
+            - Press `p` to see the prefixes with the most writes.
+              $ quorate top
+        """,
+        fix="""
+            - If history is growing, enable or shorten automatic compaction on all members, for example with
+              `ETCD_AUTO_COMPACTION_RETENTION=1h`.
+            - If live keys are growing, fix the client that creates them, or attach the keys to leases.
+            - To gain time, follow "Reclaim space".
+        """,
+        procedures=(RECLAIM_SPACE,),
+    ),
+    "fragmented": runbook(
+        "A database file is mostly free space",
+        meaning=f"""
+            A database file is larger than {limit.MIN_DEFRAG_BYTES // 10**6} MB and less than half of it is in use.
+            Compaction frees pages for reuse but does not shrink the file. This is a warning.
+        """,
+        impact="The file wastes disk space and makes snapshots larger. The quota applies to the file size.",
+        confirm="""
+            - Compare the database size with the size in use.
+              $ etcdctl endpoint status --cluster -w table
+        """,
+        fix="""
+            - Defragment one member at a time, the leader last. The member needs free disk space for a copy of its data.
+              An upstream etcd member serves no requests while it defragments.
+              $ ETCDCTL_ENDPOINTS=https://etcd2:2379 etcdctl --command-timeout=5m defrag
+        """,
+    ),
+    "history": runbook(
+        "History is not being compacted",
+        meaning=f"""
+            More than {limit.HISTORY_REVISIONS:,} revisions have been written since the last compacted revision. This is
+            a warning.
+        """,
+        impact="Old revisions use memory and database space, and slow down restarts. The database grows to its quota.",
+        confirm="""
+            - On a member, compare the current revision with the compacted revision.
+              $ curl -s http://127.0.0.1:2381/metrics | grep -E '^etcd_debugging_mvcc_(current|compact)_revision'
+        """,
+        fix="""
+            - Enable automatic compaction on all members, for example with `ETCD_AUTO_COMPACTION_RETENTION=1h`, and
+              restart them one at a time. In Kubernetes the API server compacts, so check its
+              `--etcd-compaction-interval` instead.
+            - To free the space now, follow "Reclaim space".
+        """,
+        procedures=(RECLAIM_SPACE,),
+    ),
+    "many-leases": runbook(
+        "The cluster has many leases",
+        meaning=f"More than {limit.LEASES:,} leases are active. This is a warning.",
+        impact="Each lease uses memory, and each expiry is a write. Many simultaneous expiries delay other writes.",
+        confirm="""
+            - Count the leases, then inspect a few. Their keys identify the client.
+              $ etcdctl lease list | head
+              $ etcdctl lease timetolive --keys LEASE_ID
+        """,
+        fix="""
+            - Change the client to share one lease among its keys, and to revoke leases that it no longer needs.
+            - Revoke leaked leases. This deletes the keys attached to them.
+              $ etcdctl lease revoke LEASE_ID
+        """,
+    ),
+    "hot-key": runbook(
+        "One key is written very often",
+        meaning=f"""
+            One key received at least {limit.HOT_WRITES_S} writes per second during a short watch of all keys. This is a
+            warning. The check requires permission to read all keys.
+        """,
+        impact="""
+            Every write stores a full copy of the value until the next compaction, and is sent to all its watchers.
+        """,
+        confirm="""
+            - Look at the key's recent revisions.
+              $ quorate history KEY --limit 20
+        """,
+        fix="""
+            - Change the client to write less often, or keep fast-changing data such as counters outside etcd.
+            - Until then, compact more often, for example with `ETCD_AUTO_COMPACTION_RETENTION=5m` on all members.
+        """,
+    ),
+    "backups": runbook(
+        "No recent backup was detected",
+        meaning=f"""
+            All members have been running for more than {limit.BACKUP_DAYS} days, and none has served a snapshot since
+            it started. This is a warning. Doctor cannot detect backups made with volume snapshots or file copies.
+        """,
+        impact="Without a backup, you cannot recover from the loss of all disks or from an accidental delete.",
+        confirm="""
+            - Check your backup job. On each member, this metric counts the snapshots served.
+              $ curl -s http://127.0.0.1:2381/metrics | grep ^etcd_disk_backend_snapshot_duration_seconds_count
+        """,
+        fix="""
+            - Take a backup and verify it.
+              $ etcdctl snapshot save backup.db
+              $ quorate utl verify backup.db
+            - Schedule this daily, and store the files on another machine.
+        """,
+    ),
+}

@@ -1,0 +1,161 @@
+"""Runbooks for disk and network latency, overload and clock skew."""
+
+from __future__ import annotations
+
+from quorate.ops.doctor import thresholds as limit
+from quorate.ops.doctor.runbooks.model import runbook
+
+
+def _latency_meaning(what: str, limit_s: float) -> str:
+    return (
+        f"A member's {what} is above {limit_s * 1000:.0f} ms, either as the median while doctor ran, or as the p99 "
+        f"since the member started (with at least {limit.MIN_OBSERVATIONS} samples). This is a warning."
+    )
+
+
+RUNBOOKS = {
+    "slow-sync": runbook(
+        "WAL fsync is slow",
+        meaning=_latency_meaning("WAL fsync latency", limit.SYNC_S),
+        impact="Every write waits for a WAL fsync on a quorum. Long fsyncs slow down writes and can cause elections.",
+        confirm="""
+            - Watch the FSYNC column, which is the p99 of the last minute. A good disk stays below 10 ms.
+              $ quorate top
+            - On the member's machine, look for a saturated disk and for other processes that write to it.
+              $ iostat -x 1 5
+              $ pidstat -d 1 5
+        """,
+        fix="""
+            - Move other workloads off the disk, or use a faster one: a local SSD, or a volume with more IOPS.
+            - To give the WAL its own disk, here `/mnt/wal`, work on one member at a time. Move the WAL before you start
+              the member with `--wal-dir`. A member that finds no WAL loses its Raft state.
+              $ systemctl stop etcd
+              $ mv -T /var/lib/etcd/member/wal /mnt/wal/etcd
+              $ echo ETCD_WAL_DIR=/mnt/wal/etcd >> /etc/etcd/etcd.conf
+              $ systemctl start etcd
+        """,
+    ),
+    "slow-commit": runbook(
+        "Backend commits are slow",
+        meaning=_latency_meaning("backend commit latency", limit.COMMIT_S),
+        impact="Slow commits of the database file can delay applying writes, which makes the member lag.",
+        confirm="""
+            - Watch the COMMIT column, which is the p99 of the last minute. A good disk stays below 25 ms.
+              $ quorate top
+            - On the member's machine, look for a saturated disk and for other processes that write to it.
+              $ iostat -x 1 5
+              $ pidstat -d 1 5
+        """,
+        fix="""
+            - Move other workloads off the data directory's disk, or use a faster one.
+            - If doctor also reports `fragmented`, defragment the member.
+              $ quorate doctor --explain fragmented
+        """,
+    ),
+    "slow-peers": runbook(
+        "The network between members is slow",
+        meaning=_latency_meaning("round-trip time to its peers", limit.PEER_S),
+        impact="Every write and linearizable read needs a round trip to a quorum. Late heartbeats cause elections.",
+        confirm="""
+            - From the member's machine, measure latency and packet loss to each peer. If they are low, the peer is
+              probably short of CPU.
+              $ ping -c 20 etcd2
+        """,
+        fix="""
+            - Fix packet loss or congestion, or move the members closer together.
+            - If the latency is due to distance, set `--heartbeat-interval` to about the round-trip time and
+              `--election-timeout` to ten times that. For example, set `ETCD_HEARTBEAT_INTERVAL=300` and
+              `ETCD_ELECTION_TIMEOUT=3000` on all members and restart them one at a time. A member does not start if the
+              election timeout is less than five times the heartbeat interval.
+        """,
+    ),
+    "slow-applies": runbook(
+        "Many requests are slow to apply",
+        meaning=f"""
+            Since it started, a member has counted at least {limit.MIN_OBSERVATIONS} slow applies, and more than
+            {limit.SLOW_APPLY_SHARE:.0%} of its applied entries. An apply is slow if it exceeds
+            `--warning-apply-duration` (default 100 ms). This is a warning.
+        """,
+        impact="Entries are applied in order, so a slow one delays all later writes and linearizable reads.",
+        confirm="""
+            - Find the slow requests in the server log.
+              $ journalctl -u etcd --since=-1h | grep 'apply request took too long'
+        """,
+        fix="""
+            - Split large transactions and range deletes into smaller ones, and paginate large reads.
+            - If small requests are slow too, give the member more CPU, and check the COMMIT column for a slow disk.
+              $ quorate top
+        """,
+    ),
+    "waiting": runbook(
+        "Many proposals are pending",
+        meaning=f"More than {limit.PENDING_PROPOSALS:,} proposals are pending on a member. This is a warning.",
+        impact="""
+            Writes arrive faster than the cluster commits them. Latency rises until writes time out or are rejected.
+        """,
+        confirm="""
+            - On the member, check whether the number stays high.
+              $ curl -s http://127.0.0.1:2381/metrics | grep ^etcd_server_proposals_pending
+        """,
+        fix="""
+            - Fix any `no-leader`, `slow-sync` or `slow-peers` finding first.
+            - Find the busiest writers and limit their rate. Press `p` to see the prefixes with the most writes.
+              $ quorate top
+        """,
+    ),
+    "descriptors": runbook(
+        "A member is running out of file descriptors",
+        meaning=f"""
+            A member uses more than {limit.DESCRIPTOR_SHARE:.0%} of its file descriptor limit. This is a warning.
+        """,
+        impact="At the limit, the member cannot accept connections or open files.",
+        confirm="""
+            - On the member's machine, compare the usage with the limit, and count connections by client address.
+              $ curl -s http://127.0.0.1:2381/metrics | grep -E '^process_(open|max)_fds'
+              $ ss -Htn 'sport = :2379' | awk '{sub(/:[0-9]+$/, "", $5); print $5}' | sort | uniq -c | sort -rn | head
+        """,
+        fix="""
+            - If one client holds most of the connections, it probably leaks them. Fix or restart that client.
+            - Otherwise raise the limit, for example with `LimitNOFILE=262144` under `[Service]`, on one member at a
+              time.
+              $ systemctl edit etcd
+              $ systemctl restart etcd
+        """,
+    ),
+    "slow-watchers": runbook(
+        "Events are queued for slow watchers",
+        meaning=f"""
+            More than {limit.PENDING_EVENTS:,} watch events are waiting to be sent on a member. This is a warning. Only
+            upstream etcd triggers it, because Quorate does not queue events for slow watchers.
+        """,
+        impact="The queue uses memory. A watcher that falls behind a compaction is canceled.",
+        confirm="""
+            - On the member's machine, count slow watchers and look for connections with a large Send-Q.
+              $ curl -s http://127.0.0.1:2381/metrics | grep -E '^etcd_debugging_mvcc_(pending_events|slow_watcher)'
+              $ ss -tn 'sport = :2379'
+        """,
+        fix="""
+            - Restart clients that have stopped reading their watch streams.
+            - Change slow clients to watch narrower prefixes, or to process events outside their receive loop.
+        """,
+    ),
+    "clocks": runbook(
+        "Member clocks differ",
+        meaning=f"""
+            The clocks of two members differ by more than {limit.CLOCK_S:.0f} seconds, according to the `Date` header of
+            their `/metrics` responses. This is a warning.
+        """,
+        impact="""
+            Raft does not depend on the wall clock. However, members can disagree on whether a JWT or a certificate is
+            valid, and their log timestamps cannot be compared.
+        """,
+        confirm="""
+            - On each machine, check that the clock is synchronized.
+              $ timedatectl
+        """,
+        fix="""
+            - Enable time synchronization on every machine, and check that it can reach its NTP servers.
+              $ timedatectl set-ntp true
+        """,
+    ),
+}

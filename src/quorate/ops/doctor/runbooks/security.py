@@ -1,0 +1,162 @@
+"""Runbooks for expiring certificates and unauthenticated ports."""
+
+from __future__ import annotations
+
+from quorate.ops.doctor import thresholds as limit
+from quorate.ops.doctor.runbooks.model import Procedure, parse_steps, runbook
+
+_EXPIRY = (
+    f"This is a warning when less than {limit.CERTIFICATE_DAYS} days and less than {limit.CERTIFICATE_SHARE:.0%} of "
+    f"its lifetime remain. It is an error below {limit.URGENT_DAYS} days and {limit.URGENT_SHARE:.0%}, or after expiry."
+)
+
+ENABLE_PEER_TLS = Procedure(
+    "Enable peer TLS",
+    parse_steps("""
+        - Issue peer certificates from one CA. They must allow both server and client authentication, or have no
+          extended key usage. Members reject each other's server-only certificates.
+          $ openssl x509 -noout -ext extendedKeyUsage -in /etc/etcd/ssl/peer.pem
+        - In the next two steps, change one member at a time. Wait 30 seconds after each restart, and continue only if
+          doctor reports no error and no `peers-apart`. `etcdctl endpoint health` does not detect lost peer connections.
+          $ quorate doctor
+        - Restart each member with all four of `--peer-cert-file`, `--peer-key-file`, `--peer-trusted-ca-file` and
+          `--peer-client-cert-auth`. Keep `http` in its peer URLs. Every member can now connect to a TLS peer.
+        - For each member, change its peer URL to `https`. Then immediately restart it with `https` in
+          `--listen-peer-urls`.
+          $ etcdctl member update MEMBER_ID --peer-urls=https://etcd1:2380
+    """),
+)
+
+RUNBOOKS = {
+    "member-certificate": runbook(
+        "A member's certificate is expiring",
+        meaning=f"A member's server or peer certificate, or an intermediate CA in its chain, is expiring. {_EXPIRY}",
+        impact="""
+            After expiry, new connections to the member fail. Open connections continue, so the outage may begin only at
+            the next restart or network interruption.
+        """,
+        confirm="""
+            - On the member's machine, print the expiry dates.
+              $ openssl x509 -noout -subject -enddate -in /etc/etcd/ssl/server.pem
+              $ openssl x509 -noout -subject -enddate -in /etc/etcd/ssl/peer.pem
+        """,
+        fix="""
+            - Issue new certificates from the same CA. If you use `quorate certs`, run it in the directory that contains
+              `pki/ca`. Anywhere else it creates new CAs, which the members do not trust. With kubeadm, use
+              `kubeadm certs renew` instead.
+              $ quorate certs etcd1 etcd2 etcd3
+            - Copy each member's directory from `pki` to its machine, and install the files there. Members load them
+              without a restart.
+              $ install -g etcd -m 640 $HOSTNAME/* /etc/etcd/ssl/
+        """,
+    ),
+    "client-certificate": runbook(
+        "The client certificate is expiring",
+        meaning=f"The certificate passed with `--cert`, or an intermediate CA in that file, is expiring. {_EXPIRY}",
+        impact="After expiry, members reject new connections from every client that uses this certificate.",
+        confirm="""
+            - Print the expiry date. Check the certificates of your other clients too, because doctor cannot see them.
+              $ openssl x509 -noout -subject -enddate -in "$ETCDCTL_CERT"
+        """,
+        fix="""
+            - Issue a new certificate from the same CA. Keep its common name (CN), which can serve as the user name. If
+              you use `quorate certs`, run it in the directory that contains `pki/ca`.
+              $ quorate certs etcd1 etcd2 etcd3
+            - Install the new certificate and key on each client. Restart clients that do not reload them.
+        """,
+    ),
+    "authority-certificate": runbook(
+        "A CA certificate is expiring",
+        meaning=f"A CA in the `--cacert` file that signed a member or client certificate is expiring. {_EXPIRY}",
+        impact="When the CA expires, every certificate that it signed becomes invalid at once.",
+        confirm="""
+            - Print the expiry date of each CA in the file.
+              $ openssl crl2pkcs7 -nocrl -certfile "$ETCDCTL_CACERT" | openssl pkcs7 -print_certs -text -noout \\
+                  | grep -E 'Subject:|Not After'
+        """,
+        fix="""
+            - Create a new CA, and append it to the trusted CA files of all members and clients.
+              $ cat new-ca.pem >> /etc/etcd/ssl/ca.pem
+            - If the old CA is valid for at least another hour, make the members load the file now. Quorate reloads it
+              automatically. Restart upstream etcd members one at a time. If the old CA has expired or is about to, do
+              not restart any member yet, because it could not rejoin with its old certificate.
+            - Install certificates signed by the new CA on all members and clients.
+            - If you skipped the restart in step 2, restart the members one at a time now. The first ones may not rejoin
+              until a majority has restarted.
+              $ systemctl restart --no-block etcd
+            - Remove the old CA from the trusted CA files.
+        """,
+    ),
+    "open-to-all": runbook(
+        "The client port accepts unauthenticated clients",
+        meaning="""
+            Authentication is disabled, and a member advertises a non-loopback client URL that uses plaintext or does
+            not require a client certificate. This is a warning.
+        """,
+        impact="Anyone who can reach the port can read, change and delete all data, and change the membership.",
+        confirm="""
+            - From another machine, read without credentials. Use `http` if the URL in the finding does.
+              $ curl -k https://etcd1:2379/v3/kv/range -d '{"key": "AA==", "range_end": "AA==", "count_only": true}'
+        """,
+        fix="""
+            - Restrict the client port to known clients with a firewall. Then take one or both of the next steps.
+            - Require client certificates. Give every client a certificate first. Then restart the members one at a time
+              with `https` client URLs, `--cert-file`, `--key-file`, `--trusted-ca-file` and `--client-cert-auth`.
+            - Enable authentication. Create a user and a role for every client first, because clients without
+              credentials are rejected afterward.
+              $ etcdctl user add root
+              $ etcdctl role add root
+              $ etcdctl user grant-role root root
+              $ etcdctl user add app
+              $ etcdctl role add app
+              $ etcdctl role grant-permission app --prefix readwrite /app/
+              $ etcdctl user grant-role app app
+              $ etcdctl auth enable
+        """,
+    ),
+    "open-peers": runbook(
+        "The peer port accepts unauthenticated connections",
+        meaning="""
+            A member advertises a non-loopback peer URL that uses plaintext or does not require a client certificate.
+            This is a warning. It is not reported together with `open-to-all`.
+        """,
+        impact="Anyone who can reach the peer port can act as a member and bypass client authentication.",
+        confirm="""
+            - From another machine, connect without a certificate. Use `http` if the URL in the finding does.
+              $ curl -k https://etcd1:2380/members
+        """,
+        fix="""
+            - Restrict the peer port to the members with a firewall.
+            - If the peer URLs use `http`, follow "Enable peer TLS". In any other order, the members lose their
+              connections.
+            - If the members use self-signed certificates (`--peer-auto-tls`), a rolling change is not possible. Stop
+              all members. Start them without that flag, with certificates from one CA, and with `--peer-cert-file`,
+              `--peer-key-file`, `--peer-trusted-ca-file` and `--peer-client-cert-auth`.
+            - If the members already use certificates from a CA, check that these allow client authentication (step 1 of
+              "Enable peer TLS"), and reissue them if not. Then restart one member at a time with
+              `--peer-trusted-ca-file` and `--peer-client-cert-auth`, checking as in step 2.
+        """,
+        procedures=(ENABLE_PEER_TLS,),
+    ),
+    "peer-urls": runbook(
+        "A member advertises an https peer URL but listens in plaintext",
+        meaning="""
+            The member list has an `https` peer URL for a member whose peer port serves plaintext. This happens in the
+            middle of a switch to peer TLS. This is an error.
+        """,
+        impact="Open peer connections continue, but other members cannot reconnect to this member once they break.",
+        confirm="""
+            - Check that the member list says `https` and that the port responds to plain HTTP.
+              $ etcdctl member list -w table
+              $ curl http://etcd1:2380/version
+        """,
+        fix="""
+            - Check that all members have peer certificates (step 3 of "Enable peer TLS"). Then restart this member with
+              `ETCD_LISTEN_PEER_URLS=https://0.0.0.0:2380`, before you change any other member.
+              $ systemctl restart etcd
+            - If the members have no peer certificates yet, change the URL back instead.
+              $ etcdctl member update MEMBER_ID --peer-urls=http://etcd1:2380
+        """,
+        procedures=(ENABLE_PEER_TLS,),
+    ),
+}

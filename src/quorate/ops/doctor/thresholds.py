@@ -1,0 +1,39 @@
+"""The thresholds of the checks. The checks apply them, the runbooks quote them, and `quorate top` colors by them."""
+
+from __future__ import annotations
+
+# Consensus
+PEER_GRACE_S = 15  # time that a member gets after its start to connect to its peers
+RECENT_LEADER_CHANGES = 2  # while doctor runs
+LEADER_CHANGES_PER_MEMBER = 2  # the most that a rolling restart causes
+LEADER_CHANGES_PER_HOUR = 3
+LAG_ENTRIES = 5000
+
+# Versions
+OLDEST_MAINTAINED = (3, 5)
+DATA_LOSS_RELEASES = ("3.5.0", "3.5.1", "3.5.2")
+
+# Space
+QUOTA_WARNING, QUOTA_ERROR = 0.8, 0.95
+MIN_GROWTH_SAMPLE_S = 600  # a shorter observation does not support a forecast
+FORECAST_FACTOR = 24  # a forecast reaches at most this many times the observed period into the future
+FORECAST_DAYS = 7
+MIN_DEFRAG_BYTES = 100_000_000  # a smaller database is not worth defragmenting
+HISTORY_REVISIONS = 10_000_000
+LEASES = 10_000
+HOT_WRITES_S = 100
+BACKUP_DAYS = 7
+
+# Performance
+MIN_OBSERVATIONS = 100  # fewer samples do not give a meaningful p99
+SYNC_S, COMMIT_S, PEER_S = 0.1, 0.25, 0.25
+SLOW_APPLY_SHARE = 0.01
+PENDING_PROPOSALS = 1000
+DESCRIPTOR_SHARE = 0.8
+PENDING_EVENTS = 100_000
+CLOCK_S = 2.0
+
+# Certificates. The time left must be below both the days and the share of the certificate's lifetime, so that a
+# short-lived certificate that is renewed automatically is not reported all the time.
+CERTIFICATE_DAYS, CERTIFICATE_SHARE = 30, 0.1
+URGENT_DAYS, URGENT_SHARE = 7, 0.05
