@@ -10,7 +10,7 @@ TOLD = ("quorate: ", "Collecting ", "Building ", "Successfully ")
 
 
 def main() -> int:
-    command = [sys.executable, "-m", "pip", "install", "-v", "--disable-pip-version-check", f"{ROOT}[console]"]
+    command = [sys.executable, "-m", "pip", "install", "-v", "--disable-pip-version-check", str(ROOT)]
     start = time.monotonic()
     log = []
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as pip:

@@ -77,7 +77,7 @@ def main() -> int:
         return 2
     expect("the build", "interpreted" if str(raft_loop.__file__).endswith(".py") else "compiled", sys.argv[1])
     with tempfile.TemporaryDirectory() as scratch:
-        subprocess.run([BIN / "quorate-certs", f"--dir={scratch}", "m1"], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([BIN / "quorate", "certs", f"--dir={scratch}", "m1"], check=True, stdout=subprocess.DEVNULL)
         folder = Path(scratch, "m1")
         log = folder / "log"
         client, peer = free_endpoints(2)

@@ -23,6 +23,8 @@ ALLOWED = [
     ("tests/e2e/deploy/", "the environment that would be installed is in /tmp"),
     # It tests a machine without journald, and cannot stop a running one.
     ("tests/compat/etcd/test_log_lines.py", "there is a journal here"),
+    # Completion is always tested with bash; zsh, fish and PowerShell are optional.
+    ("tests/e2e/cli/test_completion.py", "is not installed"),
 ]
 
 

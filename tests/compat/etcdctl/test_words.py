@@ -11,7 +11,7 @@ import pytest
 
 from quorate.cli.etcdctl.commands import GROUPS, ROOT
 from quorate.version import VERSION
-from tests.compat.etcdctl.twins import Twins
+from tests.compat.etcdctl.twins import HELP_FOOTER, Twins
 from tests.support.oracle import environment, free_port, real_release, today_only
 from tests.support.waiting import until
 
@@ -27,11 +27,11 @@ COMMANDS = (
 
 @pytest.mark.parametrize("command", COMMANDS)
 def test_help(twins: Twins, command: str) -> None:
-    """Word for word as 3.7's."""
+    """Help equals 3.7's byte for byte, except for one last line in the overview."""
     args = [*command.split(), "--help"]
     real = subprocess.run([real_release("3.7", "etcdctl"), *args], capture_output=True, text=True, check=True).stdout
     ours = twins.ours.run(args, endpoint=False)
-    assert (ours.code, ours.stdout, ours.stderr) == (0, real, "")
+    assert (ours.code, ours.stdout, ours.stderr) == (0, real if command else real + HELP_FOOTER, "")
     if command:
         asked = twins.ours.run(["help", "--endpoints=x", "--user", "u", *command.split()], endpoint=False)
         assert (asked.code, asked.stdout) == (0, real)
@@ -73,7 +73,7 @@ def test_words(twins: Twins) -> None:
 
 
 def test_what_may_have_been_meant(twins: Twins) -> None:
-    for word in ("nope", "gett", "zzz"):
+    for word in ("nope", "gett", "zzz", "pot", "dul", "tpo", "foo", "qq"):
         real = subprocess.run([real_release("3.7", "etcdctl"), word], capture_output=True, text=True, check=False)
         assert twins.ours.run([word], endpoint=False).stderr == real.stderr, word
 

@@ -23,6 +23,8 @@ from tests.support.waiting import until
 
 Change = Callable[[str], str]
 LIMIT_S = 40
+HELP_FOOTER = 'Use "quorate --help" for the commands that Quorate adds, such as doctor and top.\n'
+"""The only difference between Quorate's `etcdctl --help` and upstream's."""
 
 
 class Tool:
@@ -218,6 +220,8 @@ class Twins:
         errors = [line for line in outcome.stderr.splitlines() if line.strip() and not line.startswith("stty: ")]
         errors = [log_line(line) if line[0] == "{" else line for line in errors]
         out, error = outcome.stdout, "\n".join(errors).partition("\ngoroutine ")[0]
+        if tool is self.real and out.startswith("A simple command line client for etcd3.\n"):
+            out += HELP_FOOTER
         if self.old:
             # 3.5.1 says some errors twice, and its help has another form, which an error prints on stdout.
             words = ("Error:", "watch was", "Invalid", "Failed")

@@ -11,11 +11,8 @@ it with src on PYTHONPATH, because compiled classes have no signatures.
 from __future__ import annotations
 
 import ast
-import contextlib
 import inspect
-import io
 import pkgutil
-import re
 import sys
 import tomllib
 from collections.abc import Iterator
@@ -106,7 +103,6 @@ def command_entries(path: str, command: Any) -> Entries:
 
 
 def program_entries() -> Entries:
-    from quorate.cli.certs import command as certs
     from quorate.cli.etcd import flags
     from quorate.testing import keywords
 
@@ -117,9 +113,6 @@ def program_entries() -> Entries:
     names += [f"flag etcd --{flag.name}" for flag in flags.definitions()]
     # Every flag of etcd is a keyword too.
     names += [f"keyword EmbeddedMember {name}" for name in (*keywords._FIELDS, *keywords._ALIASES)]
-    with contextlib.redirect_stdout(io.StringIO()) as usage, contextlib.suppress(SystemExit):
-        certs.parse(["--help"])
-    names += [f"flag quorate-certs {flag}" for flag in re.findall(r"^  (--[a-z-]+)", usage.getvalue(), re.MULTILINE)]
     yield from ((name, []) for name in names)
     for path, root in {
         "etcd": "quorate.cli.etcd.proxies.commands:PROXIES.root",
@@ -127,6 +120,11 @@ def program_entries() -> Entries:
         "ETCDCTL_API=2 etcdctl": "quorate.cli.etcdctl.v2.commands:ROOT",
         "etcdutl": "quorate.cli.etcdutl.commands:ROOT",
         "quorate-benchmark": "quorate.cli.benchmark.commands:ROOT",
+        "quorate-certs": "quorate.cli.certs.command:ROOT",
+        "quorate": "quorate.cli.quorate.commands:ROOT",
+        # `quorate server`, `ctl` and `utl` have the flags of etcd, etcdctl and etcdutl, which are listed above.
+        "quorate benchmark": "quorate.cli.benchmark.subcommand:ROOT",
+        "quorate certs": "quorate.cli.certs.command:ROOT",
     }.items():
         yield from command_entries(path, pkgutil.resolve_name(root))
 

@@ -18,7 +18,7 @@ from tests.support.oracle import ROOT, free_port
 
 pytestmark = pytest.mark.process
 
-COMMANDS = {"benchmark", "etcd", "etcdctl", "etcdutl", "quorate-benchmark", "quorate-certs"}
+COMMANDS = {"benchmark", "etcd", "etcdctl", "etcdutl", "quorate", "quorate-benchmark", "quorate-certs"}
 LIGHT = """
 import sys
 from quorate.client import BlockingClient
@@ -100,6 +100,12 @@ def test_the_wheel(env: Path, tmp_path: Path) -> None:
     assert serves(env, tmp_path)
 
 
+def test_the_quorate_command_and_the_console_need_no_extra(env: Path) -> None:
+    assert run(env / "bin" / "quorate", "version").startswith(f"Quorate version: {VERSION}\n")
+    assert run(env / "bin" / "quorate", "ctl", "version").startswith("etcdctl version: ")
+    run(env / "bin" / "python", "-c", "import quorate.cli.quorate.console")
+
+
 def test_the_client_loads_nothing_of_the_server(env: Path) -> None:
     assert run(env / "bin" / "python", "-c", LIGHT) == "[]\n"
 
@@ -120,7 +126,9 @@ def test_what_the_wheel_puts_where(wheel: Path) -> None:
         scripts = archive.read(f"quorate-{VERSION}.dist-info/entry_points.txt").decode()
     others = {name for name in names if not name.startswith(("quorate/", f"quorate-{VERSION}.dist-info/"))}
     assert others == {f"quorate-{VERSION}.data/scripts/etcdctl", "quorate_pytest.py"}
-    assert any(re.fullmatch(r"quorate/server/raft_loop\.[^/]*\.(so|pyd)", name) for name in names), "it is not compiled"
+    assert any(re.fullmatch(r"quorate/server/consensus/raft_loop\.[^/]*\.(so|pyd)", name) for name in names), (
+        "it is not compiled"
+    )
     assert "quorate/py.typed" in names
     assert "quorate/proto/rpc_pb2.pyi" in names
     assert {"quorate/console/static/index.html", "quorate/console/static/main.js"} <= set(names)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 
 from quorate.base.protowire import varint
 from quorate.cli.benchmark.pool import Pool
 from quorate.cli.benchmark.report import Report
+from quorate.cli.framework.command import Command
 from quorate.cli.framework.program import Context as BaseContext
 
 DIAL_TIMEOUT_S = 5.0
@@ -25,6 +27,20 @@ class Context(BaseContext):
 
     pool: Pool
 
+    def __init__(self, path: Sequence[Command]) -> None:
+        super().__init__(path)
+        self.as_json = False  # if set, `print` is silent, and the results are printed as one JSON object at the end
+        self.reports: list[Report] = []  # the finished ones
+        self.json_fields: dict[str, object] = {}  # results other than the reports
+
+    def print(self, text: str) -> None:
+        if not self.as_json:
+            super().print(text)
+
+    @property
+    def dial_timeout_s(self) -> float:
+        return (self.seconds("dial-timeout") if "dial-timeout" in self.values else 0) or DIAL_TIMEOUT_S
+
     @property
     def clients(self) -> int:
         """How many calls are under way at once."""
@@ -36,6 +52,7 @@ class Context(BaseContext):
     def finished(self, report: Report) -> str:
         """End a report and return it."""
         report.finish()
+        self.reports.append(report)
         if self.on("report-perfdash"):
             self.print(f"Successfully created a JSON perf report at {report.write_perfdash()}\n")
         return report.text()

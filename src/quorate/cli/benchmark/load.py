@@ -95,7 +95,8 @@ class Client:
             return
         call = self._call
         assert call is not None
-        http.call(call.path, self._run.headers, None, self._on_message, self._on_end).send_last(call.data)
+        run = self._run
+        http.call(call.path, run.headers, None, self._on_message, self._on_end, run.timeout_ns).send_last(call.data)
 
     def _message(self, message: bytes) -> None:
         self._answer = message
@@ -130,6 +131,7 @@ class Run:
         self.rate = Rate(rate)
         self.follow = follow
         self.headers = context.pool.headers
+        self.timeout_ns = context.pool.timeout_ns
         self.progress = Bar(total, sys.stderr)
         self._pool = context.pool
         self._left = context.clients

@@ -8,14 +8,15 @@ from collections.abc import Awaitable, Callable
 from typing import NoReturn
 
 from quorate.cli.benchmark.commands import ROOT
-from quorate.cli.benchmark.context import DIAL_TIMEOUT_S, Context, RefusedError, ShowUsageError
+from quorate.cli.benchmark.context import Context, RefusedError, ShowUsageError
 from quorate.cli.benchmark.pool import Pool
 from quorate.cli.etcdctl.session import public_text
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import half_pair
 from quorate.cli.framework.process import run_process
 from quorate.cli.framework.program import ERROR, ExitError, Program
-from quorate.cli.framework.usage import usage
+from quorate.cli.framework.terminal import name_and_password
+from quorate.client.policy import client_limits
 from quorate.client.target import TlsOptions
 from quorate.errors import RpcError
 
@@ -31,10 +32,11 @@ class Benchmark(Program):
         import uvloop
 
         try:
+            context.pool = self.make_pool(context)
             with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
                 runner.run(_connected(command.load(self.package), context))
         except ShowUsageError:
-            text = usage(context.path)
+            text = self.usage_text(context.path)
         except RefusedError as error:
             text = f"{error}\n"
         except RpcError as error:
@@ -45,6 +47,13 @@ class Benchmark(Program):
             return
         sys.stderr.write(text)
         raise ExitError(ERROR)
+
+    def make_pool(self, context: Context) -> Pool:
+        """Return the pool that the connection flags describe, not yet connected."""
+        pool = Pool(context.strings("endpoints"), tls_options(context), context.dial_timeout_s, client_limits())
+        if user := context.text("user"):
+            pool.user, pool.password = name_and_password(user)
+        return pool
 
 
 def tls_options(context: Context) -> TlsOptions | None:
@@ -57,19 +66,16 @@ def tls_options(context: Context) -> TlsOptions | None:
 
 
 async def _connected(function: Callable[[Context], Awaitable[None]], context: Context) -> None:
-    endpoints, conns = context.strings("endpoints"), context.number("conns")
-    if not endpoints or not conns or not context.clients:
+    pool, conns = context.pool, context.number("conns")
+    if not pool.targets or not conns or not context.clients:
         raise RefusedError("--endpoints, --conns and --clients must not be empty or 0")
-    pool = context.pool = Pool(endpoints, tls_options(context), context.seconds("dial-timeout") or DIAL_TIMEOUT_S)
     following = None
     try:
         if context.on("target-leader"):
             await pool.find_leader()
         await pool.open(conns)
-        if user := context.text("user"):
-            from quorate.cli.framework.terminal import name_and_password
-
-            await pool.log_in(*name_and_password(user))
+        if pool.user:
+            await pool.log_in()
         if interval_s := context.seconds("auto-sync-interval"):
             following = asyncio.create_task(pool.follow_members(interval_s))
         await function(context)

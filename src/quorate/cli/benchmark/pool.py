@@ -15,10 +15,10 @@ from quorate.cli.etcdctl.session import public_text
 from quorate.client import methods
 from quorate.client.link import Link, Stream, connect, one_answer
 from quorate.client.method import Message, Method
-from quorate.client.policy import client_limits
 from quorate.client.target import Target, TlsOptions, parse_targets
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limits import Limits
 from quorate.wire.headers import Field
 
 CALL_TIMEOUT_S = 60.0
@@ -66,15 +66,17 @@ Conn = Iterator[Slot]
 class Pool:
     """All connections of a run. `headers` go with every call: the token of a user."""
 
-    def __init__(self, endpoints: list[str], tls: TlsOptions | None, dial_timeout_s: float) -> None:
+    def __init__(self, endpoints: list[str], tls: TlsOptions | None, dial_timeout_s: float, limits: Limits) -> None:
         """Raises ValueError for endpoints that are none."""
         self.targets = parse_targets([each.strip() for each in endpoints], tls is not None)
         self.headers: list[Field] = []
+        self.user = self.password = ""
+        self.timeout_ns = 0  # for each unary call; if 0, `ask` waits for CALL_TIMEOUT_S, and `load` without a limit
         self.conns: list[Conn] = []
         self._slots: list[Slot] = []
         self._tls = tls
         self._dial_timeout_s = dial_timeout_s
-        self._limits = client_limits()
+        self._limits = limits
         # A thousand watchers answer at once; the windows of a server's client would hold them back.
         self._limits.stream_window = self._limits.connection_window = 16 << 20
 
@@ -93,16 +95,19 @@ class Pool:
             self._slots += slots
             self.conns.append(cycle(slots))
 
-    async def log_in(self, user: str, password: str) -> None:
+    async def log_in(self) -> None:
         """Fetch a token. Raises OSError with the server's words."""
-        request = pb.AuthenticateRequest(name=user, password=password)
+        request = pb.AuthenticateRequest(name=self.user, password=self.password)
         try:
             answer = await self.ask(self.conns[0], methods.AUTHENTICATE, request)
         except RpcError as error:
             if error.text != errors.AUTH_NOT_ENABLED.text:
                 raise OSError(public_text(error)) from None
         else:
-            self.headers = [(b"token", answer.token.encode())]
+            self.use_token(answer.token)
+
+    def use_token(self, token: str) -> None:
+        self.headers = [(b"token", token.encode())]
 
     async def find_leader(self) -> None:
         """Keep the endpoint of the leader only. Raises OSError."""
@@ -139,7 +144,8 @@ class Pool:
         """Make one call. Raises RpcError."""
         link = await self.link(conn)
         data = request.SerializeToString()
-        return method.decode(await one_answer(link, method.path, self.headers, data, CALL_TIMEOUT_S))
+        timeout_s = self.timeout_ns / 1e9 or CALL_TIMEOUT_S
+        return method.decode(await one_answer(link, method.path, self.headers, data, timeout_s))
 
     async def link(self, conn: Conn) -> Link:
         """Return a connection that can be used."""

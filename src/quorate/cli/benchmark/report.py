@@ -8,6 +8,7 @@ import time
 from array import array
 from bisect import bisect_right
 from collections import Counter
+from statistics import fmean
 
 from quorate.base.gotext import format_duration
 
@@ -62,8 +63,7 @@ class Report:
         ordered = sorted(self.latencies)
         out = ""
         if ordered:
-            average = sum(ordered) / len(ordered)
-            deviation = (sum([(each - average) ** 2 for each in ordered]) / len(ordered)) ** 0.5
+            average, deviation = _mean_and_stddev(ordered)
             rows = (("Total", self.total), ("Slowest", ordered[-1]), ("Fastest", ordered[0]))
             out = "\nSummary:\n"
             for name, value in (*rows, ("Average", average), ("Stddev", deviation)):
@@ -73,6 +73,29 @@ class Report:
         if self.errors:
             out += "\nError distribution:\n" + "".join(f"  [{count}]\t{text}\n" for text, count in self.errors.items())
         return out
+
+    def summary(self) -> dict[str, object]:
+        """Return the report for `-w json`. As in the text, a percentile is left out if there are too few requests."""
+        ordered = sorted(self.latencies)
+        latency: dict[str, float] = {}
+        if ordered:
+            mean, stddev = _mean_and_stddev(ordered)
+            latency = {"min": ordered[0], "mean": mean, "max": ordered[-1], "stddev": stddev}
+            latency |= {f"p{at:g}": value for at, value in zip(PERCENTILES, percentiles(ordered), strict=True) if value}
+        summary: dict[str, object] = {
+            "operation": self.operation,
+            "succeeded": len(ordered),
+            "errors": dict(self.errors),
+            "total_seconds": self.total,
+            "requests_per_second": self.per_second,
+            "latency_seconds": latency,
+        }
+        if self._seconds is not None:
+            summary["samples"] = [
+                {"unix_second": at, "succeeded": len(one), "min": min(one), "mean": fmean(one), "max": max(one)}
+                for at, one in sorted(self._seconds.items())
+            ]
+        return summary
 
     def _secs(self, value: float) -> str:
         return f"{go_float(value, self._precise)} secs"
@@ -118,6 +141,11 @@ class Report:
         with open(path, "w") as file:
             file.write(json.dumps({"version": "v1", "dataItems": [item]}, indent=2))
         return path
+
+
+def _mean_and_stddev(values: list[float]) -> tuple[float, float]:
+    mean = sum(values) / len(values)
+    return mean, (sum([(each - mean) ** 2 for each in values]) / len(values)) ** 0.5
 
 
 def percentiles(ordered: list[float]) -> list[float]:

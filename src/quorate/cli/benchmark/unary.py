@@ -74,7 +74,14 @@ async def _hash_kv(context: Context) -> None:
     began = time.perf_counter()
     hashed = await pool.ask(pool.conn(0), methods.HASH_KV, pb.HashKVRequest())
     status = await pool.ask(pool.conn(0), methods.STATUS, pb.StatusRequest())
-    took = format_duration(int((time.perf_counter() - began) * 1e9))
+    took_s = time.perf_counter() - began
+    took = format_duration(int(took_s * 1e9))
+    context.json_fields["hashkv"] = {
+        "hash": hashed.hash,
+        "endpoint": pool.targets[0].name,
+        "seconds": took_s,
+        "db_size": status.dbSize,
+    }
     context.print(
         f"HashKV Summary:\n\tHashKV: {hashed.hash}\n\tEndpoint: {pool.targets[0].name}\n"
         f"\tTime taken to get hashkv: {took}\n\tDB size: {human_bytes(status.dbSize)}\n"

@@ -27,6 +27,7 @@ from __future__ import annotations
 import argparse
 import datetime
 import ipaddress
+import json
 import os
 import re
 import sys
@@ -40,6 +41,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from quorate.cli.framework.command import Command
+from quorate.cli.framework.flags import text
 from quorate.cli.framework.terminal import columns
 from quorate.tls.pem import readable_certificates
 
@@ -86,7 +89,11 @@ class Authority:
 class Made:
     """What the command has made or kept: an authority, or a member's folder."""
 
-    what: str
+    name: str
+    is_ca: bool
+    status: str
+    """One of "new", "kept" (a CA) or "renewed" (a member)."""
+
     path: Path
     cert: x509.Certificate
     changes: Sequence[str] = ()
@@ -105,46 +112,85 @@ class Request:
     client_cn: str
 
 
+_ABOUT = """\
+Create or renew the TLS certificates of a cluster.
+
+The first run creates certificate authorities (CAs) in pki/ca, and a folder for
+each member with its server, peer and client certificates. Later runs reuse the
+CAs, so the same command renews certificates or adds a member. No cluster is
+contacted."""
+_EXAMPLES = """\
+examples:
+  # Create certificates for three members
+  %(prog)s etcd1=192.0.2.1 etcd2=192.0.2.2 etcd3=192.0.2.3
+
+  # Renew them, and keep their host names and addresses
+  %(prog)s etcd1 etcd2 etcd3"""
+_KEY_TYPES: Final = ("ecdsa:256", "ecdsa:384", "ecdsa:521", "rsa:2048", "rsa:3072", "rsa:4096")
+_FORMATS: Final = ("simple", "json")
+_FLAGS: Final = [
+    text("dir", "directory for the folder ca and the members' folders (default: pki)"),
+    text("layout", "file names and number of CAs (default: as in the previous run, or separate)").replace(
+        completions=lambda: sorted(LAYOUTS)
+    ),
+    text("client-cn", "common name (etcd user) of the client certificate (default: as in the previous run, or client)"),
+    text("ca-cn", "common name of a new CA", "etcd"),
+    text("key-type", f"one of {', '.join(_KEY_TYPES)}", "ecdsa:256"),
+    text("expiry", "validity of the certificates, in hours", "43800h"),
+    text("write-out", "output format", "simple", "w").replace(completions=lambda: _FORMATS),
+]
+_SINGLE_MEMBER_FLAGS: Final = [
+    text("name", "common name of the server and peer certificates (default: etcd)"),
+    text("hosts", f"host names and addresses of the member (default: {','.join(_LOOPBACK)})"),
+]
+ROOT: Final = Command("quorate-certs", "", flags=[*_FLAGS, *_SINGLE_MEMBER_FLAGS])
+"""The flags, for shell completion. argparse does the parsing."""
+
+
 def main() -> int:
+    name = sys.argv[0] if sys.argv[0] == "quorate certs" else ROOT.name
     try:
-        wanted = parse(sys.argv[1:])
-        print(told(wanted, make(wanted)), end="")
+        wanted = parse(sys.argv[1:], name)
+        print((as_json if wanted.write_out == "json" else told)(wanted, make(wanted)), end="")
     except (CertsError, OSError, ValueError) as error:
         print(f"Error: {error}", file=sys.stderr)
         return 1
     return 0
 
 
-def parse(words: Sequence[str]) -> argparse.Namespace:
+def _parser(name: str) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="quorate-certs",
-        description="Make certificate authorities and the certificates of a cluster's members, or renew them.",
-        epilog="example: quorate-certs etcd1=192.0.2.1 etcd2=192.0.2.2 etcd3=192.0.2.3",
+        name,
+        "%(prog)s [flags] NAME[=HOST,...] ...",
+        _ABOUT,
+        _EXAMPLES,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument(
         "members",
         nargs="*",
         metavar="NAME[=HOST,...]",
-        help="a member, and its further names and addresses; NAME alone keeps those of its earlier certificates",
-    )
-    parser.add_argument("--dir", help="where the folders go: ca, and one for each member (default: pki)")
-    parser.add_argument(
-        "--layout", choices=sorted(LAYOUTS), help="file names and authorities (default: the earlier one, or separate)"
-    )
-    parser.add_argument(
-        "--client-cn", help="common name (user) of the client's certificate (default: the earlier one, or client)"
-    )
-    parser.add_argument("--ca-cn", default="etcd", help="common name of a new authority (default: etcd)")
-    parser.add_argument("--key-type", default="ecdsa:256", help="ecdsa:256, ecdsa:384, ecdsa:521, rsa:2048, rsa:4096")
-    parser.add_argument(
-        "--expiry", default="43800h", help="how long certificates are valid, in hours (default: 43800h)"
+        help="a member, and its other host names and addresses; NAME alone keeps those of its previous certificates",
     )
     single = parser.add_argument_group(
         "one member, without NAME",
-        "All files, including the authority's key, go directly into --dir (default: .) with --layout (default: cfssl).",
+        "All files, including the CA key, go directly into --dir (default: .).\nThe default layout is cfssl.",
     )
-    single.add_argument("--name", help="common name of the server and peer certificates (default: etcd)")
-    single.add_argument("--hosts", help=f"names and addresses of the member (default: {','.join(_LOOPBACK)})")
+    for group, flags in ((parser, _FLAGS), (single, _SINGLE_MEMBER_FLAGS)):
+        for flag in flags:
+            group.add_argument(
+                *([f"-{flag.short}"] if flag.short else []),
+                f"--{flag.name}",
+                default=flag.default or None,
+                choices=list(flag.completions()) or None,
+                help=flag.usage + (f" (default: {flag.default})" if flag.default else ""),
+            )
+    return parser
+
+
+def parse(words: Sequence[str], name: str = ROOT.name) -> argparse.Namespace:
+    """Parse a command line. `name` is the command's name in help and usage errors."""
+    parser = _parser(name)
     wanted = parser.parse_args(words)
     single_given = wanted.name is not None or wanted.hosts is not None
     if wanted.members and single_given:
@@ -191,7 +237,10 @@ def make(wanted: argparse.Namespace) -> list[Made]:
 
 def told(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
     """Return what the command says: what there is now, until when, and what to do with it."""
-    rows = [(each.what, str(each.path), f"until {each.cert.not_valid_after_utc:%Y-%m-%d}") for each in made]
+    rows = [
+        (f"{each.name}, {each.status}", str(each.path), f"until {each.cert.not_valid_after_utc:%Y-%m-%d}")
+        for each in made
+    ]
     changes = "".join(f"Warning: {change}\n" for each in made for change in each.changes)
     if not wanted.members:
         return columns(rows, "<<<") + changes
@@ -205,6 +254,22 @@ Keep {Path(wanted.dir) / "ca"} to yourself: with its keys anybody can make certi
 To renew, run the same command and copy the folders again: running members take the new files for new connections.
 """
     )
+
+
+def as_json(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
+    """Return the output for `-w json`."""
+
+    def entry(each: Made) -> dict[str, str]:
+        expires = f"{each.cert.not_valid_after_utc:%Y-%m-%dT%H:%M:%SZ}"
+        return {"path": str(each.path), "status": each.status, "expires": expires}
+
+    result = {
+        "layout": wanted.layout,
+        "cas": [entry(each) for each in made if each.is_ca],
+        "members": [{"name": each.name, **entry(each)} for each in made if not each.is_ca],
+        "warnings": [change for each in made for change in each.changes],
+    }
+    return json.dumps(result) + "\n"
 
 
 def _request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Request:
@@ -286,7 +351,7 @@ class Pki:
             self._write(folder, purpose, self.authorities[purpose].cert, key)
         else:
             self.authorities[purpose] = found
-        return Made(f"{what}, {'kept' if found else 'new'}", path, self.authorities[purpose].cert)
+        return Made(what, True, "kept" if found else "new", path, self.authorities[purpose].cert)
 
     def _load(self, cert_path: Path, key_path: Path) -> Authority | None:
         if cert_path.exists() != key_path.exists():
@@ -323,8 +388,8 @@ class Pki:
                 subject.append(x509.NameAttribute(NameOID.ORGANIZATION_NAME, layout.client_organization))
             certs.append(_issue(self.authorities[signer], key, x509.Name(subject), names, end))
             self._write(folder, purpose, certs[-1], key)
-        what = f"{name}, {'new' if new else 'renewed'}"
-        return Made(what, folder, min(certs, key=lambda cert: cert.not_valid_after_utc), changes)
+        first_to_expire = min(certs, key=lambda cert: cert.not_valid_after_utc)
+        return Made(name, False, "new" if new else "renewed", folder, first_to_expire, changes)
 
     def _write(self, folder: Path, purpose: str, cert: x509.Certificate, key: PrivateKey | None) -> None:
         files = [(self.layout.cert.format(purpose), cert.public_bytes(serialization.Encoding.PEM), 0o644)]

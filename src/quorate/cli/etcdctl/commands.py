@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate._typing import Sequence
+from quorate._typing import Iterable, Sequence
 from quorate.cli.etcdctl.flags import (
     AT_FLAG,
     CLUSTER_FLAG,
@@ -327,6 +327,103 @@ will store the content of the file to <key>.
 _HELP_LONG = """Help provides help for any command in the application.
 Simply type etcdctl help [path to command] for full details."""
 
+
+def _check_names() -> Iterable[str]:
+    from quorate.ops.doctor.runbooks import RUNBOOKS
+
+    return RUNBOOKS
+
+
+_DOCTOR = Command(
+    "doctor",
+    "Check cluster health and suggest fixes",
+    ".quorate.doctor:run",
+    [
+        text("bundle", "write the collected status and metrics (no keys or values) to this .tar.gz file"),
+        text("explain", "print the runbook for this check, without contacting a cluster").replace(
+            completions=_check_names
+        ),
+    ],
+    long="Check a cluster's consensus, versions, space, disks, network, certificates and unauthenticated ports, and "
+    "suggest a fix for each problem. One reachable endpoint is enough to find the other members. No data is changed."
+    "\n\nExit status: 0 if nothing was found, 1 for warnings, 2 for errors.",
+    example="""\
+# Check the cluster that this member belongs to
+quorate doctor --endpoints=192.0.2.1:2379
+
+# Read the runbook for a finding
+quorate doctor --explain quota
+
+# Collect data for a bug report
+quorate doctor --bundle=report.tar.gz""",
+)
+_TOP = Command(
+    "top [options]",
+    "Show live cluster activity",
+    ".quorate.top.command:run",
+    [seconds("interval", "time between updates", 2)],
+    long="Show each member's role, lag, request rate, latency and size, updated live. Press q to quit.\n\n"
+    "With -w json, or if the output is not a terminal, print one line of JSON per interval.",
+    example="""\
+# Watch the cluster
+quorate top
+
+# Record a sample every 10 seconds
+quorate top --interval=10s > samples.jsonl""",
+)
+_DU = Command(
+    "du [options] [prefix]",
+    "Show which key prefixes use the most space",
+    ".quorate.du:run",
+    [number("depth", 'number of "/"-separated levels to show below the prefix', 1)],
+    long="Show the size and the number of keys under each key prefix. If the members run upstream etcd, this reads "
+    "every key under the prefix.",
+    example="""\
+# Show the whole keyspace
+quorate du
+
+# Show two levels of a Kubernetes cluster's keys
+quorate du /registry/ --depth=2""",
+)
+_HISTORY = Command(
+    "history [options] <key>",
+    "Show the earlier revisions of a key",
+    ".quorate.history:run",
+    [
+        text("diff", "show the difference between two revisions (8..12), or what one revision changed (12)"),
+        number("limit", "maximum number of revisions to show", 100),
+        number("since", "search back to this revision for deletions of the key (default: the last 10000 revisions)"),
+    ],
+    long="List the revisions of a key, newest first. Revisions that have been compacted are no longer available.",
+    example="""\
+# List the revisions
+quorate history /config/app
+
+# Show how the value changed from revision 8 to revision 12
+quorate history /config/app --diff=8..12""",
+)
+_CONSOLE = Command(
+    "console",
+    "Open a web console for the cluster",
+    ".quorate.console:run",
+    [
+        text("listen", "host:port to listen on; port 0 picks a free port", "127.0.0.1:0"),
+        switch("no-browser", "print the address without opening a browser"),
+        switch("write", "allow changes from the browser"),
+    ],
+    long="Serve a web console that shows the cluster's health, keys, space, members and users, and open it in a "
+    "browser. The console is read-only unless you give --write. Press Ctrl-C to stop it.\n\n"
+    "Each printed address signs in one browser. When it has been used, a new address is printed.",
+    example="""\
+# Browse the cluster
+quorate console
+
+# On a remote machine: use a fixed port, to forward it with ssh -L
+quorate console --listen=127.0.0.1:8080 --no-browser""",
+)
+QUORATE_COMMANDS = (_DOCTOR, _TOP, _DU, _HISTORY, _CONSOLE)
+"""The commands that etcdctl shares with `quorate`. etcdctl's help does not list them, so that it matches upstream's."""
+
 GROUPS = {
     "Key-value commands": ("compaction", "del", "get", "lease", "put", "txn", "watch"),
     "Cluster maintenance commands": (
@@ -341,6 +438,7 @@ ROOT = Command(
     "A simple command line client for etcd3.",
     flags=GLOBAL_FLAGS,
     sections=GROUPS,
+    footer='Use "quorate --help" for the commands that Quorate adds, such as doctor and top.\n',
     commands=[
         _ALARM,
         _AUTH,
@@ -352,17 +450,6 @@ ROOT = Command(
             [switch("physical", "'true' to wait for compaction to physically remove all old revisions")],
         ),
         COMPLETION,
-        Command(
-            "console",
-            "Shows the cluster in a browser",
-            ".quorate.console:run",
-            [
-                text("listen", "host:port to serve it on; port 0 takes any that is free", "127.0.0.1:0"),
-                switch("no-browser", "only print the address"),
-                switch("write", "let the browser change keys"),
-            ],
-            hidden=True,
-        ),
         Command(
             "defrag",
             "Defragments the storage of the etcd members with given endpoints",
@@ -378,24 +465,7 @@ ROOT = Command(
             "kv:delete",
             DEL_FLAGS,
         ),
-        Command(
-            "doctor",
-            "Looks for what is wrong with the cluster, and says what mends it",
-            ".quorate.doctor:run",
-            [
-                text("bundle", "write the collected status and metrics (no keys or values) to this file"),
-                text("explain", "print the runbook for this check, without contacting a cluster"),
-            ],
-            hidden=True,
-        ),
         _DOWNGRADE,
-        Command(
-            "du [options] [prefix]",
-            "Shows which prefixes of keys take how much space",
-            ".quorate.du:run",
-            [number("depth", "levels to show below the prefix, as slashes part the keys", 1)],
-            hidden=True,
-        ),
         Command(
             "elect <election-name> [proposal]",
             "Observes and participates in leader election",
@@ -405,17 +475,6 @@ ROOT = Command(
         _ENDPOINT,
         Command("get [options] <key> [range_end]", "Gets the key or a range of keys", "kv:get", [*GET_FLAGS, AT_FLAG]),
         Command("help [command]", "Help about any command", long=_HELP_LONG),
-        Command(
-            "history [options] <key>",
-            "Shows what a key was before: its revisions that are not compacted, newest first",
-            ".quorate.history:run",
-            [
-                text("diff", "show what has changed between two revisions (8..12), or with one"),
-                number("limit", "revisions to show", 100),
-                number("since", "look for deleted keys of this name back to this revision (default: the last 10000)"),
-            ],
-            hidden=True,
-        ),
         _LEASE,
         Command(
             "lock <lockname> [exec-command arg1 arg2 ...]",
@@ -446,13 +505,6 @@ ROOT = Command(
         _ROLE,
         _SNAPSHOT,
         Command(
-            "top [options]",
-            "Shows what the cluster does, live; in a pipe a line of JSON an interval",
-            ".quorate.top.command:run",
-            [seconds("interval", "time between two looks at the members", 2)],
-            hidden=True,
-        ),
-        Command(
             "txn [options]",
             "Txn processes all the requests in one transaction",
             "txn:run",
@@ -467,5 +519,6 @@ ROOT = Command(
             "watch:run",
             WATCH_FLAGS,
         ),
+        *[command.replace(hidden=True, long="", example="") for command in QUORATE_COMMANDS],
     ],
 )

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from quorate.cli.framework.flags import UINT, UNSIGNED_SIZE, Flag, number, seconds, strings, switch, text
 
+WRITE_OUT_FLAG = text("write-out", "set the output format (fields, json, protobuf, simple, table)", "simple", "w")
+WRITE_OUT_FLAG.completions = lambda: ("fields", "json", "protobuf", "simple", "table")
 GLOBAL_FLAGS = [
     text(
         "auth-jwt-token",
@@ -37,7 +39,7 @@ GLOBAL_FLAGS = [
         "password for authentication (if this option is used, --user option shouldn't include password)",
     ),
     text("user", "username[:password] for authentication (prompt if password is not supplied)"),
-    text("write-out", "set the output format (fields, json, protobuf, simple, table)", "simple", "w"),
+    WRITE_OUT_FLAG.replace(completions=lambda: [*WRITE_OUT_FLAG.completions(), "yaml"]),
 ]
 
 PUT_FLAGS = [

@@ -6,7 +6,7 @@ import os
 import sys
 
 from quorate._typing import Final, NoReturn, Sequence
-from quorate.cli.etcdctl.commands import ROOT
+from quorate.cli.etcdctl.commands import QUORATE_COMMANDS, ROOT
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.command import Command, word_index
 from quorate.cli.framework.process import hold_signals, run_process
@@ -21,6 +21,7 @@ class Etcdctl(Program):
 
     package = "quorate.cli.etcdctl"
     context = Context
+    suggested_hidden = QUORATE_COMMANDS
 
     def start(self, command: Command, context: Context) -> None:
         """Run a command's function, and close what it has opened."""

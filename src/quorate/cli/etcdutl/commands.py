@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cli.etcdctl.flags import restore_flags
+from quorate.cli.etcdctl.flags import WRITE_OUT_FLAG, restore_flags
 from quorate.cli.framework.command import COMPLETION, Command
 from quorate.cli.framework.flags import number, seconds, switch, text
 
@@ -94,7 +94,7 @@ ROOT = Command(
     "An administrative command line tool for etcd3.",
     flags=[
         seconds("timeout", "time to wait to obtain a file lock on db file, 0 to block indefinitely", LOCK_TIMEOUT_S),
-        text("write-out", "set the output format (fields, json, protobuf, simple, table)", "simple", "w"),
+        WRITE_OUT_FLAG,
     ],
     commands=[
         _BACKUP,

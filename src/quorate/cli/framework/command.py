@@ -7,17 +7,23 @@ from quorate.cli.framework.flags import Flag, switch
 
 
 class Command:
-    """A command or a group of commands.
+    """A command, or a group of commands.
 
-    `use` is its line of use, which begins with its name; `short` and `long` say what it does. `run` is what gets the
-    context: "module:function" in the program's package, or ".module:function" in quorate.cli. Help leaves out `hidden`
-    commands; a `plain` one has no " [flags]" behind its line of use. `required` flags must be given, `exact` is how
-    many arguments it takes (-1: it says so itself), `choices` which ones it knows (none: all), `deprecated` what stderr
-    says first. `sections` sort the root's commands in its help, by titles; its flags are then shown by the command
-    `options` alone.
+    - `use` is the usage line, which starts with the name. `short`, `long` and `example` are help texts.
+    - `run` names the function that gets the context: "module:function" in the program's package, or
+      ".module:function" in quorate.cli.
+    - `hidden` leaves the command out of help and completion. `plain` omits " [flags]" from its usage line.
+    - `required` lists the flags that must be given. `exact` is the number of arguments (-1: the function checks them),
+      and `choices` lists the valid arguments (empty: any).
+    - `deprecated` is a notice that is printed on stderr before the command runs.
+    - `sections` groups the root's commands in its help, by title. In cobra's layout the root's flags are then shown
+      only by the `options` command.
+    - `footer` ends the command's help.
     """
 
-    # So many parameters, for it is a declaration: most commands give four of them.
+    inherits_flags = True  # if False, completion does not offer the flags of the parent commands
+
+    # This is a declaration, so it has many parameters. Most commands give four of them.
     def __init__(
         self,
         use: str,
@@ -34,6 +40,7 @@ class Command:
         choices: Sequence[str] = (),
         deprecated: str = "",
         sections: Mapping[str, Sequence[str]] | None = None,
+        footer: str = "",
     ) -> None:
         self.use = use
         self.name = use.partition(" ")[0]
@@ -50,6 +57,14 @@ class Command:
         self.choices = choices
         self.deprecated = deprecated
         self.sections = sections
+        self.footer = footer
+
+    def replace(self, **changes: object) -> Command:
+        """Return a copy in which some attributes differ, to share a declaration between programs."""
+        assert all(hasattr(self, name) for name in changes), changes
+        copy = Command(self.use, self.short)
+        vars(copy).update(vars(self), **changes)
+        return copy
 
     def load(self, package: str) -> Callable[[Any], Any]:
         module, _, function = self.run.partition(":")

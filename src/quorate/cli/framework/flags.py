@@ -155,6 +155,15 @@ class Flag:
         self.hidden = hidden
         self.ignores_variable: Callable[[str], bool] = lambda _: False
         """Whether a variable with this text is treated as an unknown variable."""
+        self.completions: Callable[[], Iterable[str]] = tuple
+        """Returns the values that shell completion offers. It is a function so that it can import them late."""
+
+    def replace(self, **changes: object) -> Flag:
+        """Return a copy in which some attributes differ."""
+        assert all(hasattr(self, name) for name in changes), changes
+        copy = Flag(self.name, self.kind)
+        vars(copy).update(vars(self), **changes)
+        return copy
 
     def show(self, value: object) -> str:
         """Return a value as Go prints it."""

@@ -56,6 +56,7 @@ class Program:
     abbreviates = True  # the beginning of a command's name is enough
     explains = True  # help begins with what the command is for
     repeats = ""  # how the text of an error is printed once more, behind the usage
+    suggested_hidden: Sequence[Command] = ()  # hidden commands that may be suggested for a mistyped word
 
     def __init__(self, root: Command) -> None:
         self.root = root
@@ -77,7 +78,7 @@ class Program:
                 return self._show(path)
             _check(command, context)
         except UsageError as error:
-            return self._misused(str(error), path)
+            return self.usage_error(str(error), path)
         try:
             self.start(command, context)
         except ExitError as stop:
@@ -95,25 +96,32 @@ class Program:
         sys.stderr.buffer.write(encode(f"Error: {text}\n"))
         sys.stderr.flush()
 
-    def _misused(self, text: str, path: Sequence[Command]) -> int:
+    def usage_text(self, path: Sequence[Command]) -> str:
         from quorate.cli.framework.usage import usage
 
+        return usage(path)
+
+    def help_text(self, path: Sequence[Command]) -> str:
+        from quorate.cli.framework.usage import about
+
+        return about(path) if self.explains else self.usage_text(path)
+
+    def usage_error(self, text: str, path: Sequence[Command]) -> int:
+        """Report an invalid command line, and return the exit status."""
         self.say_error(text)
-        sys.stderr.write(f"{usage(path)}\n{self.repeats.format(text)}")
+        sys.stderr.write(f"{self.usage_text(path)}\n{self.repeats.format(text)}")
         return 1
 
     def _unknown(self, word: str) -> int:
         from quorate.cli.framework.usage import unknown_command
 
-        text = unknown_command(self.root, word)
+        text = unknown_command(self.root, word, self.suggested_hidden)
         self.say_error(f"{text}\nRun '{self.root.name} --help' for usage.")
         sys.stderr.write(self.repeats.format(text))
         return 1
 
     def _show(self, path: Sequence[Command]) -> int:
-        from quorate.cli.framework.usage import about, usage
-
-        sys.stdout.write(about(path) if self.explains else usage(path))
+        sys.stdout.write(self.help_text(path))
         return 0
 
     def _help(self, here: Sequence[Command], words: list[str]) -> int:

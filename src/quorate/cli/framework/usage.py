@@ -13,16 +13,18 @@ _NAME_WIDTH = 11
 
 
 def flag_rows(flags: Sequence[Flag]) -> str:
-    """Return the lines of flags, aligned."""
-    rows = []
-    for flag in sorted([each for each in flags if not each.hidden], key=lambda each: each.name):
-        lead = f"  -{flag.short}, " if flag.short else "      "
-        rows.append((f"{lead}--{flag.name}{flag.kind.name}", flag.usage + _default(flag)))
-    width = max(len(first) for first, _ in rows)
-    return "".join([f"{first:{width}}   {second}\n" for first, second in rows])
+    """Return one line for each visible flag, sorted by name and aligned."""
+    shown = sorted([each for each in flags if not each.hidden], key=lambda each: each.name)
+    width = max(len(flag_label(flag)) for flag in shown)
+    return "".join([f"{flag_label(flag):{width}}   {flag.usage}{default_suffix(flag)}\n" for flag in shown])
 
 
-def _default(flag: Flag) -> str:
+def flag_label(flag: Flag) -> str:
+    lead = f"  -{flag.short}, " if flag.short else "      "
+    return f"{lead}--{flag.name}{flag.kind.name}"
+
+
+def default_suffix(flag: Flag) -> str:
     shown = flag.show(flag.default)
     return f" (default {quote(shown) if isinstance(flag.default, str) else shown})" if flag.default else ""
 
@@ -66,23 +68,31 @@ def about(path: Sequence[Command]) -> str:
     out = f"{(path[-1].long or path[-1].short).rstrip()}\n\n{usage(path)}"
     if path[0].sections:
         out += f'Use "{path[0].name} options" for a list of global command-line options (applies to all commands).\n'
-    return out
+    return out + path[-1].footer
 
 
-def unknown_command(root: Command, word: str) -> str:
-    """Return what is wrong with a word, and what may have been meant."""
+def unknown_command(root: Command, word: str, hidden: Sequence[Command] = ()) -> str:
+    """Return the error for an unknown command, with suggestions.
+
+    The `hidden` commands are suggested only if cobra would suggest nothing, and only for a close match. So a typo in an
+    upstream command, or an unrelated word, gets upstream's output.
+    """
     text = f"unknown command {quote(word)} for {quote(root.name)}"
-    similar = [f"\t{each.name}\n" for each in root.commands if not each.hidden and _alike(word, each.name)]
-    return f"{text}\n\nDid you mean this?\n{''.join(similar)}" if similar else text
+    names = [each.name for each in root.commands if not each.hidden and is_similar(word, each.name)]
+    names = names or [each.name for each in hidden if _edit_distance(word, each.name) <= min(2, len(each.name) // 3)]
+    similar = "".join([f"\t{name}\n" for name in names])
+    return f"{text}\n\nDid you mean this?\n{similar}" if similar else text
 
 
-def _alike(word: str, name: str) -> bool:
-    """Tell whether a wrong word may have meant a command: two edits away, or its beginning."""
-    if name.startswith(word.lower()):
-        return True
+def is_similar(word: str, name: str) -> bool:
+    """Return whether cobra would suggest a command: the word is a prefix of its name, or at most two edits away."""
+    return name.startswith(word.lower()) or _edit_distance(word, name) <= 2
+
+
+def _edit_distance(word: str, name: str) -> int:
     row = list(range(len(name) + 1))
     for i, first in enumerate(word.lower(), 1):
         previous, row[0] = row[0], i
         for j, second in enumerate(name, 1):
             previous, row[j] = row[j], min(row[j] + 1, row[j - 1] + 1, previous + (first != second))
-    return row[-1] <= 2
+    return row[-1]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import json
 import os
 import shlex
 import tempfile
@@ -14,6 +15,7 @@ from pathlib import Path
 from quorate.cli.etcdctl.access import access_of
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
+from quorate.console.serve import Site, listen, serve
 from quorate.errors import reason_of
 
 REPEATED = ("cacert", "cert", "key", "user", "insecure-transport", "insecure-skip-tls-verify")  # never the password
@@ -23,12 +25,9 @@ def run(context: Context) -> None:
     """Serve the console until a signal comes; each address on stdout lets one browser in."""
     host, colon, port = context.text("listen").rpartition(":")
     if not colon or not port.isdigit() or int(port) > 65535:
-        raise bad_args("--listen wants host:port; port 0 takes any that is free")
+        raise bad_args(f"invalid --listen {context.text('listen')!r}: expected host:port (port 0 picks a free port)")
     access = access_of(context)
-    try:
-        from quorate.console.serve import Site, listen, serve
-    except ImportError as error:
-        raise ExitError(ERROR, f"{error}: the console needs `pip install starlette uvicorn`") from None
+    as_json = context.text("write-out") == "json"
     host = host.strip("[]")
     try:
         listener = listen(host, int(port))
@@ -45,7 +44,7 @@ def run(context: Context) -> None:
         if address:
             if opens:
                 opens, page = False, show(address)
-            context.print(f"{address}\n")
+            context.print(f"{json.dumps({'address': address}) if as_json else address}\n")
 
     serve(access, Site(listener, host, context.on("write"), command_of(context)), announce)
 

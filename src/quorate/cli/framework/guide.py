@@ -1,0 +1,101 @@
+"""Help and usage errors for Quorate's own programs, which need not match cobra's output.
+
+Unlike `usage`, this module wraps text to fit an 80-column terminal, keeps commands and flags in their declared order,
+answers a usage error with one hint instead of the full help, and rejects an unknown subcommand of a group.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from quorate._typing import Sequence
+from quorate.base.gotext import encode, quote
+from quorate.cli.framework.command import Command, find, word_index
+from quorate.cli.framework.flags import Flag
+from quorate.cli.framework.program import ERROR, Program
+
+WIDTH = 79
+_GLUE = "\N{NO-BREAK SPACE}"  # textwrap does not break a line here
+
+
+class GuidedProgram(Program):
+    """A program whose help is written for newcomers."""
+
+    flags_note = ""  # printed below the global flags
+
+    def run(self, words: Sequence[str]) -> int:
+        path, rest = find(self.root, words, self.abbreviates)
+        if path[-1].name == "help" and not {"-h", "--help"} & set(rest):
+            path, rest = find(self.root, rest, self.abbreviates)
+        if path[-1].commands and (at := word_index(rest, path)) is not None:
+            similar = "".join([f"\t{name}\n" for name in self.suggestions(path, rest[at])])
+            text = f"unknown command {quote(rest[at])} for {quote(_full_name(path))}"
+            return self.usage_error(f"{text}\n\nDid you mean this?\n{similar}" if similar else text, path)
+        return super().run(words)
+
+    def suggestions(self, path: Sequence[Command], word: str) -> list[str]:
+        """Return the subcommands that a mistyped word may have meant."""
+        from quorate.cli.framework.usage import is_similar
+
+        return [each.name for each in path[-1].commands if not each.hidden and is_similar(word, each.name)]
+
+    def usage_error(self, text: str, path: Sequence[Command]) -> int:
+        sys.stderr.buffer.write(encode(f"Error: {text}\nRun '{_full_name(path)} --help' for usage.\n"))
+        sys.stderr.flush()
+        return ERROR
+
+    def help_text(self, path: Sequence[Command]) -> str:
+        return f"{_paragraphs(path[-1].long or path[-1].short)}\n{self.usage_text(path)}"
+
+    def usage_text(self, path: Sequence[Command]) -> str:
+        command, name = path[-1], _full_name(path)
+        arguments = " COMMAND" if command.commands else command.use.removeprefix(command.name).replace(" [options]", "")
+        parts = [f"Usage:\n  {name}{arguments}{'' if command.plain else ' [flags]'}\n"]
+        if command.commands:
+            parts += _command_sections(command)
+        if command.example:
+            parts.append("Examples:\n" + "".join([f"  {line}".rstrip() + "\n" for line in command.example.split("\n")]))
+        parts.append(_flag_section("Flags", [flag for each in path[1:] for flag in each.flags]))
+        if not command.plain:
+            parts += [_flag_section("Global flags", path[0].flags), _paragraphs(self.flags_note)]
+        if command.commands:
+            parts.append(_paragraphs(f'Run "{name} COMMAND --help" for more about a command.'))
+        return "\n".join([part for part in parts if part])
+
+
+def _full_name(path: Sequence[Command]) -> str:
+    return " ".join([each.name for each in path])
+
+
+def _command_sections(group: Command) -> list[str]:
+    shown = {each.name: each.short for each in group.commands if not each.hidden}
+    width = max(map(len, shown))
+    return [
+        f"{title}\n" + "".join([_wrap(shown[name], f"  {name:{width}}  ") for name in names])
+        for title, names in (group.sections or {"Commands:": list(shown)}).items()
+    ]
+
+
+def _flag_section(title: str, flags: Sequence[Flag]) -> str:
+    from quorate.cli.framework.usage import default_suffix, flag_label
+
+    rows = {
+        flag_label(flag): flag.usage + default_suffix(flag).replace("default ", f"default{_GLUE}")
+        for flag in flags
+        if not flag.hidden
+    }
+    width = max(map(len, rows), default=0)
+    lines = "".join([_wrap(text, f"{label:{width}}  ") for label, text in rows.items()])
+    return lines and f"{title}:\n{lines}"
+
+
+def _paragraphs(text: str) -> str:
+    return "".join([_wrap(line) for line in text.splitlines()])
+
+
+def _wrap(text: str, label: str = "") -> str:
+    """Return the label, and the text wrapped in a column to its right."""
+    from textwrap import fill
+
+    lines = fill(text, WIDTH, initial_indent=label, subsequent_indent=" " * len(label), break_on_hyphens=False)
+    return lines.replace(_GLUE, " ") + "\n"

@@ -1,0 +1,59 @@
+"""The entry point of `quorate`.
+
+A passthrough command (`server`, `ctl`, `utl`, `certs`, `benchmark`) calls the other program's `main` in this process,
+before any signal handler or stream is changed. So signals, stdin, exit codes and PID 1 behave as in that program.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from quorate._typing import NoReturn, Sequence
+from quorate.cli.etcdctl.commands import ROOT as ETCDCTL
+from quorate.cli.etcdctl.main import Etcdctl
+from quorate.cli.etcdutl.commands import ROOT as ETCDUTL
+from quorate.cli.framework.command import Command, find, word_index
+from quorate.cli.framework.guide import GuidedProgram
+from quorate.cli.framework.process import run_process
+from quorate.cli.quorate.commands import ROOT, Passthrough
+from quorate.cli.quorate.flags import FLAGS_NOTE
+
+
+class Quorate(GuidedProgram, Etcdctl):
+    """Runs Quorate's own commands with etcdctl's context and error hints."""
+
+    package = "quorate.cli.quorate"
+    abbreviates = False  # a new command would break scripts that abbreviate
+    flags_note = FLAGS_NOTE
+
+    def suggestions(self, path: Sequence[Command], word: str) -> list[str]:
+        """If the word is a command of etcdctl or etcdutl, suggest that command."""
+        elsewhere = [
+            f"{name} {word}"
+            for name, root in (("ctl", ETCDCTL), ("utl", ETCDUTL))
+            if len(path) == 1 and any(each.name == word for each in root.commands)
+        ]
+        return elsewhere or super().suggestions(path, word)
+
+
+def _expand_aliases(words: list[str]) -> list[str]:
+    """Rewrite `--version` to `version`, and `help ctl get` to `ctl get --help`."""
+    if words == ["--version"]:
+        return ["version"]
+    at = word_index(words, [ROOT])
+    if at is not None and words[at] == "help":
+        topic = words[at + 1 :]
+        if isinstance(find(ROOT, topic, abbreviated=False)[0][-1], Passthrough):
+            return [*topic, "--help"]
+    return words
+
+
+def main() -> NoReturn:
+    words = _expand_aliases(sys.argv[1:])
+    path, rest = find(ROOT, words, abbreviated=False)
+    command = path[-1]
+    if isinstance(command, Passthrough):
+        # The server also reports sys.argv in its log, to the journal and at /debug/vars.
+        sys.argv[:] = [command.argv0, *rest]
+        sys.exit(command.main())
+    run_process(lambda _: Quorate(ROOT).run(words))

@@ -1,0 +1,88 @@
+"""The completion scripts of `quorate`, run by real shells. zsh, fish and PowerShell are tested if installed."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+from quorate.ops.doctor.runbooks import RUNBOOKS
+
+from tests.e2e.cli.commands import output, run
+from tests.e2e.cli.test_framework import Expected
+
+pytestmark = pytest.mark.process
+
+CASES = {
+    "quorate do": ["doctor"],
+    "quorate help hi": ["history"],
+    "quorate completion f": ["fish"],
+    "quorate --user top --debug do": ["doctor"],
+    "quorate doctor --ex": ["--explain"],
+    "quorate doctor --end": ["--endpoints"],
+    "quorate doctor --explain ": sorted(RUNBOOKS),
+    "quorate du -w ": ["json", "simple"],
+    "quorate ctl lease gr": ["grant"],
+    "quorate ctl -w y": ["yaml"],
+    "quorate ctl get --prefix --pri": ["--print-value-only"],
+    "quorate ctl endpoint status --clu": ["--cluster"],
+    "quorate utl snapshot re": ["restore"],
+    "quorate utl snapshot restore --bu": ["--bump-revision"],
+    "quorate utl --endp": [],
+    "quorate server --data-": ["--data-dir"],
+    "quorate server gateway start --listen-a": ["--listen-addr"],
+    "quorate certs --layout k": ["kubeadm"],
+    "quorate benchmark put --passw": ["--password"],
+}
+# For each shell: its executable, how it loads the script, and how it prints the candidates for LINE on one line.
+DRIVERS = {
+    "bash": (
+        "bash",
+        ". ./script.ps1",
+        "COMP_LINE='LINE'; COMP_POINT=${#COMP_LINE}; _quorate; echo \"${COMPREPLY[*]}\"",
+    ),
+    "fish": ("fish", "function quorate; end; source script.ps1", "echo (complete -C 'LINE' | cut -f 1)"),
+    "powershell": ("pwsh", ". ./script.ps1", "(TabExpansion2 'LINE').CompletionMatches.CompletionText -join ' '"),
+}
+
+
+def prepare(shell: str, executable: str, folder: Path) -> str:
+    """Write the script into the folder, and return the shell's path."""
+    path = shutil.which(executable)
+    if path is None:
+        pytest.skip(f"{executable} is not installed")
+    (folder / "script.ps1").write_text(output("completion", shell))  # only PowerShell minds the suffix
+    return path
+
+
+@pytest.mark.parametrize("shell", DRIVERS)
+def test_candidates(shell: str, tmp_path: Path) -> None:
+    executable, load, complete = DRIVERS[shell]
+    program = "\n".join([load, *[complete.replace("LINE'", f"{line}'") for line in CASES]])
+    env = {"HOME": str(tmp_path), "POWERSHELL_TELEMETRY_OPTOUT": "1", "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT": "1"}
+    _, stdout, stderr = run(prepare(shell, executable, tmp_path), "-c", program, cwd=tmp_path, env=env)
+    assert stderr == ""
+    assert dict(zip(CASES, [sorted(line.split()) for line in stdout.splitlines()], strict=True)) == CASES
+
+
+@pytest.mark.parametrize(("shell", "flag"), [("bash", "--norc"), ("zsh", "-f")])
+def test_the_tab_key(shell: str, flag: str, tmp_path: Path) -> None:
+    env = {"HOME": str(tmp_path), "TERM": "xterm", "PS1": "ready> "}
+    terminal = Expected([prepare(shell, shell, tmp_path), flag, "-i"], tmp_path, env)
+    (tmp_path / "authority.pem").touch()
+    try:
+        terminal.expect("ready> ")
+        os.write(terminal.terminal, b'. ./script.ps1; quorate() { echo "ran: $*."; }; echo loaded-$?\n')
+        terminal.expect("loaded-0")
+        for typed, completed in {
+            "doc\t--expl\t": "doctor --explain",
+            "--endpoints=a:1 ctl mem\tli\t": "--endpoints=a:1 ctl member list",
+            "du --write-out=j\t": "du --write-out=json",
+            "top --cacert auth\t": "top --cacert authority.pem",
+            "top --cacert=auth\t": "top --cacert=authority.pem",
+        }.items():
+            os.write(terminal.terminal, f"quorate {typed}\n".encode())
+            terminal.expect(f"ran: {completed}.", 20)
+    finally:
+        terminal.close()

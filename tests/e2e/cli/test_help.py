@@ -1,0 +1,119 @@
+"""The help and the usage errors of `quorate`, and how etcdctl points to it."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+
+import pytest
+
+from quorate.cli.benchmark import subcommand
+from quorate.cli.etcdctl.commands import QUORATE_COMMANDS
+from quorate.cli.etcdctl.commands import ROOT as ETCDCTL
+from quorate.cli.etcdctl.main import Etcdctl
+from quorate.cli.framework.command import Command, find
+from quorate.cli.framework.program import Context
+from quorate.cli.quorate.commands import ROOT, Passthrough
+from quorate.cli.quorate.main import Quorate
+from quorate.version import ETCD_VERSION, VERSION
+from tests.e2e.cli.commands import QUORATE, output, run
+
+Capture = pytest.CaptureFixture[str]
+OWN = [command for command in ROOT.commands if not isinstance(command, Passthrough)]
+
+
+def widest(text: str) -> int:
+    return max(map(len, text.splitlines()))
+
+
+def test_the_overview_lists_every_command_once() -> None:
+    text = output()
+    assert text == output("--help") == output("help")
+    assert sorted(re.findall(r"^  ([a-z]+)  +[A-Z]", text, re.MULTILINE)) == sorted(each.name for each in ROOT.commands)
+    assert all(part in text for part in ("Examples:", "--endpoints", "--cacert", "ETCDCTL_"))
+    assert widest(text) < 80
+
+
+@pytest.mark.parametrize("command", OWN, ids=lambda command: command.name)
+def test_help_has_examples_and_fits_80_columns(command: Command, capsys: Capture) -> None:
+    assert Quorate(ROOT).run([command.name, "--help"]) == 0
+    text = capsys.readouterr().out
+    assert f"Usage:\n  quorate {command.name}" in text
+    assert "Examples:" in text
+    assert ("--endpoints" in text) == (command in QUORATE_COMMANDS)
+    assert widest(text) < 80
+    assert Quorate(ROOT).run(["help", command.name]) == 0
+    assert capsys.readouterr().out == text
+
+
+def test_benchmark_help_fits_80_columns(capsys: Capture) -> None:
+    for words in [[], *[[each.name] for each in subcommand.ROOT.commands]]:
+        assert subcommand.BenchmarkSubcommand(subcommand.ROOT).run([*words, "--help"]) == 0
+        text = capsys.readouterr().out
+        assert " ".join(["Usage:\n  quorate benchmark", *words]) in text
+        assert widest(text) < 80
+
+
+@pytest.mark.parametrize("command", QUORATE_COMMANDS, ids=lambda command: command.name)
+def test_the_examples_parse(command: Command) -> None:
+    for line in re.findall(r"^quorate ([^>\n]*)", command.example, re.MULTILINE):
+        path, rest = find(ROOT, shlex.split(line))
+        assert path[-1] is command
+        Context(path).parse(rest)
+
+
+@pytest.mark.parametrize("name", ["certs", "benchmark"])
+def test_help_and_errors_name_the_command_as_typed(name: str) -> None:
+    text = output("help", name)
+    assert f"quorate {name} " in text
+    assert widest(text) < 80
+    status, _, error = run(*QUORATE, name, "--nope")
+    assert status != 0
+    assert f"quorate {name}" in error
+    assert f"quorate-{name}" not in text + error
+
+
+@pytest.mark.parametrize(
+    ("words", "suggestion"),
+    [
+        ("docter", "doctor"),
+        ("hist", "history"),
+        ("help docter", "doctor"),
+        ("get k", "ctl get"),
+        ("verify", "utl verify"),
+    ],
+)
+def test_quorate_suggests_a_command(words: str, suggestion: str, capsys: Capture) -> None:
+    assert Quorate(ROOT).run(words.split()) == 1
+    assert capsys.readouterr().err.endswith(f"Did you mean this?\n\t{suggestion}\n\nRun 'quorate --help' for usage.\n")
+
+
+@pytest.mark.parametrize(
+    ("word", "suggestions"),
+    [("docter", ["doctor"]), ("histroy", ["history"]), ("dul", ["put", "del"]), ("foo", []), ("qq", [])],
+)
+def test_etcdctl_suggests_quorates_commands_last(word: str, suggestions: list[str], capsys: Capture) -> None:
+    assert Etcdctl(ETCDCTL).run([word]) == 1
+    assert sorted(re.findall(r"\t(\S+)", capsys.readouterr().err)) == sorted(suggestions)
+
+
+def test_a_wrong_flag_gets_a_short_error(capsys: Capture) -> None:
+    assert Quorate(ROOT).run(["doctor", "--nope"]) == 1
+    assert capsys.readouterr().err == "Error: unknown flag: --nope\nRun 'quorate doctor --help' for usage.\n"
+
+
+def test_a_group_needs_only_a_declaration(capsys: Capture) -> None:
+    group = Command("backup", "Manage backups", commands=[Command("list", "List backups", "builtin:version")])
+    program = Quorate(ROOT.replace(commands=[*ROOT.commands, group]))
+    assert program.run(["backup", "-w", "json", "list"]) == 0
+    assert json.loads(capsys.readouterr().out)["quorate"] == VERSION
+    assert program.run(["backup"]) == 0
+    assert "quorate backup COMMAND [flags]\n\nCommands:\n  list  List backups\n" in capsys.readouterr().out
+    assert program.run(["backup", "lsit"]) == 1
+    assert 'unknown command "lsit" for "quorate backup"\n\nDid you mean this?\n\tlist\n' in capsys.readouterr().err
+
+
+def test_version() -> None:
+    assert output("--version").startswith(f"Quorate version: {VERSION}\nCompatible with etcd: {ETCD_VERSION}\n")
+    assert json.loads(output("version", "-w", "json")).items() >= {"quorate": VERSION, "etcd": ETCD_VERSION}.items()

@@ -1,0 +1,174 @@
+"""The subcommands of `quorate` as processes, against a member that `quorate server` runs."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import signal
+import subprocess
+import sys
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import psutil
+import pytest
+
+from quorate.client import BlockingClient, TlsOptions
+from tests.e2e.cli.commands import QUORATE, output, run
+from tests.support.oracle import OUR_ETCDCTL, OUR_ETCDUTL, PATIENCE, environment, free_port
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+STANDALONE = {"server": (sys.executable, "-m", "quorate.cli.etcd"), "ctl": OUR_ETCDCTL, "utl": OUR_ETCDUTL}
+
+
+@contextmanager
+def started(*command: str) -> Iterator[subprocess.Popen[str]]:
+    with subprocess.Popen(command, env=environment(), stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def first_line(process: subprocess.Popen[str]) -> str:
+    assert process.stdout is not None
+    return process.stdout.readline()
+
+
+@contextmanager
+def server(folder: Path, url: str, *flags: str, launcher: tuple[str, ...] = ()) -> Iterator[subprocess.Popen[str]]:
+    peer, log = f"http://127.0.0.1:{free_port()}", folder / "log"
+    log.touch()
+    urls = [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", f"--listen-peer-urls={peer}"]
+    urls += [f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}"]
+    files = [f"--data-dir={folder / 'data'}", f"--log-outputs={log}"]
+    with started(*launcher, *QUORATE, "server", *urls, *files, *flags) as process:
+        until(lambda: "ready to serve client requests" in log.read_text(), 60, log.read_text)
+        yield process
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    url = f"http://127.0.0.1:{free_port()}"
+    with server(tmp_path_factory.mktemp("member"), url), BlockingClient(url, timeout_s=30) as client:
+        client.put("/app/key", "value")
+        yield url
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["server --help", "server --nope", "server gateway --help", "ctl --help", "ctl get", "ctl ver", "utl", "utl nope"],
+)
+def test_passthrough_matches_the_standalone_command(line: str) -> None:
+    name, *words = line.split()
+    assert run(*QUORATE, name, *words) == run(*STANDALONE[name], *words)
+
+
+def test_ctl_gets_stdin_and_the_flags_on_both_sides(url: str) -> None:
+    assert output(f"--endpoints={url}", "ctl", "put", *PATIENCE, "piped", stdin="from stdin") == "OK\n"
+    assert output("ctl", *PATIENCE, "--endpoints", url, "get", "--", "piped") == "piped\nfrom stdin\n"
+
+
+def test_a_signal_ends_ctl(url: str) -> None:
+    with started(*QUORATE, "ctl", f"--endpoints={url}", *PATIENCE, "watch", "/app/key", "--rev=1") as watch:
+        assert first_line(watch) == "PUT\n"
+        watch.send_signal(signal.SIGINT)
+        assert watch.wait(30) == -signal.SIGINT
+
+
+def test_the_server_sees_etcds_command_line_and_stops_on_sigterm(tmp_path: Path) -> None:
+    url = f"http://127.0.0.1:{free_port()}"
+    with server(tmp_path, url) as process:
+        with urllib.request.urlopen(f"{url}/debug/vars", timeout=30) as response:
+            assert json.load(response)["cmdline"][:2] == ["etcd", f"--listen-client-urls={url}"]
+        process.terminate()
+        assert process.wait(30) == -signal.SIGTERM
+
+
+def test_the_server_exits_with_0_as_pid_1(tmp_path: Path) -> None:
+    launcher = ("unshare", "--user", "--pid", "--fork", "--kill-child")
+    if not shutil.which("unshare") or run(*launcher, "true")[0]:
+        pytest.skip("no PID namespaces here")
+    with server(tmp_path, f"http://127.0.0.1:{free_port()}", launcher=launcher) as process:
+        (child,) = psutil.Process(process.pid).children()
+        child.terminate()
+        assert process.wait(30) == 0
+
+
+def test_connection_flags_and_variables(url: str) -> None:
+    expected = run(*OUR_ETCDCTL, f"--endpoints={url}", *PATIENCE, "history", "/app/key", "-w", "json")[1]
+    found = [
+        output("--endpoints", url, *PATIENCE, "-w", "json", "history", "/app/key"),
+        output("history", "/app/key", "--endpoints", url, *PATIENCE, "-w", "json"),
+        output("history", "/app/key", *PATIENCE, env={"ETCDCTL_ENDPOINTS": url, "ETCDCTL_WRITE_OUT": "json"}),
+    ]
+    assert [json.loads(each)["key"] for each in found] == 3 * [json.loads(expected)["key"]]
+
+
+def test_doctor_du_and_top(url: str) -> None:
+    flags = [f"--endpoints={url}", *PATIENCE, "-w", "json"]
+    assert json.loads(run(*QUORATE, "doctor", *flags)[1])["members"] == 1
+    assert json.loads(output("du", "/app/", *flags))["keys"] == 1
+    with started(*QUORATE, "top", "--interval=100ms", *flags) as top:
+        assert "members" in json.loads(first_line(top))
+
+
+def test_the_console_prints_its_address_as_json(url: str) -> None:
+    port = free_port()
+    flags = [f"--endpoints={url}", f"--listen=127.0.0.1:{port}", "--no-browser", "-w", "json"]
+    with started(*QUORATE, "console", *flags) as console:
+        assert json.loads(first_line(console))["address"].startswith(f"http://127.0.0.1:{port}/?token=")
+
+
+def test_certs_prints_json(tmp_path: Path) -> None:
+    first = json.loads(output("-w", "json", "certs", "m1=192.0.2.1", cwd=tmp_path))
+    assert [(ca["path"], ca["status"]) for ca in first["cas"]] == [
+        ("pki/ca/ca.pem", "new"),
+        ("pki/ca/peer-ca.pem", "new"),
+    ]
+    second = json.loads(output("certs", "m1=", "--write-out=json", cwd=tmp_path))
+    (member,) = second["members"]
+    assert (member["name"], member["path"], member["status"]) == ("m1", "pki/m1", "renewed")
+    assert second["warnings"] == ["m1 is no longer valid for 192.0.2.1"]
+
+
+def test_benchmark_prints_one_json_object(url: str) -> None:
+    env = {"ETCDCTL_ENDPOINTS": url}
+    result = json.loads(output("-w", "json", "benchmark", "put", "--total=20", "--check-hashkv", "--sample", env=env))
+    (report,) = result["reports"]
+    assert (result["benchmark"], report["succeeded"], report["errors"]) == ("put", 20, {})
+    assert 0 < report["latency_seconds"]["min"] <= report["latency_seconds"]["p50"] <= report["latency_seconds"]["max"]
+    assert sum(sample["succeeded"] for sample in report["samples"]) == 20
+    assert result["hashkv"]["db_size"] > 0
+    mixed = json.loads(output("benchmark", "txn-mixed", "k", "--total=20", "-w", "json", env=env))
+    assert [each["operation"] for each in mixed["reports"]] == ["txn-mixed-read", "txn-mixed-write"]
+    assert run(*QUORATE, "benchmark", "put", "-w", "table", env=env)[0] == 4
+
+
+def test_benchmark_applies_a_given_command_timeout(url: str) -> None:
+    text = output("benchmark", "put", "--total=2", f"--endpoints={url}", "--command-timeout=1ns")
+    assert "[2]\tcontext deadline exceeded" in text
+
+
+def test_benchmark_with_tls_and_a_password(tmp_path: Path) -> None:
+    output("certs", "m1", cwd=tmp_path)
+    url, pki = f"https://127.0.0.1:{free_port()}", tmp_path / "pki/m1"
+    flags = [f"--cert-file={pki}/server.pem", f"--key-file={pki}/server-key.pem", "--bcrypt-cost=4"]
+    with server(tmp_path, url, *flags):
+        with BlockingClient(url, tls=TlsOptions(f"{pki}/ca.pem"), timeout_s=30) as client:
+            client.user_add("root", "secret")
+            client.user_grant_role("root", "root")
+            client.auth_enable()
+        env = {"ETCDCTL_CACERT": f"{pki}/ca.pem", "ETCDCTL_PASSWORD": "secret"}
+        text = output("--endpoints", url, "benchmark", "--user=root", "put", "--total=5", "-w", "json", env=env)
+        assert json.loads(text)["reports"][0]["succeeded"] == 5
+
+
+def test_the_standalone_benchmark_ignores_the_environment(url: str) -> None:
+    command = [sys.executable, "-m", "quorate.cli.benchmark.main", "put", "--total=1", f"--endpoints={url}"]
+    status, stdout, stderr = run(*command, env={"ETCDCTL_WRITE_OUT": "json", "ETCDCTL_ENDPOINTS": "other:1"})
+    assert (status, stdout[:10], stderr) == (0, "\nSummary:\n", "")
