@@ -1,1 +1,5 @@
-"""etcd in Python: the same API, data directory, peer protocol and commands. Start with docs/architecture.md."""
+"""Quorate: a drop-in replacement for etcd 3.7, with the same API, data directory, peer protocol and commands.
+
+Use `quorate.client` to access a cluster, and `quorate.testing` to run one in tests. In the source repository,
+docs/architecture.md describes the other packages.
+"""

@@ -1,4 +1,7 @@
-"""Names for the modules that `etcdctl get` loads: `typing` and `collections` take longer to load than all it does."""
+"""Fast substitutes for names from `typing`, `collections` and `importlib`, for the modules that `etcdctl get` loads.
+
+Importing the standard modules would take longer than the command's own work. Type checkers see the standard names.
+"""
 
 __all__ = [
     "TYPE_CHECKING", "Any", "Callable", "Final", "Iterable", "Iterator", "Mapping", "NoReturn", "Sequence",
@@ -13,7 +16,7 @@ if TYPE_CHECKING:
     from types import SimpleNamespace
     from typing import Any, Final, NoReturn, TextIO, TypeVar
 else:
-    # Where the well-known modules have them from.
+    # Use the builtin modules that the standard ones take these names from.
     import sys
     from _collections import deque
     from _collections_abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -22,7 +25,7 @@ else:
     Any = Final = NoReturn = TextIO = None
 
     def TypeVar(_name):  # noqa: N802
-        """Return what no annotation is asked for at run time."""
+        """Return None. Type variables appear only in annotations, which are not evaluated."""
 
     def import_module(name):
         """Return a module by its full name."""

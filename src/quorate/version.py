@@ -1,4 +1,4 @@
-"""Our own version, and that of the etcd that we are compatible with, in which we say that we are."""
+"""Quorate's version, and the etcd version that it is compatible with and reports to clients and peers."""
 
 from __future__ import annotations
 

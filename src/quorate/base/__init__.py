@@ -1,1 +1,6 @@
-"""Small modules that every package may use: units, URLs, addresses, DNS, Go's text formats and protobuf encoding."""
+"""Small modules that every package may use.
+
+- Formats: `units` (durations and sizes), `gotext` (Go's text formats), `protowire` (protobuf encoding).
+- Network: `addresses`, `urls`, `dns`, `http_proxy`, `tls_errors`.
+- Settings and metrics: `flag` (declares a setting), `start_error`, `histogram`.
+"""

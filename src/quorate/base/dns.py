@@ -1,10 +1,11 @@
-"""Names in the DNS: the services of a domain (SRV records) and the addresses of hosts.
+"""DNS lookups: the SRV records of a domain, and the addresses of hosts.
 
-    _etcd-server-ssl._tcp.DOMAIN, _etcd-server._tcp.DOMAIN      the members of a new cluster, by https and http
-    _etcd-client-ssl._tcp.DOMAIN, _etcd-client._tcp.DOMAIN      where clients connect
+    _etcd-server-ssl._tcp.DOMAIN, _etcd-server._tcp.DOMAIN      the members of a new cluster, for https and http
+    _etcd-client-ssl._tcp.DOMAIN, _etcd-client._tcp.DOMAIN      client endpoints
 
-With a service name NAME the first label is `_etcd-server-ssl-NAME`, and so on. The machine's own resolver is asked,
-unless $QUORATE_NAMESERVER names another one ("127.0.0.1:5353"). Every call blocks; the error texts are Go's.
+With a service name NAME, the first label is `_etcd-server-ssl-NAME`, and so on. Lookups use the system's resolver,
+unless $QUORATE_NAMESERVER names a server ("127.0.0.1:5353"). Every call blocks. The error texts are Go's.
+
 Source: etcd's client/pkg/srv/srv.go, Go's net package (LookupSRV, ResolveTCPAddr).
 """
 
@@ -31,18 +32,18 @@ CLIENTS: Final = "etcd-client"
 
 
 class LookupFailedError(Exception):
-    """A name, or a record of it, was not found, or nobody answered."""
+    """A name or record was not found, or the name server did not respond."""
 
 
 def lookup_failed(host: str, error: OSError) -> LookupFailedError:
-    """Return why the machine's own resolver has no address of a host."""
+    """Convert an error of the system's resolver to Go's text."""
     nobody = error.errno in (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
     return LookupFailedError(f"lookup {host}: {'no such host' if nobody else error.strerror}")
 
 
 @dataclass(frozen=True)
 class Service:
-    """One SRV record. `target` ends with a dot, as Go gives it."""
+    """One SRV record. As in Go, `target` ends with a dot."""
 
     target: str
     port: int
@@ -61,32 +62,32 @@ def join_host_port(host: str, port: int | str) -> str:
 
 
 def dial_error(address: str, error: OSError) -> str:
-    """Return why there is no connection to an address, as Go says it."""
+    """Return Go's text for a failed connection attempt."""
     reason = (os.strerror(error.errno) if error.errno else str(error)).lower()
     return f"dial tcp {address}: connect: {reason}"
 
 
 def service_of(service: str, name: str, scheme: str) -> str:
-    """Return a service's name in the DNS: with "-ssl" for https, with a suffix when the cluster has a service name."""
+    """Return a service's DNS label: `service`, then "-ssl" for https, then the cluster's service name if it has one."""
     if scheme == "https":
         service += "-ssl"
     return f"{service}-{name}" if name else service
 
 
 class Names:
-    """Looks names up. `nameserver` is "host:port" of the one to ask, the system's when empty."""
+    """A DNS resolver. `nameserver` is the "host:port" of the server to query, or "" for the system's."""
 
     def __init__(self, nameserver: str | None = None) -> None:
         self.nameserver = os.environ.get(NAMESERVER_VARIABLE, "") if nameserver is None else nameserver
 
     def services(self, service: str, domain: str) -> list[Service]:
-        """Return the SRV records of _SERVICE._tcp.DOMAIN in the order to use them in. Raises LookupFailedError."""
+        """Return the SRV records of _SERVICE._tcp.DOMAIN in order of preference. Raises LookupFailedError."""
         answer = self._query(f"_{service}._tcp.{domain}", "SRV")
         records: list[Any] = answer.rrset.processing_order() if answer.rrset is not None else []
         return [Service(str(each.target), each.port, each.priority, each.weight) for each in records]
 
     def address(self, host: str) -> str:
-        """Return an address of a host, IPv4 where it has one. Raises LookupFailedError."""
+        """Return one address of a host, preferring IPv4. Raises LookupFailedError."""
         if (literal := parse_address(host)) is not None:
             return str(literal)
         if self.nameserver and host.rstrip(".") != "localhost":
@@ -132,7 +133,7 @@ class Names:
         raise LookupFailedError(f"lookup {name}{where}: {reason}")
 
     def _resolver(self) -> tuple[Resolver, str]:
-        """Return the resolver and, for messages, where it asks."""
+        """Return the resolver, and its server's address as a suffix for error messages."""
         import dns.resolver
 
         resolver = dns.resolver.Resolver(configure=False)
@@ -162,9 +163,10 @@ def _names_in_hosts_file(address: Address) -> list[str]:
 def initial_members(
     names: Names, scheme: str, service: str, own_name: str, domain: str, own_urls: Sequence[str]
 ) -> list[str]:
-    """Return "name=url" of every member that a domain's service has. Raises LookupFailedError when there is none.
+    """Return "name=url" for each member in a domain's SRV records. Raises LookupFailedError if there is none.
 
-    Whoever has the address of one of our own URLs is us; the others are called "0", "1" and so on.
+    A record that resolves to the same address as one of `own_urls` is this member. The others are named "0", "1" and so
+    on.
     """
     failed = f"error querying DNS SRV records for _{service} "
     members: list[str] = []

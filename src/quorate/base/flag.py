@@ -1,12 +1,14 @@
-"""A setting of the command `etcd`, declared once: as the typed field that it fills, with its flag.
+"""Declares a setting of the `etcd` command once, as a typed dataclass field with its flag.
 
     @dataclass
     class ServerConfig:
         max_learners: int = flag("max-learners", "int", 1, "Set the max number of learner members allowed ...")
 
-The flag --max-learners, the variable ETCD_MAX_LEARNERS, the key in the YAML file, the lines of --help and the row in
-docs/configuration.md (tools/gen_config_doc.py writes it) follow from that; whoever has the object reads the attribute.
-`quorate.cli.etcd.flags` finds the fields of `ServerConfig` and `MemberSettings`, and has the flags that fill none.
+This defines the flag --max-learners, the variable ETCD_MAX_LEARNERS, the key in the YAML file, the entry in --help, and
+the row in docs/configuration.md (written by tools/gen_config_doc.py). Code reads the setting as an attribute.
+
+`quorate.cli.etcd.flags` collects these fields from `ServerConfig` and `MemberSettings`. It also declares the flags that
+do not map to a single field.
 """
 
 from __future__ import annotations
@@ -28,31 +30,35 @@ class Flag:
 
     name: str
     kind: str
-    """How its text is read: a key of quorate.cli.etcd.flags.PARSERS."""
+    """The value's type: a key of quorate.cli.etcd.flags.PARSERS."""
 
     value: object
     """The default."""
 
     help: str
     state: str = USED
-    """What it does here. USED: it has etcd's effect. NONE: accepted with a warning, changes nothing, and the note says
-    why. REFUSED: the member does not start, for without the effect it would be unsafe or not what was asked for."""
+    """How Quorate treats the flag.
+
+    - USED: it works as in etcd, apart from any difference in `note`.
+    - NONE: it is accepted with a warning and has no effect. `note` gives the reason.
+    - REFUSED: the member does not start, because ignoring the flag would be unsafe or misleading.
+    """
 
     note: str = ""
     old: str = ""
-    """Its spelling in 3.5, where 3.6 renamed it."""
+    """The flag's name in etcd 3.5, if 3.6 renamed it."""
 
     gate: str = ""
-    """The feature gate that has taken its place."""
+    """The feature gate that replaces the flag."""
 
     yaml: bool = True
-    """The file has it, too: under its own name, or in a section (quorate.cli.etcd.configfile.NESTED)."""
+    """Whether the config file has this setting, at the top level or in a section (cli.etcd.configfile.NESTED)."""
 
     section: str = ""
 
     @property
     def boolean(self) -> bool:
-        """Tell whether the flag takes no separate word."""
+        """Whether the flag is boolean, and so does not take the next argument as its value."""
         return self.kind == "bool"
 
     @property
@@ -61,7 +67,7 @@ class Flag:
         return self.text(self.value)
 
     def text(self, value: object) -> str:
-        """Return a value as one writes it behind the flag; a text is one already."""
+        """Format a value as it is written on the command line."""
         if isinstance(value, dict):
             return ",".join([f"{name}={str(on).lower()}" for name, on in value.items()])
         if isinstance(value, list):

@@ -1,13 +1,13 @@
-"""Texts as Go's standard library prints and reads them: quoted strings (strconv), durations (time), JSON.
+"""Formats and parses text as Go's standard library does: quoted strings (strconv), durations (time) and JSON.
 
-A Go string is bytes, and need not be UTF-8. Where such a text is a `str` here, each byte that is none stands as a
-surrogate, as Python has them in a command's arguments.
+A Go string is a sequence of bytes that need not be UTF-8. In a `str`, each invalid byte is represented by a surrogate
+escape, as in Python's command-line arguments.
 
     quote(b'a"\\xff')                 "a\\"\\xff"       what %q prints
     format_duration(5_400 * SECOND)  1h30m0s
     to_json({"a": "<"})              {"a":"\\u003c"}
 
-What looks alike and is another rule: the text form of protobuf messages (server.prototext), whose strings are octal.
+The protobuf text format (server.logs.prototext) looks similar, but uses octal escapes.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ _NS_UNITS: Final = {
 
 
 class FlagValueError(ValueError):
-    """A value that does not parse; the text is Go's."""
+    """A value cannot be parsed. The text is Go's."""
 
 
 def encode(text: str) -> bytes:
-    """Return the bytes of a text."""
+    """Encode a string as UTF-8, restoring the bytes of surrogate escapes."""
     return text.encode("utf-8", "surrogateescape")
 
 
@@ -48,7 +48,7 @@ def quote(text: bytes | str) -> str:
 
 
 def quote_all(texts: Iterable[str]) -> str:
-    """Return what %q prints of a list."""
+    """Return what %q prints for a list."""
     return "[" + " ".join([quote(text) for text in texts]) + "]"
 
 
@@ -66,7 +66,7 @@ def _quoted(char: str) -> str:
 
 
 def scan_quoted(text: str) -> tuple[bytes, str] | None:
-    """Return the bytes of the quoted Go string that begins the text, and what follows it, or None."""
+    """Parse the quoted Go string at the start of `text`. Return its bytes and the remaining text, or None."""
     if text[:1] == "`":
         end = text.find("`", 1)
         return (encode(text[1:end]), text[end + 1 :]) if end > 0 else None
@@ -105,14 +105,14 @@ def scan_quoted(text: str) -> tuple[bytes, str] | None:
 
 
 def to_json(value: object) -> str:
-    """Return what encoding/json makes of a value (dicts keep their order)."""
+    """Encode a value as Go's encoding/json does. Dicts keep their order."""
     import json
 
     return json.dumps(value, ensure_ascii=False, separators=(",", ":")).translate(_JSON_ESCAPES)
 
 
 def format_duration(value: int) -> str:
-    """Return nanoseconds as a time.Duration is printed: "1h0m0s", "1.5s", "100ms", "0s"."""
+    """Format nanoseconds like a time.Duration: "1h0m0s", "1.5s", "100ms", "0s"."""
     if value == 0:
         return "0s"
     sign, value = ("-", -value) if value < 0 else ("", value)

@@ -1,7 +1,4 @@
-"""Measurements: plain integers that the rooms count up, and histograms.
-
-`http.metrics` reads them at scrape time.
-"""
+"""Histograms for metrics, and etcd's bucket bounds. The `http` package reads them at scrape time."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ def exponential(start: float, factor: float, count: int) -> tuple[float, ...]:
     return tuple(bounds)
 
 
-# The bucket sets that etcd uses, by the letters of its metrics.
+# The bucket bounds of etcd's metrics.
 DISK_SECONDS: Final = exponential(0.001, 2, 14)
 DEFRAG_SECONDS: Final = exponential(0.1, 2, 13)
 SNAPSHOT_SECONDS: Final = exponential(0.01, 2, 17)
@@ -28,7 +25,7 @@ RPC_SECONDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 1
 
 
 class Histogram:
-    """Counts of observations by upper bound. `counts` has one more place than `bounds`, for the rest."""
+    """Counts observations by upper bound. `counts` has one more element than `bounds`, for the +Inf bucket."""
 
     def __init__(self, bounds: tuple[float, ...]) -> None:
         self.bounds = bounds
@@ -37,7 +34,7 @@ class Histogram:
         self.sum = 0.0
 
     def observe(self, value: float, times: int = 1) -> None:
-        """Count a value (seconds, unless the metric says otherwise), or as many that are equal."""
-        place = 0 if value <= self._least else bisect_left(self.bounds, value)  # most are that small
+        """Record a value `times` times. Values are in seconds unless the metric has another unit."""
+        place = 0 if value <= self._least else bisect_left(self.bounds, value)  # most values are in the first bucket
         self.counts[place] += times
         self.sum += value * times

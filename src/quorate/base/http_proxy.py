@@ -109,7 +109,7 @@ class Proxy:
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
-        """Name the proxy in errors, so that nobody looks for the fault at the endpoint."""
+        """Name the proxy in errors, so that they are not mistaken for errors of the endpoint."""
         where = join_host_port(self.host, self.port)
         try:
             yield

@@ -1,12 +1,12 @@
-"""Protobuf's wire format by hand, for splicing: varints, whole fields, and a scanner of a message's fields.
+"""Encodes and scans protobuf's wire format directly, so that stored bytes can be spliced without decoding.
 
     | tag varint: field number << 3 | wire type | varint (0) / 8 bytes (1) / length varint, bytes (2) / 4 bytes (5) |
 
-Field 1 = b"k" and field 2 = 300 are 0a 01 6b 10 ac 02. Negative int64 values are written as their 64-bit two's
-complement, ten bytes long, as protobuf does. etcd has no groups (wire types 3 and 4); the scanner goes over those that
-clients send, whatever the number at their end, as etcd's generated code does.
+Field 1 = b"k" and field 2 = 300 are 0a 01 6b 10 ac 02. As in protobuf, a negative int64 is written as its 64-bit two's
+complement, which takes ten bytes. etcd's messages have no groups (wire types 3 and 4). Like etcd's generated code, the
+scanner skips any group that a client sends, and does not check the field number of its end tag.
 
-What reads raises ValueError for malformed bytes, and nothing else.
+For malformed input, the decoding functions raise only ValueError.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ GROUP: Final = 3
 _GROUP_END: Final = 4
 
 MAX_DEPTH: Final = 32
-"""How deep messages may nest that are read with `FieldScanner.message`."""
+"""The nesting limit for messages that are read with `FieldScanner.message`."""
 
 _MASK64: Final = 0xFFFFFFFFFFFFFFFF
 
 CONTINUED: Final = [bytes((bits | 0x80,)) for bits in range(0x80)]
-"""Seven bits of a varint that others follow."""
+"""The byte for each 7-bit group of a varint, with the continuation bit set."""
 
 _LAST: Final = [bytes((n,)) if n < 0x80 else bytes((n & 0x7F | 0x80, n >> 7)) for n in range(0x800)]
 
 _HEADS: Final[dict[int, list[bytes]]] = {}
-"""By field number, the tag with each length below 0x800: joining takes time for each part, however short."""
+"""The tag plus each length below 0x800, by field number. This saves time, because `join` has a cost per part."""
 
 
 def varint(value: int) -> bytes:
@@ -87,13 +87,13 @@ def message_fields(number: int, values: list[bytes]) -> bytes:
 
 
 def field_length(value: bytes) -> int:
-    """Return how many bytes a length-delimited field takes whose number is below 16."""
+    """Return the encoded size of a length-delimited field whose field number is below 16."""
     size = len(value)
     return 1 + varint_size(size) + size
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """Return the unsigned varint at an offset and the offset behind it; what is beyond 64 bits is lost, as in Go."""
+    """Return the unsigned varint at an offset, and the offset after it. As in Go, bits beyond 64 are dropped."""
     size = len(data)
     if at < size:
         byte = data[at]
@@ -119,20 +119,20 @@ def signed(value: int) -> int:
 
 
 def text_of(data: bytes) -> str:
-    """Return a string that etcd up to 3.6 has stored or logged; bytes that are no UTF-8 become `\\xff`."""
+    """Decode a string that etcd 3.6 or earlier stored or logged. Invalid UTF-8 bytes become escapes like `\\xff`."""
     return data.decode(errors="backslashreplace")
 
 
 class FieldScanner:
-    """Walks over the fields of one message, data[start:end], without copying more than is asked for.
+    """Iterates over the fields of the message in data[start:end], and copies only what the caller requests.
 
-        fields = FieldScanner(data)
-        while fields.next():
-            if fields.number == 1:
-                key = fields.content()
+            fields = FieldScanner(data)
+            while fields.next():
+                if fields.number == 1:
+                    key = fields.content()
 
-    `start` and `end` bound the field's value in `data`, `tag_at` is where its tag begins: data[tag_at:end] is the whole
-    field, ready to splice. `value` is set for varints.
+    `start` and `end` bound the current field's value in `data`. `tag_at` is the offset of its tag, so data[tag_at:end]
+    is the whole field, ready to splice. `value` is set for varints.
     """
 
     def __init__(self, data: bytes, start: int = 0, end: int = -1, depth: int = 0) -> None:
@@ -179,7 +179,7 @@ class FieldScanner:
         return True
 
     def _group_end(self, at: int) -> int:
-        """Return where a group ends whose content begins at `at`; others may nest in it as deep as they like."""
+        """Return the end of the group whose content starts at `at`. Groups may nest to any depth."""
         open_groups = 1
         while open_groups > 0:
             if at >= self._size:
@@ -208,7 +208,7 @@ class FieldScanner:
         return self.value
 
     def add_to(self, numbers: list[int]) -> None:
-        """Add the number that a repeated field holds, or the packed run of them."""
+        """Append the value of a repeated integer field, or all its values if it is packed."""
         if self.wire != BYTES:
             numbers.append(self.unsigned())
             return

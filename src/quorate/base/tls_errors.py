@@ -1,4 +1,4 @@
-"""OpenSSL's errors in the words of Go's crypto/tls, which operators know from etcd's log."""
+"""Translates OpenSSL's errors to the texts of Go's crypto/tls, which operators know from etcd's log."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _REASONS: Final = {
 
 
 def in_go_words(error: BaseException) -> str:
-    """Return what Go would say."""
+    """Return Go's text for a TLS or connection error."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return error.verify_message
     if isinstance(error, ssl.SSLEOFError):
@@ -45,12 +45,12 @@ def in_go_words(error: BaseException) -> str:
         reason = getattr(error, "reason", None)
         return of_reason(reason) if reason else str(error)
     if isinstance(error, ConnectionError) and error.errno:
-        return os.strerror(error.errno).lower()  # asyncio has words of its own
-    return str(error) or EOF  # as when a connection ends amid the handshake
+        return os.strerror(error.errno).lower()  # str(error) would be asyncio's own text
+    return str(error) or EOF  # the text is empty if the connection closed during the handshake
 
 
 def of_reason(reason: str) -> str:
-    """Return what Go would say for one of OpenSSL's reasons, given as its text or as the name of its constant."""
+    """Return Go's text for an OpenSSL reason, given as its message or as the name of its constant."""
     reason = reason.upper().replace(" ", "_")
     alert = _ALERT.fullmatch(reason)
     if alert is not None:

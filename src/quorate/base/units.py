@@ -1,4 +1,4 @@
-"""Times, which are integer nanoseconds everywhere, and sizes as people read them, in etcd's form."""
+"""Time units, and sizes in etcd's human-readable format. Durations are integer nanoseconds throughout the code."""
 
 from __future__ import annotations
 

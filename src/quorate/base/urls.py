@@ -1,7 +1,7 @@
-"""URLs as etcd takes them: http, https, unix and unixs, with a port and without a path.
+"""Parses URLs with etcd's rules: http and https with a port and no path, and unix and unixs with a socket path.
 
-Source: etcd's client/pkg/types/urls.go and server/embed/config.go. The texts of `UrlError` are etcd's, or Go's net/url
-and net packages' where etcd passes theirs on.
+Source: etcd's client/pkg/types/urls.go and server/embed/config.go. The texts of `UrlError` are etcd's, or those of Go's
+net/url and net packages where etcd passes them on.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from quorate.base.gotext import quote
 
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
-_ESCAPED = re.compile(r"%[89A-Fa-f][0-9A-Fa-f]")  # in a host only what is not ASCII may be
+_ESCAPED = re.compile(r"%[89A-Fa-f][0-9A-Fa-f]")  # a host may escape only non-ASCII bytes
 _NOT_IN_HOST = re.compile(r"[^A-Za-z0-9._~!$&'()*+,;=:\[\]<>\"\x80-\U0010ffff-]")
 _USER = re.compile(r"[A-Za-z0-9._:~!$&'()*+,;=%@-]*")
 
@@ -38,7 +38,7 @@ class Url:
 
     @property
     def is_secure(self) -> bool:
-        """Tell whether the scheme asks for TLS."""
+        """Whether the scheme uses TLS."""
         return self.scheme in ("https", "unixs")
 
     def host_port(self) -> tuple[str, str]:
@@ -68,7 +68,7 @@ def split_host_port(address: str) -> tuple[str, str]:
 
 
 def _host_trouble(host: str) -> str:
-    """Return what Go says of "user@host:port" in a URL, "" when nothing is wrong with it."""
+    """Return Go's error text for the "user@host:port" part of a URL, or "" if it is valid."""
     user, _, host = host.rpartition("@")
     if not _USER.fullmatch(user):
         return "net/url: invalid userinfo"
@@ -138,7 +138,7 @@ def unique_urls(texts: Sequence[str]) -> list[Url]:
 
 
 def check_bind(urls: Sequence[Url]) -> None:
-    """Refuse URLs to listen on that carry a name instead of an address."""
+    """Raise UrlError if a listen URL has a host name other than localhost instead of an IP address."""
     for url in urls:
         if url.is_unix:
             continue
@@ -152,7 +152,7 @@ def check_bind(urls: Sequence[Url]) -> None:
 
 
 def check_advertised(urls: Sequence[Url]) -> None:
-    """Refuse URLs to advertise without a host; sockets of the machine have none."""
+    """Raise UrlError if an advertised URL has no host. Unix sockets need none."""
     for url in urls:
         if url.is_unix:
             continue

@@ -1,6 +1,7 @@
-"""Endpoints from the DNS, as `etcd gateway` and `etcd grpc-proxy` look for them.
+"""Discovers client endpoints from SRV records, for `etcd gateway`, `etcd grpc-proxy` and etcdctl.
 
-Unless insecure ones are welcome, each must be https and its certificate must be good for the domain.
+Unless --insecure-discovery is set, `discover` keeps only https endpoints whose certificate is valid for the domain.
+
 Source: etcd's server/etcdmain/util.go, client/pkg/transport/tls.go.
 """
 
@@ -20,14 +21,14 @@ _DIAL_S: Final = 10.0
 
 @dataclass(frozen=True)
 class Found:
-    """An endpoint's URL and the record that it is from."""
+    """An endpoint's URL and its SRV record."""
 
     url: str
     service: Service
 
 
 def discover(log: Log, domain: str, ca_file: str, insecure: bool, service_name: str) -> list[Found]:
-    """Return the endpoints of a domain; none for an empty one. Raises LookupFailedError."""
+    """Return a domain's endpoints, or an empty list if `domain` is empty. Raises LookupFailedError."""
     if not domain:
         return []
     found = look_up(domain, service_name)
@@ -64,7 +65,7 @@ def look_up(domain: str, service_name: str) -> list[Found]:
 
 
 def _validate(found: Found, domain: str, ca_file: str) -> str:
-    """Return what is wrong with an endpoint."""
+    """Return why an endpoint is not acceptable, or "" if it is."""
     if not found.url.startswith("https://"):
         return f'"{found.url}" is insecure'
     try:

@@ -1,6 +1,12 @@
-"""The real machine: the event loop, sockets, threads, files and the clock, and the member put together from all rooms.
+"""Runs a member on the operating system: the event loop, sockets, threads and files, and the wiring of all packages.
 
-Reading order: `loop` (the turn on uvloop, the other threads, fatal errors), `disk` (files), `listen` (sockets,
-HTTP/1.1 told from HTTP/2), `log` (zap's lines), `settings` (what a member is told), `member` (all of it
-together).
+Reading order:
+
+- I/O interfaces: `loop` (event loop, worker threads, fatal errors), `steps` (callback durations), `disk`, `log`.
+- Network: `sockets` (one connection), `bind`, `listen` (one listener), `listeners` (all of a member's), `peers`
+  (outgoing connections), `lookups` (DNS), `security` and `tls`.
+- Start: `settings`, `boot`, `domain` (SRV discovery), `remote_peers`, `hosts` (the default address to advertise).
+- The member: `member` connects all parts, and `handlers` its HTTP endpoints.
+- Running it: `process` with `signals` and `console` for the `etcd` command, `embedded` for a thread.
+- Observability: `usage` (process metrics), `profile` (/debug/pprof), `tracing` (OpenTelemetry).
 """

@@ -1,8 +1,8 @@
-"""Listening sockets made before anybody serves on them.
+"""Creates listening sockets.
 
-A member binds its ports first of all, so that a port in use is found before anything is written, and so that clients
-who come early wait in the kernel's queue instead of being turned away. A `Listener` accepts later, when there is an
-answer.
+A member binds its ports before it does anything else. That way it detects a port in use before it writes to disk, and
+early clients wait in the kernel's backlog instead of being refused. A `Listener` starts accepting when the member can
+serve.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from quorate.errors import reason_of
 
 BACKLOG: Final = 1024
 KEEPALIVE_S: Final = 30
-"""After so long in silence, and then as often, the kernel asks whether the other machine is still there."""
+"""TCP keepalive: the idle time before the first probe, and the interval between probes."""
 
 _NUMERIC: Final = socket.AI_NUMERICSERV
 
 
 class ListenError(Exception):
-    """A port cannot be had; the text is that of Go's net package."""
+    """A port cannot be bound. The text is that of Go's net package."""
 
 
 def listen(url: Url, reuse_port: bool = False) -> socket.socket:
@@ -36,7 +36,7 @@ def listen(url: Url, reuse_port: bool = False) -> socket.socket:
         found = socket.getaddrinfo(host or "0.0.0.0", port or "0", 0, socket.SOCK_STREAM, 0, _NUMERIC)
     except OSError as error:
         raise ListenError(f"listen tcp: lookup {host}: {error.strerror or error}") from None
-    # As Go: of a name's addresses one, preferably of IPv4.
+    # Like Go, use one of the name's addresses, and prefer IPv4.
     family, _, _, _, address = min(found, key=lambda each: each[0] != socket.AF_INET)
     shown = join_host_port(str(address[0]), int(address[1]))
     try:
@@ -46,7 +46,7 @@ def listen(url: Url, reuse_port: bool = False) -> socket.socket:
 
 
 def listen_at(family: int, address: tuple[Any, ...], reuse_port: bool = False) -> socket.socket:
-    """Return a TCP socket that listens at an address that was looked up. Raises OSError."""
+    """Return a TCP socket that listens at a resolved address. Raises OSError."""
     sock = bind_tcp(family, address, reuse_port)
     try:
         notice_vanishing(sock)  # accepted sockets inherit it
@@ -59,7 +59,7 @@ def listen_at(family: int, address: tuple[Any, ...], reuse_port: bool = False) -
 
 
 def notice_vanishing(sock: socket.socket) -> None:
-    """Have the kernel end a connection whose other machine is gone without a word."""
+    """Enable TCP keepalive, so that the kernel closes connections to hosts that have disappeared."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     idle = getattr(socket, "TCP_KEEPIDLE", None) or getattr(socket, "TCP_KEEPALIVE", None)  # the second is macOS's
     for option in (idle, getattr(socket, "TCP_KEEPINTVL", None)):
@@ -87,7 +87,7 @@ def address_of(sock: socket.socket) -> str:
 
 
 def address_text(name: object) -> str:
-    """Return what the system calls an end of a connection as text; empty for a socket of the machine without a path."""
+    """Format a socket address. The result is empty for an unnamed Unix socket."""
     return join_host_port(host_text(name), name[1]) if isinstance(name, tuple) else str(name or "")
 
 

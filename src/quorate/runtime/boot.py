@@ -1,4 +1,4 @@
-"""From a member's settings to the parts of its server: everything on disk is loaded, or created for a first start."""
+"""Builds a server's parts from a member's settings: loads the data directory, or creates it on the first start."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _CONFIG: Final = "embed/config.go"
 
 
 def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security: Security) -> ServerParts:
-    """Return the parts; the server's settings are complete then. Raises StartError, CorruptError, OSError."""
+    """Return the server's parts, and complete `settings.server`. Raises StartError, CorruptError or OSError."""
     config = settings.server
     if settings.compaction_retention != "0":
         config.auto_compaction_retention = _retention(config.auto_compaction_mode, settings.compaction_retention)
@@ -82,10 +82,10 @@ def _retention(mode: str, text: str) -> int:
 
 
 def _initial_cluster(settings: MemberSettings, initialized: bool) -> dict[str, list[str]]:
-    """Return the peer URLs of the initial members by name as far as the settings say them.
+    """Return the initial members' peer URLs by name, as far as the settings give them.
 
-    A member that has been `initialized` needs them only where its first start was cut short, and starts without them,
-    as etcd does. For others StartError is raised where they do not parse.
+    Raises StartError if --initial-cluster is invalid, unless the member is already `initialized`. Such a member needs
+    the list only if its first start was interrupted, so it starts without it, as etcd does.
     """
     if settings.registry is not None or not settings.initial_cluster:
         return {settings.server.name: settings.peer_urls()}
@@ -116,7 +116,7 @@ def _store_options(settings: MemberSettings) -> StoreOptions:
 
 
 def _log_local_address(settings: MemberSettings, log: Log) -> None:
-    """Say from which address other members are dialled, where a feature gate asks for one."""
+    """Log the source address of peer connections, if the feature gate SetMemberLocalAddr is enabled."""
     if not settings.features.get("SetMemberLocalAddr"):
         return
     urls: dict[str, object] = {"advertise-peer-urls": settings.peer_urls()}

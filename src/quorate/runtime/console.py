@@ -1,8 +1,10 @@
-"""The console in the browser as a process of its own beside the member (--listen-console-url).
+"""Runs the web console as a child process of the member (--listen-console-url).
 
-It gets what it must know as a line on its stdin, which stays open for as long as the member lives: when that ends, in
-whatever way, so does the console. The address that lets a browser in is for those who may read the member's data: it
-is in a file beside them, and the log, which others may read, names that file.
+The child reads its configuration as one line of JSON from stdin. The pipe stays open while the member runs, so the
+console exits when the member does, even after a crash.
+
+The console's sign-in URL is a secret. It is written to a file in the data directory, so only users who can read the
+member's data can read it. The server log, which may have more readers, gives only the file's path.
 """
 
 from __future__ import annotations
@@ -18,12 +20,12 @@ from quorate.interfaces import Log, Loop, Timer
 from quorate.runtime.settings import MemberSettings
 
 MODULE = "quorate.console.sidecar"
-LOOK_NS = 2 * SECOND  # how often somebody looks whether the process is there
+LOOK_NS = 2 * SECOND  # how often to check that the process is still running
 _MAIN = "etcdmain/etcd.go"
 
 
 class Console:
-    """The console beside a member, if there is to be one."""
+    """Supervises the console process, if one is configured."""
 
     def __init__(self, settings: MemberSettings, log: Log, loop: Loop) -> None:
         self._settings = settings
@@ -33,7 +35,7 @@ class Console:
         self._timer: Timer | None = None
 
     def start(self) -> None:
-        """Start the process, and look after it until `leave`."""
+        """Start the process, and monitor it until `stop_monitoring`."""
         if not self._settings.listen_console_urls:
             return
         try:
@@ -45,7 +47,7 @@ class Console:
         self._timer = self._loop.later(LOOK_NS, self._look)
 
     def _look(self) -> None:
-        """Start the process again if something has killed it. One that ends by itself has said why."""
+        """Restart the process if a signal killed it. If it exited on its own, it has printed the reason."""
         status = self._process.poll()
         if status is None:
             self._timer = self._loop.later(LOOK_NS, self._look)
@@ -57,13 +59,13 @@ class Console:
             self.start()
 
     def leave(self) -> None:
-        """Let the process end with the member."""
+        """Stop restarting the process. It exits when the member does."""
         if self._timer is not None:
             self._timer.cancel()
 
 
 def _start(settings: MemberSettings, address_file: str) -> subprocess.Popen[bytes]:
-    """Return the console's process. Raises OSError."""
+    """Start the console process. Raises OSError."""
     info = settings.client_tls
     told = {
         "address_file": address_file,
@@ -74,10 +76,10 @@ def _start(settings: MemberSettings, address_file: str) -> subprocess.Popen[byte
         "key": info.key_file,
         "client_cert": info.client_cert_file or info.cert_file,
         "client_key": info.client_key_file or info.key_file,
-        # A certificate can be trusted by itself, where nobody says who has signed it.
+        # Without a CA file, trust the member's own certificate.
         "ca": info.trusted_ca_file or info.cert_file,
     }
-    # -P: what lies in the folder that the member was started in is no module of ours.
+    # -P keeps the working directory out of sys.path, so that files in it cannot shadow modules.
     process = subprocess.Popen([sys.executable, "-P", "-m", MODULE], stdin=subprocess.PIPE)
     assert process.stdin is not None, "asked for"
     process.stdin.write(json.dumps(told).encode() + b"\n")
@@ -86,7 +88,7 @@ def _start(settings: MemberSettings, address_file: str) -> subprocess.Popen[byte
 
 
 def _own_endpoints(settings: MemberSettings) -> list[str]:
-    """Return where this machine reaches the member: what it advertises is for others, and may not lead back here."""
+    """Return the member's local client URLs. Its advertised URLs may not be reachable from this machine."""
     scheme = settings.server.client_urls[0].partition("//")[0]
     urls = [url.text for url in settings.listen_client_urls if url.text.startswith(scheme)]
     return [url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:") for url in urls]

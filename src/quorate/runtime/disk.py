@@ -1,13 +1,14 @@
-"""The real file system behind the `Disk` and `File` ports.
+"""Implements the `Disk` and `File` interfaces on the operating system's file system.
 
-Contract: writes are complete or raise; `sync` is fdatasync and is never retried after an error (the kernel may have
-dropped the dirty pages); `map` gives views that stay valid after growth and after `close`, because each view holds its
-own mapping. Locks are of the two kinds that etcd uses, flock on the database and OFD record locks on WAL segments, so
-that ours and etcd's keep each other out; a file system without OFD locks gets flock for both, as in etcd
-(client/pkg/fileutil/lock_linux.go). Directories are made 0700, files with the mode the caller asks for, less the umask.
+- A write either completes or raises.
+- `sync` is fdatasync. It is never retried after an error, because the kernel may have dropped the dirty pages.
+- A view from `map` holds its own mapping, so it stays valid after the file grows or is closed.
+- Locks are the same as etcd's, so Quorate and etcd exclude each other: flock on the database, and OFD record locks on
+  WAL segments. Without OFD locks, flock is used for both (etcd's client/pkg/fileutil/lock_linux.go).
+- Directories are created with mode 0700, and files with the requested mode. The umask applies.
 
-The methods block, and are called from the loop or from the storage thread; an `OsFile` has no state that calls change,
-except `close`.
+The methods block. They are called from the loop's thread and from worker threads. Only locking and `close` change the
+state of an `OsFile`.
 """
 
 from __future__ import annotations
@@ -34,14 +35,14 @@ _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOS
 # struct flock of 64-bit Linux: l_type, l_whence, l_start, l_len, l_pid; length 0 is the whole file.
 _FLOCK: Final = struct.Struct("hhqqi4x")
 _HAS_OFD: Final = sys.platform == "linux" and hasattr(fcntl, "F_OFD_SETLK") and struct.calcsize("P") == 8
-_MAX_IO: Final = 0x7FFFF000  # what one read or write of Linux moves at most
+_MAX_IO: Final = 0x7FFFF000  # the most bytes that one read or write transfers on Linux
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
 
 def _storage(method: Callable[P, R]) -> Callable[P, R]:
-    """Mark every OSError of a method as a storage error: only those stop a member when nobody handles them."""
+    """Mark a method's OSErrors as storage errors. An unhandled OSError stops the member only if it is marked."""
 
     @wraps(method)
     def marking(*args: P.args, **kwargs: P.kwargs) -> R:
@@ -73,7 +74,7 @@ class OsFile(File):
 
     @_storage
     def unshared(self) -> bool:
-        """Tell whether the file has no name left and is open only here, which the kernel says by granting a lease."""
+        """Return whether the file is unlinked and open nowhere else. The kernel grants a write lease only then."""
         if os.fstat(self._fd).st_nlink or not hasattr(fcntl, "F_SETLEASE"):
             return False
         try:
@@ -135,7 +136,7 @@ class OsFile(File):
 
     @_storage
     def allocate(self, length: int) -> None:
-        """Reserve space up to `length`; where the file system cannot, only extend the file."""
+        """Reserve space up to `length`. If the file system cannot reserve space, only extend the file."""
         if hasattr(os, "posix_fallocate"):
             try:
                 os.posix_fallocate(self._fd, 0, length)
@@ -158,7 +159,7 @@ class OsFile(File):
 
     @_storage
     def lock(self, kind: int, wait: bool) -> bool:
-        """Take the lock; False when another holds it (with `wait`: still, when the disk's patience is over)."""
+        """Take the lock, or return False if it is held elsewhere. With `wait`, first wait up to the lock timeout."""
         if wait and self._patience_s > 0:
             return self._lock_within(kind, self._patience_s)
         try:
@@ -171,7 +172,7 @@ class OsFile(File):
 
     @_storage
     def inherit(self, kind: int) -> bool:
-        """Take the lock; False when another still holds it after INHERIT_S."""
+        """Take the lock, or return False if it is still held elsewhere after INHERIT_S."""
         return self._lock_within(kind, INHERIT_S)
 
     def _lock_within(self, kind: int, seconds: float) -> bool:
@@ -212,7 +213,7 @@ class OsFile(File):
         if fd < 0:
             return
         try:
-            # Mappings keep a duplicate of the descriptor, and with it the lock, so it is given back by name.
+            # Mappings keep a duplicate of the descriptor, and with it the lock, so unlock explicitly.
             if self._locked == LOCK_OFD:
                 fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_UNLCK, os.SEEK_SET, 0, 0, 0))
             elif self._locked:
@@ -222,7 +223,7 @@ class OsFile(File):
 
 
 class OsDisk(Disk):
-    """The file system of the operating system. Who waits for a lock gives up after `patience_s`; 0: never."""
+    """The operating system's file system. `lock_timeout_s` limits the wait for a file lock; 0 means no limit."""
 
     def __init__(self, patience_s: float = 0.0) -> None:
         self._patience_s = patience_s
@@ -261,7 +262,7 @@ class OsDisk(Disk):
 
     @_storage
     def free_space(self, path: str) -> int:
-        """Return how much space is left; a file system that does not tell its size has no limit."""
+        """Return the free space in bytes. A file system that reports no size counts as unlimited."""
         found = os.statvfs(path)
         return found.f_bavail * found.f_frsize if found.f_blocks else sys.maxsize
 

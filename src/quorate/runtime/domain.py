@@ -1,4 +1,4 @@
-"""The members of a new cluster as a domain's SRV records have them (--discovery-srv, --discovery-srv-name).
+"""Finds the members of a new cluster in a domain's SRV records (--discovery-srv, --discovery-srv-name).
 
 Source: etcd's server/embed/config.go (PeerURLsMapAndToken, GetDNSClusterNames).
 """

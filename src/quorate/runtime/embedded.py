@@ -1,4 +1,4 @@
-"""A member with a thread of its own, for tests and for programs that embed one."""
+"""Runs a member in its own thread, for tests and for programs that embed one."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 
-LOCK_PATIENCE_S: Final = 2.0  # with the member that has just left a directory
-STOP_S: Final = 10.0  # for a start that is given up; what waits for other machines then ends by itself
+LOCK_PATIENCE_S: Final = 2.0  # the previous member may still be releasing the data directory
+STOP_S: Final = 10.0  # how long to wait for a member to stop after its start timed out
 
 
 class MemberThread:
@@ -36,9 +36,9 @@ class MemberThread:
         return self
 
     def begin(self, timeout_s: float) -> None:
-        """Start, and wait until it listens and has loaded its files. Raises what hinders it, or TimeoutError.
+        """Start, and wait until the member has bound its ports and loaded its files.
 
-        A member that is not ready in time is stopped again.
+        Raises the error that prevented the start. After a timeout, stops the member and raises TimeoutError.
         """
         self.member.on_ready = self._ready.set
         self._thread.start()
@@ -83,7 +83,7 @@ class MemberThread:
             self._ready.set()
 
     def _exit(self, code: int) -> None:
-        # There is no process to end: leave the loop, and let the caller see why.
+        # A fatal error must not exit the embedding process. Stop the loop, and record the error for the caller.
         self.exit_code = code
         self._error = self._error or RuntimeError("the member has stopped; see its log")
         self.loop.stop()

@@ -1,4 +1,4 @@
-"""What a member answers over HTTP: to other members, to whoever watches it, and to clients, by the JSON gateway too."""
+"""Builds a member's HTTP handlers: for peers, for the metrics port, and for clients (including the JSON gateway)."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class Handlers:
         self._profiles = Profiles(sys.argv, loop.aio.call_soon_threadsafe)
 
     def for_peers(self, network: Network, disk: Disk) -> HttpHandler:
-        """Return what answers other members."""
+        """Return the handler for peer URLs."""
         server = self._server
         mux = Mux(self._log)
         self._versions.register_peer(mux)
@@ -76,14 +76,14 @@ class Handlers:
         return handler
 
     def for_metrics(self) -> HttpHandler:
-        """Return what answers at --listen-metrics-urls."""
+        """Return the handler for --listen-metrics-urls."""
         mux = Mux(self._log)
         self._health.register(mux)
         self.metrics.register(mux)
         return mux
 
     def for_clients(self, url: Url, set_log_level: Callable[[str], None]) -> HttpHandler:
-        """Return what answers clients at a URL."""
+        """Return the handler for one client URL."""
         settings = self._settings
         mux = Mux(self._log)
         self._health.register(mux)

@@ -1,4 +1,4 @@
-"""The address of this machine that others can reach: that of the interface with the default route."""
+"""Finds the default address to advertise: that of the interface with the default route."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Serving at a socket: who may come in, and whether they speak HTTP/2 or HTTP/1.1, which their first bytes tell.
+"""Accepts connections on one listening socket, and detects HTTP/2 or HTTP/1.1 from their first bytes.
 
-A listener takes at most `max_connections`, so that descriptors are left for files and other members. When it is full, a
-connection that nothing was asked on makes room, else an idle one; when all are busy, the new one is turned away. (Real
-etcd lets new clients wait then, however idle the others are.)
+A listener holds at most `max_connections`, which leaves file descriptors for storage and peers. At the limit it evicts
+a connection that has never sent a request, or else an idle one, or else one that is still in its TLS handshake. If all
+are busy, it rejects the new connection. (At its limit, etcd makes new clients wait even if others are idle.)
 """
 
 from __future__ import annotations
@@ -53,21 +53,21 @@ class Listener:
         self.limits = limits if limits is not None else Limits()
         self.hub = SocketGroup(loop, self.limits, log if log is not None else NullLog(), budgets)
         self.gate: TlsGate | None = None
-        self.max_connections = 0  # 0 = as many as come
+        self.max_connections = 0  # 0 means no limit
         self._server: asyncio.Server | None = None
         self._date = b""
         self._date_s = 0
         self._limit_timer: asyncio.TimerHandle | None = None
 
     async def serve(self, sock: socket.socket, gate: TlsGate | None = None) -> None:
-        """Accept from now on at a socket that listens, behind TLS with a gate."""
+        """Start accepting on a listening socket. With `gate`, connections use TLS."""
         self.gate = gate
         aio = self.loop.aio
         make = aio.create_unix_server if sock.family == socket.AF_UNIX else aio.create_server
         self._server = await make(self.protocol, sock=sock, backlog=BACKLOG)
 
     def protocol(self) -> asyncio.Protocol:
-        """Return what takes care of a socket that has just come."""
+        """Return the protocol for a newly accepted connection."""
         if self.max_connections and self._count() >= self.max_connections and not self._make_room():
             return Refusal()
         if self.gate is None:
@@ -78,7 +78,7 @@ class Listener:
         return len(self.hub.links) + (len(self.gate.waiting) if self.gate is not None else 0)
 
     def _make_room(self) -> bool:
-        """Cut off somebody who wants nothing of us; False when there is nobody."""
+        """Close one connection to make way for a new one. Return False if all are busy."""
         spare = self._spare()
         if spare is not None:
             spare.abort()
@@ -90,9 +90,9 @@ class Listener:
         return False
 
     def _spare(self) -> Socket | None:
-        """Return a link that may go to make room for another: one that was never used, else an idle one.
+        """Return a socket to evict: one that was never used, or else an idle one.
 
-        Looks at the oldest LOOKED_AT, and puts those that are busy behind the others for the next time.
+        Examines the oldest EVICTION_SCAN_MAX sockets. Busy ones move to the end, so that the next scan sees others.
         """
         links = self.hub.links
         idle: Socket | None = None
@@ -125,9 +125,9 @@ class Listener:
         return self._date
 
     def drain(self, limit_ns: int, done: Callable[[], None]) -> None:
-        """Accept no more, finish open calls, and call `done` when all connections are gone.
+        """Stop accepting, finish the calls in flight, and call `done` when all connections are closed.
 
-        Streams that would never end are ended at once; connections that are left after the limit are cut off.
+        Bidirectional streams are ended immediately. Connections that remain after `limit_ns` are aborted.
         """
         self._stop_accepting()
         self.hub.emptied = lambda: self._drained(done)
@@ -160,7 +160,7 @@ class Listener:
 
 
 class ServerSocket(Socket):
-    """A link whose endpoint is chosen by the client's first bytes."""
+    """An accepted socket. The client's first bytes select its endpoint."""
 
     def __init__(self, listener: Listener) -> None:
         super().__init__(listener.hub, None)
@@ -168,7 +168,7 @@ class ServerSocket(Socket):
         self._first = b""
 
     def data_received(self, data: bytes) -> None:
-        """Bytes have come: find out what they speak, once."""
+        """Detect the protocol from the first bytes, then pass all data to the endpoint."""
         if self.endpoint is None:
             data = self._first + data
             if PREFACE.startswith(data) and len(data) < 4:
@@ -195,25 +195,25 @@ class ServerSocket(Socket):
         return cast("str | None", self.transport.get_extra_info("common_name"))
 
     def _peer(self) -> str:
-        """Return the client's address. Clients of a Unix socket have none, so each gets a number of its own."""
+        """Return the client's address. Clients of a Unix socket have none, so each gets a unique number."""
         name = self.transport.get_extra_info("peername") if self.transport is not None else None
         return address_text(name) or f"@{next(_UNNAMED)}"
 
 
 class Refusal(asyncio.Protocol):
-    """Takes care of a socket for which there is no room."""
+    """Aborts a connection that exceeds the listener's limit."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         cast(asyncio.Transport, transport).abort()
 
 
 def _not_found(_: HttpRequest, reply: HttpReply) -> None:
-    """Answer as Go's mux does."""
+    """Respond like Go's ServeMux."""
     reply.error(404, "404 page not found")
 
 
 def _end_streams(conn: ServerConnection) -> None:
-    """End watches, keepalives and the like with "server stopped", on which clients turn to another member."""
+    """End watch, keepalive and other bidirectional streams with "server stopped", which makes clients fail over."""
     for stream in list(conn.streams.values()):
         if not isinstance(stream, RpcStream) or stream.call is None or stream.method.kind != "bidi_stream":
             continue

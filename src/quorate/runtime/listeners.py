@@ -1,9 +1,9 @@
-"""A member's listeners: bound before anything else, served when there is an answer, and closed last.
+"""All listeners of a member. They are bound first, start accepting when the member can serve, and are closed last.
 
-peers     other members
-clients   gRPC, and HTTP unless --listen-client-http-urls has URLs of its own
-web       HTTP of clients, at those URLs
-metrics   /metrics and /health
+    peers     other members
+    clients   gRPC, and also HTTP unless --listen-client-http-urls is set
+    web       client HTTP at --listen-client-http-urls
+    metrics   /metrics and /health
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _SERVE: Final = "embed/serve.go"
 
 
 class Port:
-    """A URL, the socket that listens there, and who serves on it; `plain_too`: http has the same port as https."""
+    """A URL with its socket and listener. `allow_plaintext` means that an http and an https URL share the port."""
 
     def __init__(self, url: Url, sock: socket.socket, plain_too: bool) -> None:
         self.url = url
@@ -49,13 +49,13 @@ class Port:
         self._file = self._identity()
 
     def remove_file(self) -> None:
-        """Remove the file of a unix socket, unless it is a successor's by now."""
+        """Remove a Unix socket's file, unless another process has replaced it."""
         if self._file and self._file == self._identity():
             with suppress(OSError):
                 os.unlink(self.url.host)
 
     def _identity(self) -> tuple[int, ...]:
-        """Return what tells a unix socket's file from others; the system gives a removed one's number to the next."""
+        """Identify a Unix socket's file. The mtime is included because inode numbers are reused."""
         if self.url.is_unix:
             with suppress(OSError):
                 file = os.stat(self.url.host)
@@ -71,7 +71,7 @@ class Listeners:
         self.clients: list[Port] = []
         self.web: list[Port] = []
         self.metrics: list[Port] = []
-        self.budgets: Budgets | None = None  # the member's; peers have their own, so that clients cannot affect them
+        self.budgets: Budgets | None = None  # peer listeners have separate budgets, which clients cannot exhaust
         self._settings = settings
         self._loop = loop
         self._log = log
@@ -81,7 +81,10 @@ class Listeners:
     # Bind
 
     def bind(self) -> None:
-        """Take all ports; who comes now waits. Raises StartError, ListenError, and then some may be taken."""
+        """Bind all ports. Connections wait in the backlog until they are served.
+
+        Raises StartError or ListenError. Some ports may be bound then, so the caller must call `close`.
+        """
         settings, log = self._settings, self._log
         soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         if soft != resource.RLIM_INFINITY and soft <= RESERVED_DESCRIPTORS:
@@ -130,7 +133,7 @@ class Listeners:
             self._log.info(_EMBED, "serving metrics", address=port.url.text)
 
     def serve_clients(self, router: Router, web: Callable[[Url], HttpHandler]) -> None:
-        """Answer clients: gRPC by the router, HTTP by what `web` makes for a URL."""
+        """Serve gRPC with `router`, and HTTP with the handler that `web` returns for each URL."""
         for port in self.clients:
             gate = self._security.gate_for_clients(port.url, port.plain_too)
             self._serve(port, router, None if self.web else web(port.url), gate)
@@ -147,7 +150,7 @@ class Listeners:
         return port.listener
 
     def _connection_limit(self, port: Port) -> int:
-        """Return the listener's part of the descriptors that are not reserved: a quarter is for other members."""
+        """Return the listener's share of the unreserved file descriptors. Peer listeners share a quarter of them."""
         soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         if soft == resource.RLIM_INFINITY:
             return 0
@@ -163,7 +166,7 @@ class Listeners:
         limits = Limits(settings.server.max_request_bytes + REQUEST_OVERHEAD_BYTES, streams)
         limits.max_body_bytes = max(limits.max_body_bytes, limits.max_receive_bytes)
         limits.min_ping_interval_ns = settings.keepalive_min_ns
-        if settings.keepalive_interval_ns > 0 and settings.keepalive_timeout_ns > 0:  # else neither counts, as in etcd
+        if settings.keepalive_interval_ns > 0 and settings.keepalive_timeout_ns > 0:  # as in etcd, both must be set
             limits.keep_alive(settings.keepalive_interval_ns, settings.keepalive_timeout_ns)
         return limits
 
@@ -187,11 +190,11 @@ class Listeners:
             self._log.info(_SERVE, "serving client traffic securely", **fields)
 
     def client_stats(self) -> list[TransportStats]:
-        """Return the counts of clients' gRPC connections."""
+        """Return the transport statistics of the client listeners that serve gRPC."""
         return [port.listener.hub.stats for port in self.clients if port.listener is not None]
 
     def flush_peers(self) -> None:
-        """Write what is queued for other members, before the end of the turn."""
+        """Write queued data to peers now, instead of at the end of the loop iteration."""
         for port in self.peers:
             if port.listener is not None:
                 port.listener.hub.flush()
@@ -199,7 +202,7 @@ class Listeners:
     # Close
 
     def drain_clients(self, limit_ns: int, then: Callable[[], None]) -> None:
-        """Take no more clients, finish their calls within the limit, and call back."""
+        """Stop accepting clients, let their calls finish for up to `limit_ns`, then call `then`."""
         listeners = [port.listener for port in (*self.clients, *self.web) if port.listener is not None]
         if not listeners:
             then()

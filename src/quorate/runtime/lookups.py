@@ -1,8 +1,8 @@
-"""Addresses of hosts by their names, for whoever must not wait for somebody else's name.
+"""Resolves peer host names so that one slow name cannot delay the others.
 
-The event loop's own look-ups share a few threads. A name server that is silent about one member's name would hold all
-of them, and no other member could be reached by its name. So each name has a thread of its own, one at a time, which
-all who ask for the name share.
+The event loop's own lookups share a few threads. If the name server does not respond for one member's name, retries
+would occupy all of those threads, and no other member could be resolved. So each name gets its own thread, and
+concurrent callers for the same name share one lookup.
 
 `leads_to` checks a peer's address against the names in its certificate.
 """
@@ -25,7 +25,7 @@ _TRY_AGAIN: Final = 2
 
 
 class Lookups:
-    """The look-ups under way."""
+    """The lookups in flight, by host name."""
 
     def __init__(self, aio: asyncio.AbstractEventLoop) -> None:
         self._aio = aio
@@ -34,7 +34,7 @@ class Lookups:
     async def addresses(self, host: str) -> list[str]:
         """Return a host's addresses.
 
-        Raises LookupFailedError, ValueError for what is no name, RuntimeError without a thread.
+        Raises LookupFailedError, ValueError for an invalid name, or RuntimeError if no thread can be started.
         """
         try:
             ip_address(host)
@@ -45,7 +45,7 @@ class Lookups:
         answer = self._asked.get(host)
         if answer is None:
             threading.Thread(target=self._look_up, args=(host,), name="names", daemon=True).start()
-            answer = self._asked[host] = self._aio.create_future()  # not before there is somebody to answer
+            answer = self._asked[host] = self._aio.create_future()  # only after the thread has started
         outcome = await asyncio.shield(answer)
         if isinstance(outcome, Exception):
             raise outcome
@@ -58,7 +58,7 @@ class Lookups:
             outcome = [str(each[4][0]) for each in found]
         except OSError as error:
             outcome = lookup_failed(host, error)
-        except Exception as error:  # whatever it is: who waits for an answer would wait for ever
+        except Exception as error:  # any error must reach the callers, or they would wait forever
             outcome = error
         try:
             self._aio.call_soon_threadsafe(self._answer, host, outcome)
@@ -70,7 +70,7 @@ class Lookups:
 
 
 async def leads_to(aio: asyncio.AbstractEventLoop, host: str, names: list[str]) -> tuple[bool, str]:
-    """Tell whether an address belongs to one of these names, by its PTR records or by the names' own addresses.
+    """Return whether an address belongs to one of these names, by its PTR records or by the names' own addresses.
 
     Also returns the error of the last lookup that failed. Source: etcd's isHostInDNS.
     """
@@ -107,7 +107,7 @@ async def leads_to(aio: asyncio.AbstractEventLoop, host: str, names: list[str]) 
 
 
 def name_matches_reverse(names: Sequence[str], found: Sequence[str]) -> bool:
-    """Tell whether a PTR record's name is among a certificate's names; "*.x" stands for all that ends in ".x"."""
+    """Return whether a PTR record matches one of a certificate's names. "*.x" matches any name that ends in ".x"."""
     for each in found:
         name = each.removesuffix(".")
         if any(name == one or (one.startswith("*.") and name.endswith(one[1:])) for one in names):

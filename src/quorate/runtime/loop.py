@@ -1,12 +1,12 @@
-"""The `Loop` port on uvloop: one thread that owns all state, and others for what blocks (see `ports.Loop`).
+"""Implements `interfaces.Loop` on uvloop: one thread owns all state, and worker threads do the blocking work.
 
-A turn: uvloop reads every socket that has something, then one `_turn` makes all `soon` calls in order, then the calls
-given to `at_turn_end` (the listeners' writes), so that whatever a turn produced leaves in one write a connection. What
-is asked for during `_turn` belongs to the next one.
+In each iteration, uvloop first reads every readable socket. Then `_run_iteration` runs the `soon` callbacks in order,
+followed by the `at_turn_end` callbacks, which write to the sockets. So an iteration's output takes one write per
+connection. A `soon` callback that is scheduled during `_run_iteration` runs in the next iteration.
 
-An exception that escapes a `soon` call, a timer or a completion is a bug in code that owns the member's state; the
-member stops (`fatal`) rather than go on with half a change. Listeners guard their own calls. An OSError that is not
-from storage is only logged: the system has refused something to a side job. Raft and apply call `fatal` themselves.
+An exception that escapes a `soon` callback, a timer or a completion may have left the member's state half changed, so
+the member stops (`fatal`). Listeners catch their own exceptions. An OSError that is not a storage error is only logged,
+because it comes from a side job. Raft and apply call `fatal` themselves.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ class UvTimer(Timer):
 
 
 class UvLoop(Loop):
-    """The loop of a real member. `aio` is the asyncio loop underneath, for the runtime's own use."""
+    """The event loop of a member or proxy. `aio` is the underlying asyncio loop, for the runtime's own use."""
 
     def __init__(self, log: Log | None = None, exit_hook: Callable[[int], None] = os._exit) -> None:
-        """`exit_hook` ends the process without unwinding: a member that cannot trust its state does nothing more."""
+        """`exit_hook` exits the process without cleanup, because a member in an unknown state must not write more."""
         super().__init__()
         self.aio: asyncio.AbstractEventLoop = uvloop.new_event_loop()
         self.log = log if log is not None else NullLog()
@@ -61,7 +61,7 @@ class UvLoop(Loop):
         self._outcomes: list[Outcome] = []
         self._outcomes_lock = threading.Lock()
 
-    # Asked several times a request: the built-in itself, without a frame of Python's around it.
+    # Called several times per request, so use the builtin directly and save a Python frame.
     monotonic_ns = staticmethod(time.monotonic_ns)
 
     def time_ns(self) -> int:
@@ -71,13 +71,13 @@ class UvLoop(Loop):
         return self._random.getrandbits(bits)
 
     def soon(self, call: Callable[[], None]) -> None:
-        """Call in this turn's `_turn`, or in the next one's when that is under way."""
+        """Run a callback in this iteration, or in the next one if this iteration's callbacks are already running."""
         self._soon.append(call)
         if not self._armed:
             self._arm()
 
     def at_turn_end(self, call: Callable[[], None]) -> None:
-        """Call after the `soon` calls of the turn."""
+        """Run a callback after this iteration's `soon` callbacks."""
         self._ends.append(call)
         if not self._armed:
             self._arm()
@@ -130,18 +130,18 @@ class UvLoop(Loop):
         if took_ns > NOTABLE_NS:
             self.steps.took(call, took_ns)
 
-    # The other threads. Completions arrive in the order of each one's jobs.
+    # Worker threads. Each thread's completions arrive in the order of its jobs.
 
     def work(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
         """Run a job in the storage thread."""
         self._give("storage", job, done)
 
     def sync(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
-        """Run a sync in the log's thread."""
+        """Run an fsync in the WAL thread."""
         self._give("log", job, done)
 
     def compute(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
-        """Run a long computation in a thread for these; it must release the GIL."""
+        """Run a long computation in the compute thread. The job must release the GIL."""
         self._give("compute", job, done)
 
     def _give(self, name: str, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
@@ -168,11 +168,11 @@ class UvLoop(Loop):
                 self._outcomes.append(outcome)
                 first = len(self._outcomes) == 1
             if first:
-                # One wake-up serves all outcomes that gather before the loop gets to them.
+                # One wakeup delivers all outcomes that accumulate before the loop runs.
                 try:
                     self.aio.call_soon_threadsafe(self._deliver)
                 except RuntimeError:
-                    return  # the loop has closed: nobody waits any more
+                    return  # the loop is closed, so no callback is waiting
 
     def _deliver(self) -> None:
         with self._outcomes_lock:
@@ -189,7 +189,7 @@ class UvLoop(Loop):
         if took_ns > NOTABLE_NS:
             self.steps.took(outcomes[0][0], took_ns)
 
-    # Life and death
+    # Errors, running and stopping
 
     def _survives(self, error: Exception) -> bool:
         """Handle an exception that escaped a callback; return False if it was fatal."""
@@ -201,9 +201,9 @@ class UvLoop(Loop):
         return True
 
     def fatal(self, error: BaseException) -> None:
-        """Say why and end the process; it ends even when that cannot be said.
+        """Log the error and exit the process, even if logging fails.
 
-        The exit status is etcd's: 1 when a file cannot be read or written, that of a panic for everything else.
+        The exit status is etcd's: 1 for an I/O error, and 2 (that of a Go panic) for anything else.
         """
         try:
             self.explain(error)
@@ -223,7 +223,7 @@ class UvLoop(Loop):
         self.aio.stop()
 
     def close(self) -> None:
-        """Finish all threads' jobs and release the loop; not while it runs."""
+        """Wait for all worker jobs and close the loop. Do not call this while the loop runs."""
         for thread, jobs in self._threads.values():
             jobs.put(None)
             thread.join()

@@ -1,13 +1,13 @@
-"""One member, put together from all rooms. The one place that knows them all.
+"""Assembles one member. This is the only module that depends on all server-side packages.
 
     start:  bind peer, client and metrics ports -> directories, db, WAL (runtime.boot) -> Server -> services
-            -> peer and metrics ports answer -> the member publishes itself -> client ports answer -> ready
-    stop:   client ports finish their calls -> the server finishes its turn, commits, closes -> other ports close
+            -> serve peer and metrics ports -> publish the member's attributes -> serve client ports -> ready
+    stop:   drain client ports -> the server finishes its iteration, commits and closes -> close the other ports
 
-Until the member is ready its client ports accept connections and answer nothing, as etcd's do. `Member` may be
-embedded: make one with a loop of its own, or let `MemberThread` (runtime.embedded) run it.
+As in etcd, clients can connect before the member is ready, but get no response until then. To embed a member, give
+`Member` its own loop, or use `MemberThread` (runtime.embedded).
 
-Whatever says that the disk or the state cannot be trusted ends the member at once, through `MemberLoop.fatal`.
+A storage failure or corrupt state stops the member immediately, through `MemberLoop.fatal`.
 """
 
 from __future__ import annotations
@@ -46,14 +46,14 @@ UNARY_WARNING_NS: Final = 300 * MILLISECOND
 OWN_UNCOUNTED: Final = (b"/v3lockpb.", b"/v3electionpb.")
 
 _LEAVE_NS: Final = 1 * SECOND
-_LAST_WORDS_NS: Final = SECOND // 10  # for the answers of a member that leaves its cluster
-_CLEANING_TURNS: Final = 100  # for what clients have left, which takes that many milliseconds or more
+_LAST_WORDS_NS: Final = SECOND // 10  # how long a removed member may take to send its last responses
+_CLEANING_TURNS: Final = 100  # at shutdown, wait up to this many times 1 ms for the cleanup of closed calls
 
 _EMBED: Final = "embed/etcd.go"
 
 
 class Member:
-    """One member. All methods are called on its loop, or before that runs."""
+    """One member. Call its methods on the loop's thread, or before the loop runs."""
 
     def __init__(self, settings: MemberSettings, log: ZapLog, loop: UvLoop, disk: Disk) -> None:
         self.settings = settings
@@ -61,14 +61,14 @@ class Member:
         self.loop = loop
         self.on_ready: Callable[[], None] | None = None
         self.on_removed: Callable[[], None] | None = None
-        """The cluster has removed this member: whoever runs it should stop it."""
+        """Called when the cluster has removed this member. The callback should stop the member."""
 
         self.ready = False
         self.stopping = False
         self.router = Router()
         self.server: Server | None = None
         self._tracing: Tracing | None = None
-        self._open = ExitStack()  # what is to be closed behind the server
+        self._open = ExitStack()  # resources to close after the server has stopped
         self._disk = disk
         self._security = Security(settings, self.loop, self._disk, log)
         self.listeners = Listeners(settings, self.loop, log, self._security)
@@ -77,9 +77,9 @@ class Member:
     # -- Start
 
     def start(self) -> None:
-        """Bind, load or create everything on disk, and begin. `on_ready` is called when clients are served.
+        """Bind the ports, load or create the data directory, and start. `on_ready` is called when clients are served.
 
-        Raises StartError, ListenError, CorruptError, OSError; everything opened has then been closed again.
+        Raises StartError, ListenError, CorruptError or OSError, after closing everything that was opened.
         """
         with ExitStack() as failed:
             failed.callback(self._open.close)
@@ -117,7 +117,7 @@ class Member:
             self.log.debug("embed/config_tracing.go", "distributed tracing enabled", **vars(wanted))
 
     def _connect_peers(self, parts: ServerParts) -> Network:
-        """Return the network to the other members; it begins to talk when the server starts."""
+        """Return the peer network. It starts connecting when the server starts."""
         config = parts.config
         identity = Identity(
             parts.member_id,
@@ -140,7 +140,7 @@ class Member:
         return network
 
     def _time_calls(self) -> None:
-        """Have slow calls said (all at level debug); with --metrics=extensive keep the durations by method."""
+        """Log slow calls (all calls at level debug). With --metrics=extensive, record durations per method."""
         debug = self.log.threshold == 0
         stats = CallStats(self.loop, self.log, debug)
         extensive = self.settings.metrics == "extensive"
@@ -155,7 +155,7 @@ class Member:
                 method.seconds = Histogram(RPC_SECONDS)
 
     def _published(self, handlers: Handlers) -> None:
-        """Serve clients: the member is part of its cluster."""
+        """Start serving clients, now that the member has published its attributes to the cluster."""
         if self.stopping or self.ready:
             return
         self.ready = True
@@ -172,11 +172,11 @@ class Member:
     # -- Leave the cluster
 
     def _removed(self) -> None:
-        """The log says that we are removed. As in etcd there is a second left for the answers to what came before."""
+        """Handle this member's removal. As in etcd, earlier requests get one more second to complete."""
         self.loop.later(_LEAVE_NS, self._leave)
 
     def _leave(self) -> None:
-        """Nobody will answer us any more."""
+        """Leave the cluster, whose members no longer respond to this one."""
         server = self.server
         if self.stopping or server is None or server.left:
             return
@@ -190,7 +190,7 @@ class Member:
     # -- Stop
 
     def stop(self, then: Callable[[], None]) -> None:
-        """Finish calls, bring everything to the disk, close, and call back. Later calls are ignored."""
+        """Finish calls in flight, commit to disk, close everything, then call `then`. Repeated calls are ignored."""
         if self.stopping:
             return
         self.stopping = True

@@ -1,7 +1,6 @@
-"""Connections to other members: the sockets under `peer`.
+"""Opens connections to other members, for the `peer` package.
 
-`PeerDialer` connects and hands each socket to its exchange; a `SocketGroup` carries the bytes, as it does for a
-listener.
+`PeerDialer` connects a socket to each exchange. As for a listener, a `SocketGroup` moves the bytes.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ class PeerDialer(Dialer):
     def __init__(
         self, loop: UvLoop, log: Log, election_ns: int, tls: Callable[[], ClientContext], local_address: str = ""
     ) -> None:
-        """`local_address`: where connections come from; empty: what the system chooses."""
+        """`local_address` is the source address of connections. If it is empty, the system chooses one."""
         self._loop = loop
         self._tls = tls
         self._from = (local_address, 0) if local_address else None
@@ -63,9 +62,9 @@ class PeerDialer(Dialer):
             dialled.refused(f"dial tcp {text.partition('://')[2]}: i/o timeout")
         except LookupFailedError as error:
             dialled.refused(f"dial tcp: {error}")
-        except OSError as error:  # without a number it says all in Go's words
+        except OSError as error:  # an error without errno already has Go's complete text
             dialled.refused(f"dial {text}: {reason_of(error)}" if error.errno else str(error))
-        except Exception as error:  # whatever it is: who waits for an answer would wait for ever
+        except Exception as error:  # any error must be reported, or the exchange would wait forever
             dialled.refused(f"dial {text}: {error}")
         else:
             if dialled.closed:
@@ -99,13 +98,13 @@ class PeerDialer(Dialer):
         return link
 
     async def _open(self, host: str, attempt: Callable[[str], Awaitable[None]]) -> None:
-        """Connect to the first address that answers. One that is silent has its share of the time, as in Go."""
+        """Try the host's addresses in order. As in Go, each gets a share of the timeout."""
         addresses = await self._lookups.addresses(host)
         share_s = self._limit_s / len(addresses)
         for address in addresses[:-1]:
             try:
                 await asyncio.wait_for(attempt(address), share_s)
-            except OSError:  # a TimeoutError is one
+            except OSError:  # includes TimeoutError
                 continue
             return
         await attempt(addresses[-1])

@@ -1,8 +1,9 @@
-"""One member as a whole process: from settings to the exit status.
+"""Runs one member as the whole process, from its settings to the exit status.
 
-SIGTERM and SIGINT stop the member in order, and are then raised again with their default action, so that whoever waits
-for us sees 143 and 130; process 1 cannot be killed so and exits with 0. Before the member is ready, and at the second
-signal, they end the process at once. When it is ready, systemd is told (READY=1 to $NOTIFY_SOCKET).
+SIGTERM and SIGINT shut the member down gracefully. The signal is then raised again with its default action, so a shell
+sees status 143 or 130. PID 1 cannot be killed that way and exits with 0. A second signal, or a signal before the member
+is ready, exits immediately. When the member is ready, it sends READY=1 to systemd's $NOTIFY_SOCKET.
+
 Source: etcd's server/etcdmain/etcd.go, pkg/osutil/interrupt_unix.go, coreos/go-systemd's sdnotify.go.
 """
 
@@ -31,8 +32,8 @@ from quorate.server.boot.join import DiscoveryFailedError
 _MAIN: Final = "etcdmain/etcd.go"
 _SIGNAL_NAMES: Final = {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"}
 
-# After the load nothing that lives long is made of containers that could form cycles, so the collector has little to
-# find; what requests leave behind is freed by its reference count.
+# Run the cyclic garbage collector rarely. After startup it finds little: long-lived data forms no cycles, and reference
+# counting frees the objects of requests.
 _GC_THRESHOLDS: Final = (50_000, 20, 100)
 
 # macOS reports no hard limit, but refuses a soft limit above kern.maxfilesperproc. Its default soft limit is 256.
@@ -40,7 +41,7 @@ _MACOS_DESCRIPTOR_LIMITS: Final = (245_760, 61_440, 24_576, 10_240)
 
 
 class Process:
-    """The run of one member."""
+    """Runs a member, handles signals, and logs why a start failed."""
 
     def __init__(self, settings: MemberSettings, log: ZapLog) -> None:
         self.settings = settings
@@ -102,7 +103,7 @@ class Process:
             log.warn(_MAIN, anew)
 
     def _look_at_data_dir(self) -> bool:
-        """Say what kind of directory it is; False when it is none that we can start on."""
+        """Log the state of the data directory. Return False if the member cannot start on it."""
         path = self.settings.server.data_dir
         try:
             names = os.listdir(path)
@@ -149,7 +150,7 @@ class Process:
 
 
 def announce(log: ZapLog) -> None:
-    """Tell systemd that we are ready, if it waits."""
+    """Notify systemd that the process is ready, if $NOTIFY_SOCKET is set."""
     log.info("etcdmain/main.go", "notifying init daemon")
     try:
         notify_ready(os.environ.get("NOTIFY_SOCKET", ""))
@@ -160,7 +161,7 @@ def announce(log: ZapLog) -> None:
 
 
 def notify_ready(path: str) -> None:
-    """Send systemd's message; an empty path means that nobody waits. Raises OSError."""
+    """Send READY=1 to a notification socket. Do nothing if the path is empty. Raises OSError."""
     if not path:
         return
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
@@ -169,7 +170,7 @@ def notify_ready(path: str) -> None:
 
 
 def raise_descriptor_limit() -> None:
-    """Have as many descriptors as the machine permits, as Go's runtime does: each client is one."""
+    """Raise the file descriptor limit to the maximum, as Go's runtime does. Each client needs one descriptor."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == hard:
         return

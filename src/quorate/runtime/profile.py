@@ -1,16 +1,16 @@
-"""/debug/pprof: what Go's net/http/pprof answers for, said of a Python process, as text.
+"""Serves /debug/pprof. The paths are those of Go's net/http/pprof, but the content is text about a Python process.
 
-    /debug/pprof/                       what there is
-    /debug/pprof/profile?seconds=30     samples of all threads' stacks, folded: "MainThread;a.py:f;b.py:g 17" a line,
-                                        the input of flame graph tools; the head says the CPU time of each thread
-    /debug/pprof/goroutine[?debug=2]    how many asyncio tasks and threads; with debug=2 the stack of each
-    /debug/pprof/threadcreate           the threads
+    /debug/pprof/                       index
+    /debug/pprof/profile?seconds=30     CPU time per thread, then sampled stacks in the folded format of flame graph
+                                        tools: "MainThread;a.py:f;b.py:g 17"
+    /debug/pprof/goroutine[?debug=2]    number of asyncio tasks and threads; with debug=2, their stacks
+    /debug/pprof/threadcreate           threads
     /debug/pprof/heap                   allocated blocks, and objects by type
-    /debug/pprof/allocs?seconds=10      where memory was allocated meanwhile (tracemalloc: the member is slower then)
-    /debug/pprof/cmdline                the command, NUL between its words
+    /debug/pprof/allocs?seconds=10      allocations during that time (uses tracemalloc, which slows the member)
+    /debug/pprof/cmdline                the command line, separated by NUL
 
-Compiled functions have no Python frames: they count for whoever called them. For their own share, look at the process
-with `perf`, or profile an interpreted one. Samples are taken by a thread of its own; the loop goes on.
+Compiled functions have no Python frames, so their time is attributed to their callers. To see them, use `perf`, or
+profile an interpreted member. Sampling runs in a separate thread and does not block the loop.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _INDEX: Final = """<html><head><title>/debug/pprof/</title></head><body>
 
 
 class Profiles:
-    """The pages. `on_loop(call)` calls on the loop, from any thread."""
+    """The /debug/pprof handlers. `on_loop(call)` must schedule a call on the loop from any thread."""
 
     def __init__(self, command: Sequence[str], on_loop: Callable[[Callable[[], None]], object]) -> None:
         self.command = list(command)
@@ -69,7 +69,7 @@ class Profiles:
         mux.add("/debug/pprof/allocs", lambda request, reply: self._run(request, reply, 10, allocations))
 
     def _run(self, request: Request, reply: Reply, default: int, measure: Callable[[float], str]) -> None:
-        """Measure in a thread of its own, one at a time, for as long as `seconds` says."""
+        """Run a measurement in a new thread for the request's `seconds`. Only one can run at a time."""
         try:
             seconds = float((request.values("seconds") or [str(default)])[0])
         except ValueError:
@@ -89,12 +89,12 @@ class Profiles:
         def work() -> None:
             try:
                 response = _text(measure(seconds))
-            except Exception as error:  # a page must not end the member
+            except Exception as error:  # a failed profile must not stop the member
                 response = text_error(500, f"{type(error).__name__}: {error}")
             try:
                 self._on_loop(lambda: answer(response))
             except RuntimeError:
-                return  # the loop has ended meanwhile
+                return  # the loop is closed
 
         threading.Thread(target=work, name="profile", daemon=True).start()
 
@@ -118,7 +118,7 @@ def sample(seconds: float) -> str:
 
 
 def allocations(seconds: float) -> str:
-    """Return where memory was allocated within that time and is still held."""
+    """Return the source lines whose allocations during that time were not freed."""
     started = not tracemalloc.is_tracing()
     if started:
         tracemalloc.start()
@@ -157,7 +157,7 @@ def _thread_times() -> dict[str, float]:
             with open(f"{folder}/{entry}/stat", "rb") as file:
                 fields = file.read().rpartition(b")")[2].split()
         except OSError:
-            continue  # it has ended
+            continue  # the thread has exited
         used = (int(fields[11]) + int(fields[12])) / _TICKS
         found[f"{names.get(int(entry), 'native')} ({entry})"] = used
     return found
@@ -184,7 +184,7 @@ def _threads() -> str:
 
 
 def _heap() -> str:
-    """Return objects by type: those that the cyclic collector knows and that came after the start."""
+    """Count objects by type. This covers only objects that the cyclic collector tracks, created after startup."""
     counts = Counter(f"{type(one).__module__}.{type(one).__qualname__}" for one in gc.get_objects())
     lines = [f"{count} {name}" for name, count in counts.most_common(TOP)]
     head = [

@@ -1,4 +1,4 @@
-"""The other members as a member asks them that has not started: by blocking requests, each in a thread of its own."""
+"""Queries other members during startup, before the event loop runs. Requests block, and run in parallel threads."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _NETUTIL: Final = "netutil/netutil.go"
 
 
 class RemotePeers(PeerProbe):
-    """The other members, before this one has started."""
+    """Implements `PeerProbe` with blocking HTTP requests."""
 
     def __init__(self, log: Log, tls: Callable[[], ClientContext], local_address: str = "") -> None:
         self._log = log
@@ -39,7 +39,7 @@ class RemotePeers(PeerProbe):
         self._failures: dict[str, str] = {}
 
     def resolver(self, limit_ns: int) -> Resolve:
-        """Return a function that asks for a host's address again and again, until the limit."""
+        """Return a function that resolves a host, and retries until `limit_ns` has passed."""
         deadline = time.monotonic() + limit_ns / SECOND
         names = Names()
 
@@ -62,7 +62,7 @@ class RemotePeers(PeerProbe):
     def get(
         self, urls: list[str], limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
     ) -> list[Answer | None]:
-        """GET all of these at the same time."""
+        """GET all URLs concurrently. The result for a URL is None if its request failed."""
         if not urls:
             return []
         with ThreadPoolExecutor(min(len(urls), THREADS_MAX)) as pool:
@@ -97,7 +97,7 @@ class RemotePeers(PeerProbe):
             return None
 
     def failure(self, url: str) -> str:
-        """Return why there was no answer from a URL the last time."""
+        """Return why the last request to a URL failed."""
         return self._failures[url]
 
     def _secure(self, connection: http.client.HTTPConnection) -> None:

@@ -1,7 +1,8 @@
-"""What a member's settings mean for its sockets: certificates checked or made at start, a gate for each TLS listener.
+"""Sets up a member's TLS: checks or generates certificates at startup, and creates a `TlsGate` for each TLS listener.
 
-Texts and order are those of etcd's server/embed/etcd.go (configurePeerListeners, configureClientListeners). Unlike
-etcd, which finds a bad client certificate only when it is ready to serve, all files are looked at before anything else.
+The messages and their order are those of etcd's server/embed/etcd.go (configurePeerListeners,
+configureClientListeners). All files are checked before the data directory is loaded. etcd detects a bad certificate for
+the client port only when it is ready to serve.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _CONFIG: Final = "embed/config.go"
 
 
 def _named(headline: str, problem: object) -> StartError:
-    """Return an error to which the log's fatal line gives a name of its own."""
+    """Return a StartError whose fatal log line has the message `headline`."""
     error = StartError(str(problem))
     error.headline = headline
     return error
@@ -60,7 +61,7 @@ class Security:
         return ServerContext(info, self._log)
 
     def prepare_peers(self) -> None:
-        """Look at everything for other members, make what is to be made, and warn. Raises StartError."""
+        """Check the peer TLS settings, generate an automatic certificate if needed, and warn. Raises StartError."""
         settings, log = self._settings, self._log
         check_names(settings.peer_tls.cipher_suites)
         if settings.peer_auto_tls:
@@ -92,14 +93,14 @@ class Security:
             raise StartError(str(error)) from None
 
     def peers_of_domain(self, domain: str, members: dict[str, list[str]]) -> None:
-        """Ask of members that a domain's records name for certificates that name the domain, as etcd does."""
+        """With SRV discovery and no CA file, require peer certificates to name the domain, as etcd does."""
         info = self._settings.peer_tls
         secure = any(url.startswith("https://") for urls in members.values() for url in urls)
         if secure and not info.trusted_ca_file:
             info.server_name = domain
 
     def prepare_clients(self) -> None:
-        """Look at everything for clients and metrics, make what is to be made, and warn. Raises StartError."""
+        """Like `prepare_peers`, for the client and metrics listeners. Raises StartError."""
         settings, log = self._settings, self._log
         check_names(settings.client_tls.cipher_suites)
         urls = [*settings.listen_client_urls, *settings.listen_client_http_urls]
@@ -129,7 +130,7 @@ class Security:
                 raise StartError(str(error)) from None
 
     def _self_signed(self, what: str, given: TlsInfo, urls: list[Url]) -> TlsInfo:
-        """Return a certificate of our own making, or the one that was given."""
+        """Return settings with a self-signed certificate, or `given` if it already has a certificate."""
         if not given.empty:
             self._log.warn(_CONFIG, f"ignoring {what} auto TLS since certs given")
             return given
@@ -141,7 +142,7 @@ class Security:
             made = self_signed(self._disk, self._log, directory, urls, settings.self_signed_validity_years)
         except StartError as error:
             raise _named(f"failed to get {what} self-signed certs", error) from None
-        # As in etcd, nothing else of what was given holds for a certificate of our own making.
+        # As in etcd, only these TLS settings still apply with a self-signed certificate.
         made.cipher_suites = given.cipher_suites
         made.min_version, made.max_version = given.min_version, given.max_version
         if given.client_cert_auth or given.trusted_ca_file:
@@ -149,24 +150,24 @@ class Security:
         return made
 
     def log_clients(self) -> None:
-        """Say what clients are served with."""
+        """Log the TLS settings of the client listeners."""
         info = self._settings.client_tls
         if not info.empty:
             fields = {"tls-info": info.describe(), "cipher-suites": info.cipher_suites}
             self._log.info(_EMBED, "starting with client TLS", **fields)
 
-    # Gates: None where no TLS is asked for
+    # Gates. Each method returns None for a URL without TLS.
 
     def gate_for_clients(self, url: Url, plain_too: bool) -> TlsGate | None:
-        """Return the gate of a listener for clients; some come without TLS where a port has URLs of both kinds."""
+        """Return the gate of a client listener. `allow_plaintext` is for a port with both an http and an https URL."""
         return self._gate(url, self._clients, ON_CLIENTS, check_address=False, plain_too=plain_too)
 
     def gate_for_metrics(self, url: Url) -> TlsGate | None:
-        """Return the gate of a listener for metrics."""
+        """Return the gate of a metrics listener."""
         return self._gate(url, self._clients, ON_CLIENTS, not self._settings.client_tls.skip_client_san_verify)
 
     def gate_for_peers(self, url: Url) -> TlsGate | None:
-        """Return the gate of a listener for other members."""
+        """Return the gate of a peer listener."""
         return self._gate(url, self._peers, ON_PEERS, not self._settings.peer_tls.skip_client_san_verify)
 
     def _gate(

@@ -1,10 +1,10 @@
-"""What one member is told: everything `Member` needs, checked and with its defaults. Durations are nanoseconds.
+"""The settings of one member, with their defaults. Durations are in nanoseconds.
 
-The command line fills this in from flags, environment or a file; whoever embeds a member fills it in directly:
+The `etcd` command fills them from flags, the environment or a file. A program that embeds a member sets them directly:
 
     MemberSettings(ServerConfig(name="a", data_dir="/tmp/a"), listen_client_urls=parse_urls(["http://127.0.0.1:2379"]))
 
-The table of flags looks in here before anything runs: what is heavy to import is imported late.
+The flag table imports this module on every start, even for --help, so slow imports are deferred.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ def _no_tls() -> TlsInfo:
 
 @dataclass
 class MemberSettings:
-    """The settings of one member: the server's, and those of everything around it."""
+    """The settings of one member: those of the server, and those of its listeners, TLS and bootstrap."""
 
     server: ServerConfig = field(default_factory=ServerConfig)
-    """The member's start completes it: `auto_compaction_retention`, `client_cert_auth`."""
+    """`runtime.boot` fills in its `auto_compaction_retention` and `client_cert_auth`."""
 
     # fmt: off
     listen_peer_urls: list[Url] = flag("listen-peer-urls", "urls", parse_urls(["http://localhost:2380"]),
@@ -58,12 +58,12 @@ class MemberSettings:
     advertise_peer_urls: list[Url] = flag("initial-advertise-peer-urls", "urls", parse_urls(["http://localhost:2380"]),
         "List of this member's peer URLs to advertise to the rest of the cluster.")
     initial_cluster: str = ""
-    """Empty: this member alone, with its advertised peer URLs."""
+    """If empty, the cluster is this member alone, with its advertised peer URLs."""
 
     srv_domain: str = flag("discovery-srv", "string", "", "DNS srv domain used to bootstrap the cluster.")
     srv_name: str = flag("discovery-srv-name", "string", "", "Suffix to the dns srv name queried when bootstrapping.")
     registry: Registry | None = None
-    """A discovery service that knows the initial members, instead of `initial_cluster`."""
+    """A discovery service that provides the initial members, instead of `initial_cluster`."""
 
     initial_cluster_token: str = flag("initial-cluster-token", "string", "etcd-cluster",
         "Initial cluster token for the etcd cluster during bootstrap.\nSpecifying this can protect you from unintended "
@@ -95,7 +95,7 @@ class MemberSettings:
         "Sets the sleep interval between each compaction batch.", old="experimental-compaction-sleep-interval")
     watch_progress_ns: int = flag("watch-progress-notify-interval", "duration", 0,
         "Duration of periodical watch progress notification.", old="experimental-watch-progress-notify-interval")
-    """0: ten minutes."""
+    """0 means 10 minutes."""
 
     max_concurrent_streams: int = flag("max-concurrent-streams", "uint32", (1 << 32) - 1,
         "Maximum concurrent streams that each client can open at a time.")
@@ -119,12 +119,12 @@ class MemberSettings:
     warning_unary_ns: int = flag("warning-unary-request-duration", "duration", 0,
         "Set time duration after which a warning is logged if a unary request takes more than this duration.",
         old="experimental-warning-unary-request-duration")
-    """0: 300 ms."""
+    """0 means 300 ms."""
 
     tracing: TracingSettings | None = None
 
     client_tls: TlsInfo = field(default_factory=_no_tls)
-    """Of the listeners for clients and metrics."""
+    """For the client and metrics listeners."""
 
     peer_tls: TlsInfo = field(default_factory=_no_tls)
     auto_tls: bool = flag("auto-tls", "bool", False, "Client TLS using generated certificates.")
@@ -136,11 +136,11 @@ class MemberSettings:
     # fmt: on
 
     def peer_urls(self) -> list[str]:
-        """Return the URLs at which other members find this one."""
+        """Return the advertised peer URLs."""
         return [url.text for url in self.advertise_peer_urls]
 
     def shown_urls(self) -> dict[str, object]:
-        """Return all URLs as the log names them."""
+        """Return the member's URLs as log fields."""
         return {
             "initial-advertise-peer-urls": self.peer_urls(),
             "listen-peer-urls": [url.text for url in self.listen_peer_urls],
@@ -150,9 +150,10 @@ class MemberSettings:
         }
 
     def local_address(self) -> str:
-        """Return the address from which other members are dialled; empty: the system chooses it.
+        """Return the source address for peer connections, or "" to let the system choose.
 
-        With the feature gate SetMemberLocalAddr it is the first one among the advertised peer URLs that others can see.
+        With the feature gate SetMemberLocalAddr, it is the first advertised peer IP address that is neither a loopback
+        nor a wildcard address.
         """
         if not self.features.get("SetMemberLocalAddr"):
             return ""

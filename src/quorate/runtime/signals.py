@@ -1,6 +1,6 @@
-"""Ending at once on SIGTERM and SIGINT, also as PID 1 of a container.
+"""Exits immediately on SIGTERM and SIGINT, even as PID 1 of a container.
 
-The kernel does not deliver a signal to PID 1 unless it has a handler, so the default action is not enough there.
+The kernel delivers a signal to PID 1 only if it has a handler, so the default action is not enough there.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 
 def exit_on_signals(before_exit: Callable[[], None] = lambda: None) -> None:
-    """Let SIGTERM and SIGINT end the process at once. PID 1 calls `before_exit`, then exits with status 0."""
+    """Make SIGTERM and SIGINT exit the process immediately. PID 1 calls `before_exit`, then exits with status 0."""
 
     def leave(*_: object) -> None:
         try:

@@ -1,16 +1,16 @@
-"""Connections: bytes between one socket and one `Endpoint` of `wire` (`Socket`), and links that belong together
-(`SocketGroup`).
+"""Moves bytes between sockets and the `Endpoint`s of `wire`.
 
-A hub writes what its links have queued at the end of each turn, one write a link, and calls `tick`. It charges their
-time to the scheduler; after the iteration's deadline, further input waits in the endpoints for the next iteration.
+A `Socket` connects one socket to one endpoint. A `SocketGroup` holds the sockets of a listener or dialer. At the end of
+each loop iteration it writes their queued output, with one write per socket. It also calls `tick`, and charges the
+sockets' time to the scheduler. After the iteration's deadline, further input waits in the endpoints.
 
-Backpressure: while the socket is full, nothing is taken from the endpoint, whose queues are bounded. Requests are still
-read then, because a client may wait for a reply before it reads a stream's backlog. A server stops reading only if
-headers and trailers, which no window limits, pile up.
+Backpressure: while a socket's write buffer is full, no output is taken from the endpoint, whose queues are bounded.
+Requests are still read, because a client may wait for a response before it reads a stream's backlog. A server stops
+reading only if headers and trailers accumulate, because flow control does not limit those.
 
-A link that closes first says what it still has to say, for as long as the client goes on taking it, then ends its
-sending side and drops what comes in for a moment: closing a socket with unread data makes the kernel reset it, and the
-client would lose our GOAWAY or reply.
+Closing: a socket first sends its remaining output, for as long as the client keeps reading. It then shuts down its
+sending side and briefly discards input. Closing with unread input would make the kernel send a reset, and the client
+would lose the final GOAWAY or response.
 """
 
 from __future__ import annotations
@@ -50,25 +50,25 @@ class Socket(asyncio.Protocol):
         self.write_paused = False
         self.read_paused = False
         self.eof = False
-        self.secure = False  # the transport encrypts, and then is eager itself
-        self.finished = False  # the endpoint has closed, and the transport has all that it had to say
-        self.dropped_bytes = 0  # since then
-        # Of what a closed endpoint has said: how much the socket had not taken when we last looked, and since when.
+        self.secure = False  # the transport is a TLS pipe, which does the eager writes itself
+        self.finished = False  # the endpoint has closed, and all its output was passed to the transport
+        self.dropped_bytes = 0  # input discarded since `finished` was set
+        # After the endpoint has closed: the unsent bytes at the last tick, and when that number last changed.
         self.left_bytes = -1
         self.left_ns = 0
         if endpoint is not None:
             self.adopt(endpoint)
 
     def adopt(self, endpoint: Endpoint) -> None:
-        """Carry bytes for this endpoint from now on."""
+        """Attach an endpoint to this socket."""
         self.endpoint = endpoint
         endpoint.wants_write = self._wants_write
         endpoint.reading_changed = self._reading_changed
         endpoint.handler_failed = self.hub.handler_failed
         if self.transport is not None:
-            self.hub.mark(self)  # an HTTP/2 connection greets at once
+            self.hub.mark(self)  # an HTTP/2 connection sends its SETTINGS immediately
 
-    # What asyncio calls
+    # Called by asyncio
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -109,7 +109,7 @@ class Socket(asyncio.Protocol):
             self._update_reading()
 
     def eof_received(self) -> bool:
-        """The peer has ended its sending side. True keeps ours open."""
+        """Handle the peer's half-close. Returning True keeps the sending side open."""
         self.eof = True
         if self.endpoint is None or self.finished:
             return False
@@ -119,7 +119,7 @@ class Socket(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
         self.transport = None
         if self.endpoint is not None:
-            self.endpoint.lost()  # what its calls leave is cleaned up before a member that stops may end
+            self.endpoint.lost()  # before `remove`, so that a stopping member cleans up the calls before it exits
         self.hub.remove(self)
 
     def pause_writing(self) -> None:
@@ -130,7 +130,7 @@ class Socket(asyncio.Protocol):
         self.hub.mark(self)
         self._update_reading()
 
-    # What the endpoint and the hub call
+    # Called by the endpoint and the group
 
     def _wants_write(self, _: Endpoint) -> None:
         self.hub.mark(self)
@@ -138,7 +138,7 @@ class Socket(asyncio.Protocol):
     def _reading_changed(self, endpoint: Endpoint) -> None:
         self._update_reading()
         if endpoint.deadline_ns:
-            self.hub.arm(self)  # for calls that it took up since its last bytes came
+            self.hub.arm(self)  # for the deadlines of calls that started since the last read
 
     def _update_reading(self) -> None:
         endpoint = self.endpoint
@@ -157,7 +157,7 @@ class Socket(asyncio.Protocol):
                 self.transport.resume_reading()
 
     def flush(self) -> int:
-        """Write what the endpoint has queued, and close after it when it is done. Return the number of bytes."""
+        """Write the endpoint's queued output, and close if the endpoint is done. Return the number of bytes."""
         endpoint = self.endpoint
         transport = self.transport
         if endpoint is None or transport is None or self.write_paused or self.finished:
@@ -180,7 +180,7 @@ class Socket(asyncio.Protocol):
         transport.write_eof()
         if self.read_paused:
             self.read_paused = False
-            transport.resume_reading()  # to see the peer's end, and to empty what it still sends
+            transport.resume_reading()  # to see the peer's EOF, and to discard its remaining input
 
     def tick(self, now_ns: int) -> None:
         endpoint = self.endpoint
@@ -193,7 +193,7 @@ class Socket(asyncio.Protocol):
             self._part(self.transport.get_write_buffer_size() + endpoint.backlog(), endpoint, now_ns)
 
     def _part(self, left_bytes: int, endpoint: Endpoint, now_ns: int) -> None:
-        """Wait for the peer's end; after a clean end of ours also until it has taken the rest, if it goes on taking."""
+        """Wait for the peer to close. After a clean close, keep waiting while it reads the remaining output."""
         if left_bytes != self.left_bytes:
             self.left_bytes = left_bytes
             self.left_ns = now_ns
@@ -214,7 +214,7 @@ class Socket(asyncio.Protocol):
 
 
 class SocketGroup:
-    """The links of one listener or connector."""
+    """The sockets of one listener or dialer."""
 
     def __init__(self, loop: UvLoop, limits: Limits, log: Log, budgets: Budgets | None = None) -> None:
         self.loop = loop
@@ -224,13 +224,13 @@ class SocketGroup:
         self.links: dict[Socket, None] = {}
         self.emptied: Callable[[], None] | None = None
         self.eager = False
-        """Write within `flush` as far as sockets take it. (uvloop gathers writes for the end of its round.)"""
+        """Write directly in `flush`. Otherwise uvloop buffers the writes until the end of its iteration."""
         self.priority = CLIENT
 
         self._dirty: list[Socket] = []
         self._armed: dict[Socket, None] = {}
         self._fine: asyncio.TimerHandle | None = None
-        self._fine_ns = 0  # when it rings
+        self._fine_ns = 0  # the deadline for which `_fine` is set
         self._coarse: asyncio.TimerHandle | None = None
 
     def add(self, link: Socket) -> None:
@@ -252,7 +252,7 @@ class SocketGroup:
                 self.emptied()
 
     def mark(self, link: Socket) -> None:
-        """Flush the link at the end of the turn."""
+        """Schedule a flush of the socket at the end of the loop iteration."""
         if not link.dirty:
             link.dirty = True
             if not self._dirty:
@@ -260,14 +260,14 @@ class SocketGroup:
             self._dirty.append(link)
 
     def flush(self) -> None:
-        """Write what the links have queued, before the end of the turn."""
+        """Write the sockets' queued output now, instead of at the end of the loop iteration."""
         if self._dirty:
             self._flush()
 
     def _flush(self) -> None:
-        """Write, and let endpoints take up what has waited for this iteration, for as long as there is time.
+        """Write queued output, and let endpoints process deferred input while the time slice lasts.
 
-        Connections with a backlog share BULK_WRITE_BYTES. Those that miss out on either come first next time.
+        Connections with a backlog share BULK_WRITE_BYTES. Those that miss out on bytes or time go first next time.
         """
         dirty = self._dirty
         self._dirty = []
@@ -294,7 +294,7 @@ class SocketGroup:
         self.stats.late = False
 
     def arm(self, link: Socket) -> None:
-        """Tick the link when its endpoint's deadline has come."""
+        """Schedule a tick of the socket at its endpoint's deadline."""
         self._armed[link] = None
         if link.endpoint is not None and (self._fine is None or link.endpoint.deadline_ns < self._fine_ns):
             self._ring_at(link.endpoint.deadline_ns)
@@ -334,7 +334,7 @@ class SocketGroup:
             self.on_exception(link, error)
 
     def on_exception(self, link: Socket, error: Exception) -> None:
-        """Our own code failed on a link: that connection ends, the others go on."""
+        """Handle an unexpected exception on a socket: abort that connection, and keep serving the others."""
         self.log.error(
             "runtime/listen.go", "connection handler failed", error=repr(error), remote_addr=self._peer_of(link)
         )

@@ -1,4 +1,4 @@
-"""How long single steps keep the loop, and with it everybody, from everything else."""
+"""Measures how long each callback (a "step") blocks the event loop, for metrics, /debug/vars and a warning."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ LONGEST_KEPT: Final = 10
 
 
 class Steps:
-    """The steps of one loop. Most are over within NOTABLE_NS, and are only counted."""
+    """The step durations of one loop. Most steps take less than NOTABLE_NS, and are only counted."""
 
     def __init__(self) -> None:
         self.quick = 0
         self.seconds = Histogram((0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0))
         self.longest: list[tuple[int, str, int]] = []  # duration, name, Unix time (all in ns), the longest first
-        self.log: Log | None = None  # set when the member serves: a start may take its time
+        self.log: Log | None = None  # set when the member is ready, because slow steps are normal during startup
 
     def took(self, step: object, duration_ns: int) -> None:
-        """Note one that took longer than NOTABLE_NS; it is named by its function, or as it says itself."""
+        """Record a step that took longer than NOTABLE_NS. `step` is the callback, or a description."""
         self.seconds.observe(duration_ns / 1e9)
         if self.log is None:
             return
@@ -39,14 +39,14 @@ class Steps:
             self.log.warn("runtime/steps.go", "one step kept everything else waiting", step=name, took=took)
 
     def histogram(self) -> Histogram:
-        """Return all steps' durations; those of the quick ones are not in the sum."""
+        """Return the histogram of all steps. Its sum omits the steps below NOTABLE_NS."""
         seconds = self.seconds
         seconds.counts[0] += self.quick
         self.quick = 0
         return seconds
 
     def summary(self) -> list[dict[str, object]]:
-        """Return the longest since the member serves, for people."""
+        """Return the longest steps since the member became ready, formatted for /debug/vars."""
         return [
             {"step": name, "took": format_duration(took_ns), "at": time.strftime("%FT%TZ", time.gmtime(at_ns // 10**9))}
             for took_ns, name, at_ns in self.longest

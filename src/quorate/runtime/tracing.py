@@ -1,10 +1,11 @@
-"""OpenTelemetry: a span for every RPC, a child of the client's if the call carries a `traceparent`.
+"""OpenTelemetry tracing: one span per RPC, which is a child of the client's span if the call has a `traceparent`.
 
     --enable-distributed-tracing --distributed-tracing-address=collector:4317
-    --distributed-tracing-sampling-rate=1000      of a million calls that bring no decision of their own, 1000
+    --distributed-tracing-sampling-rate=1000      samples 1000 per million of the calls that have no parent span
 
-Needs the packages of the extra `tracing`. Spans leave in batches, by threads of the SDK's. Source: etcd's
-server/embed/config_tracing.go; otelgrpc for the attributes.
+Needs the `tracing` extra. The SDK's threads export the spans in batches.
+
+Source: etcd's server/embed/config_tracing.go; otelgrpc for the attributes.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _ERRORS: Final = frozenset([2, 4, 12, 13, 14, 15])
 
 @dataclass
 class TracingSettings:
-    """Where spans go, and how many."""
+    """The collector's address, the service's identity, and the sampling rate per million calls."""
 
     address: str
     service_name: str
@@ -44,7 +45,7 @@ class TracingSettings:
 
 
 class Tracing(CallObserver):
-    """Makes the spans. What is slow goes on to another observer."""
+    """Creates the spans. Reports of slow calls are forwarded to the observer in `then`."""
 
     def __init__(self, tracer: Tracer, provider: Any, propagator: Any) -> None:
         self._tracer = tracer
@@ -85,19 +86,19 @@ class Tracing(CallObserver):
             self.then.slow(call, method, request, response, took_ns)
 
     def close(self) -> None:
-        """Send what is left, for at most two seconds."""
+        """Export the remaining spans, waiting at most FLUSH_S."""
         sender = threading.Thread(target=self._provider.shutdown, name="tracing", daemon=True)
         sender.start()
         sender.join(FLUSH_S)
 
 
 def _status_name(code: int) -> str:
-    """Return a status as OpenTelemetry calls it, such as OUT_OF_RANGE."""
+    """Return OpenTelemetry's name for a status code, such as OUT_OF_RANGE."""
     return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", CODE_NAMES[code]).upper() if code < len(CODE_NAMES) else str(code)
 
 
 def start_tracing(settings: TracingSettings) -> Tracing:
-    """Return the observer that makes spans; StartError when the packages are not there."""
+    """Return the observer that creates spans. Raises StartError if OpenTelemetry is not installed."""
     try:
         from opentelemetry.baggage.propagation import W3CBaggagePropagator
         from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter

@@ -1,17 +1,17 @@
-"""What the process uses: memory, CPU time, file descriptors, garbage collection. Linux; elsewhere less is known.
+"""Process metrics: memory, CPU time, file descriptors and garbage collection. Some are available only on Linux.
 
-The families go_* describe Go's runtime. Those that have a counterpart in CPython are given its number, so that a
-dashboard of Go programs shows something true; the others are 0:
+The go_* families describe Go's runtime. Those with a counterpart in CPython report that value, so that existing
+dashboards stay meaningful. The others are 0.
 
-    go_goroutines                        asyncio's tasks and the threads
+    go_goroutines                        asyncio tasks plus threads
     go_gc_duration_seconds, last_gc_..   pauses of the cyclic collector (the last 256 for the quantiles)
     go_memstats_{,heap_}alloc_bytes      anonymous resident memory
-    go_sched_gomaxprocs_threads          1: one thread at a time runs Python
-    go_gc_gogc_percent, gomemlimit_bytes Go's defaults, for there is nothing to set
+    go_sched_gomaxprocs_threads          1, because one thread at a time runs Python
+    go_gc_gogc_percent, gomemlimit_bytes Go's defaults; they cannot be set
     go_memstats_heap_objects             blocks allocated by Python's allocator
     go_memstats_sys, heap_sys, stack_*   sizes of the data and stack segments
 
-Source of the names: the Prometheus client library for Go; numbers from /proc/self.
+The names are those of the Prometheus client library for Go. The values come from /proc/self.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _NOT_IN_PYTHON: Final = (
 
 
 class GcPauses:
-    """How long the cyclic garbage collector stopped everything. One for the process, which has one collector."""
+    """The pauses of the cyclic garbage collector. The process has one collector, so it has one instance of this."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -51,7 +51,7 @@ class GcPauses:
         self._began_process = time.monotonic()
 
     def watch(self) -> None:
-        """Begin to measure; harmless when that is so already."""
+        """Start measuring. Repeated calls have no effect."""
         if self._on_gc not in gc.callbacks:
             gc.callbacks.append(self._on_gc)
 
@@ -72,7 +72,7 @@ class GcPauses:
         return [(at, ordered[round(at * last)]) for at in (0.0, 0.25, 0.5, 0.75, 1.0)], self.total_s, self.count
 
     def fraction(self) -> float:
-        """Return the part of the time that went into collecting."""
+        """Return the fraction of time spent in garbage collection."""
         return self.total_s / max(time.monotonic() - self._began_process, 1e-9)
 
 
@@ -112,7 +112,7 @@ def _status() -> dict[str, float]:
 def _proc_usage() -> dict[str, float]:
     """Return the families that come from /proc. As in Go's collector, what cannot be read is left out."""
     usage: dict[str, float] = {}
-    # The second field is the command in parentheses, and may hold anything.
+    # The second field is the command in parentheses, and may contain any character.
     fields = _proc("self/stat").rpartition(")")[2].split()
     with suppress(IndexError, ValueError):
         usage["go_threads"] = float(fields[17])
@@ -131,7 +131,7 @@ def _proc_usage() -> dict[str, float]:
 
 
 def running_tasks() -> set[asyncio.Task[object]]:
-    """Return asyncio's tasks; none where no loop runs."""
+    """Return asyncio's tasks, or an empty set if no loop is running."""
     try:
         return asyncio.all_tasks()
     except RuntimeError:
@@ -139,7 +139,7 @@ def running_tasks() -> set[asyncio.Task[object]]:
 
 
 def memory_usage() -> dict[str, float]:
-    """Return what go_memstats_* report, by their names without that prefix; see above for what they mean here."""
+    """Return the go_memstats_* values, keyed without that prefix. The module docstring explains their meaning."""
     usage = dict.fromkeys(_NOT_IN_PYTHON, 0.0)
     status = _status()
     in_use, data, stack = status.get("RssAnon", 0.0), status.get("VmData", 0.0), status.get("VmStk", 0.0)
@@ -173,7 +173,7 @@ def process_usage() -> dict[str, float]:
 
 
 def go_memory_stats() -> dict[str, object]:
-    """Return the same as /debug/vars shows it, by the names of Go's runtime.MemStats."""
+    """Return the memory statistics for /debug/vars, with the field names of Go's runtime.MemStats."""
     usage = memory_usage()
     stats: dict[str, object] = {
         "".join(part.capitalize() for part in name.removesuffix("_bytes").split("_")): int(value)

@@ -1,8 +1,8 @@
 """Certificate verification with the rules of Go's crypto/x509, for members, commands, proxies and the client.
 
-Start with `verify`. `certificate` parses, `identity` matches host names, `constraints` and `signature` check one
-chain, and `pem` reads files. `client` puts the verifier behind an `ssl.SSLContext`; members use it through
-`runtime.tls`.
+Start with `verify`. `certificate` parses certificates with the reader in `der`, `identity` matches host names,
+`constraints` and `signature` check one chain, and `pem` reads files. `client` puts the verifier behind an
+`ssl.SSLContext`; members use it through `runtime.tls`.
 
 Libraries do the TLS protocol and all cryptography. Parsing and path building are written here, because each library
 refuses chains that etcd accepts (`tests/e2e/tls/matrix.py` has the cases):

@@ -60,7 +60,7 @@ class _Socket(_Verifying, ssl.SSLSocket):
 
 
 class VerifyingContext(ssl.SSLContext):
-    """A client's context. `verify_mode`, `check_hostname` and the methods that load CAs apply to our verifier."""
+    """A client's context. `verify_mode`, `check_hostname` and the methods that load CAs apply to `tls.verify`."""
 
     sslobject_class = _Object
     sslsocket_class = _Socket

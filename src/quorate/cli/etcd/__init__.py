@@ -1,4 +1,9 @@
-"""The `etcd` command. It starts in `command`."""
+"""The `etcd` command.
+
+Reading order: `command` (entry point), `flags` (the table of settings), `configfile` with `goyaml`, `values` (the given
+values), `settings` (validation), `logger`, `help`. `discovery` finds the members of a new cluster, and `proxies` has
+the subcommands `gateway` and `grpc-proxy`.
+"""
 
 
 def main() -> None:

@@ -1,10 +1,14 @@
-"""The `etcd` command: settings from flags, environment or a file, then one member until a signal ends it.
+"""The `etcd` command: reads settings from flags, the environment or a file, then runs one member until it is stopped.
 
-Exit status: 0 after --help and --version, and when the member was removed from its cluster; 1 when a setting is refused
-or the member cannot start or run on; 2 for words that are no flags; 143 and 130 after SIGTERM and SIGINT, as the signal
-is raised again once the member has stopped (0 when we are process 1, which no signal ends).
+Exit status:
 
-Imports are late: --version alone needs next to nothing, a refused setting little more than the table of flags.
+    0         after --help or --version, or when the member was removed from its cluster
+    1         a setting is invalid, the member cannot start, or a disk operation failed
+    2         a flag cannot be parsed, or the running member hit any other fatal error
+    143, 130  after SIGTERM or SIGINT, which is raised again once the member has stopped (0 for PID 1)
+
+Imports are deferred, so that --version and an invalid setting return quickly.
+
 Source: etcd's server/etcdmain/{main,etcd,config}.go.
 """
 
@@ -43,12 +47,12 @@ def main() -> NoReturn:
             stream.flush()
         except OSError:
             status = status or 1
-    # The interpreter's own shutdown has nothing left to do here, and takes longer the larger the key space was.
+    # Skip the interpreter's shutdown. It has nothing left to do, and its duration grows with the number of keys.
     os._exit(status)
 
 
 def run(argv: Sequence[str]) -> int:
-    """Do what the arguments (after the command's name) ask for and return the exit status."""
+    """Run the command line `argv`, whose first element is the program name, and return the exit status."""
     _use_utf8()
     if len(argv) > 1 and argv[1] in ("gateway", "grpc-proxy"):
         from quorate.cli.etcd.proxies.commands import PROXIES
@@ -80,14 +84,14 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _use_utf8() -> None:
-    # Started without a locale (as test frames and init systems do), text streams would be ASCII.
+    # Without a locale, as under some test frameworks and init systems, the text streams would be ASCII.
     for stream in (sys.stdout, sys.stderr):
         if hasattr(stream, "reconfigure"):
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
 
 
 def print_version() -> None:
-    """Print etcd's version that we are compatible with, then our own."""
+    """Print the etcd version that Quorate is compatible with, then Quorate's own version."""
     python = ".".join(str(part) for part in sys.version_info[:3])
     print(f"etcd Version: {ETCD_VERSION}")
     print(f"Quorate Version: {VERSION}")
@@ -166,7 +170,7 @@ def _values(flags: GoFlagSet, log: ZapLog) -> Values:
         if kind == "used":
             log.info(_FLAG, "recognized and used environment variable", variable_name=variable, variable_value=text)
         elif kind == "invalid":
-            problem = text  # etcd goes on, and fails afterwards
+            problem = text  # like etcd, process the other variables before failing
         elif kind == "unknown":
             log.warn(_FLAG, "unrecognized environment variable", environment_variable=f"{variable}={text}")
         else:
@@ -178,7 +182,7 @@ def _values(flags: GoFlagSet, log: ZapLog) -> Values:
 
 
 def _without_secrets(argv: Sequence[str]) -> list[str]:
-    """Return a command line for the log. A flag's value is in the same word or in the next one."""
+    """Return the command line for the log, with secrets redacted in both `--flag=value` and `--flag value`."""
     shown = []
     for previous, word in zip(["", *argv], argv, strict=False):
         flag, equals, value = word.partition("=")

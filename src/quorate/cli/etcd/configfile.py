@@ -1,10 +1,10 @@
-"""The YAML file of --config-file, which stands alone: flags and variables are ignored beside it.
+"""Reads the YAML file of --config-file. If a file is given, flags and environment variables are ignored.
 
-Keys are the flags' names, in any case. URL lists are one comma-separated string, other lists are YAML lists, and null
-keeps the default. More is accepted than by etcd: durations and sizes with units, and any scalar where a string is
-expected. Unknown keys, and removed settings with unusable values, are ignored with a warning.
+Keys are the flags' names, and are case-insensitive. A URL list is one comma-separated string, other lists are YAML
+lists, and null keeps the default. Unlike etcd, Quorate also accepts durations and sizes with units, and any scalar
+where a string is expected. Unknown keys, and removed settings with unusable values, are ignored with a warning.
 
-Source: etcd's server/embed/config.go (configYAML) and sigs.k8s.io/yaml, which turns YAML into JSON first.
+Source: etcd's server/embed/config.go (configYAML) and sigs.k8s.io/yaml, which converts YAML to JSON first.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ GO_TYPES: Final = {
     **{kind: kind for kind in ("bool", "int", "int64", "uint", "uint32", "uint64")},
     "duration": "time.Duration", "strings": "[]string", "unique strings": "[]string",
 }  # fmt: skip
-"""By the kinds of flags; all others are written as texts."""
+"""The Go type of each kind of flag. All other kinds are strings in the file."""
 
-# As one comma-separated text, although the flag's value is a list.
+# Lists that the file has as one comma-separated string.
 _TEXT_LISTS: Final = ("host-whitelist",)
 
 _SECURITY: Final = (
@@ -39,7 +39,7 @@ _DISCOVERY_TLS: Final = ("insecure-transport", "insecure-skip-tls-verify", "cert
 NESTED: Final = {
     "client-transport-security": {
         **{key: key for key in _SECURITY},
-        "allowed-cn": "client-cert-allowed-cn",  # no flag says this
+        "allowed-cn": "client-cert-allowed-cn",  # this setting has no flag
         "allowed-hostname": "client-cert-allowed-hostname",
     },
     "peer-transport-security": {
@@ -54,7 +54,7 @@ NESTED: Final = {
     "discovery-config client secure": {key: f"discovery-{key}" for key in _DISCOVERY_TLS},
     "discovery-config client auth": {"username": "discovery-user", "password": "discovery-password"},
 }
-"""The nested keys, by the way to them, and the flags that they stand for."""
+"""For each section's path, its keys and the flags that they correspond to."""
 
 _IN_SECTIONS: Final = {name for names in NESTED.values() for name in names.values()}
 _KEYS: Final = {
@@ -63,9 +63,9 @@ _KEYS: Final = {
     "experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries",
     **{f"{path} {key}": name for path, names in NESTED.items() for key, name in names.items()},
 }
-"""Every key, preceded by its sections, and the setting that it stands for."""
+"""Maps every key, prefixed by its section's path, to its setting."""
 
-# Keys that etcd keeps in a struct of their own, which its complaints name.
+# Keys that etcd has in a separate struct (configJSON), whose name appears in its error messages.
 _IN_JSON: Final = (
     "listen-peer-urls", "listen-client-urls", "listen-client-http-urls", "initial-advertise-peer-urls",
     "advertise-client-urls", "cors", "host-whitelist", "feature-gates", "client-transport-security",
@@ -74,10 +74,10 @@ _IN_JSON: Final = (
 
 
 def read_config_file(path: str) -> tuple[dict[str, object], set[str]]:
-    """Return the values of a file by flag name, and the names of the settings that it sets.
+    """Return a file's values by flag name, and the names of the settings that it sets.
 
-    A key that is not used has an `Ignored` as its value.
-    Raises SettingError; ExitError for a URL that does not parse, where etcd prints the text alone.
+    The value of an unused key is an `Ignored`. Raises SettingError, or ExitError for an invalid URL, because etcd
+    prints that error without a log line.
     """
     try:
         with open(path, "rb") as file:
@@ -173,7 +173,7 @@ def _value(flag: Flag, key: str, node: Node) -> object:
     if flag.kind == "proxy mode" and isinstance(node.value, bool):
         return "on" if node.value else "off"
     if flag.kind in ("cluster state", "v2 stages"):
-        return text  # checked with everything else
+        return text  # validated later, in `settings`
     try:
         return parser_of(flag)(text)
     except FlagValueError as problem:

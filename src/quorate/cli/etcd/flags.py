@@ -1,12 +1,12 @@
-"""The one table of settings: every flag of etcd 3.5 to 3.7, in the order and the sections of etcd's --help.
+"""The table of settings: every flag of etcd 3.5 to 3.7, in the order and sections of etcd's --help.
 
-Flag parsing, ETCD_* variables, the YAML keys and docs/configuration.md are all made from this table. A flag that fills
-a field of `ServerConfig` or `MemberSettings` is declared there (quorate.base.flag) and only named here; a new one of
-our own need not even be named. The others are worked out together in quorate.cli.etcd.settings. Defaults are those of
-3.7 (etcd: server/embed/config.go, server/etcdmain/help.go).
+Flag parsing, ETCD_* variables, the YAML keys and docs/configuration.md are all generated from this table. A flag that
+maps to a field of `ServerConfig` or `MemberSettings` is declared there (see quorate.base.flag), and the table only
+names it. If the table does not name it, it is listed under Quorate's own flags. `settings` combines the remaining flags
+into fields. The defaults are those of etcd 3.7 (server/embed/config.go, server/etcdmain/help.go).
 
-A spelling of 3.5 that 3.6 renamed is the `old` name of its successor, and a boolean that became a feature gate has the
-gate in `gate`; both are flags of their own for the parser. 3.7 has neither any more; here they bring a warning.
+If etcd 3.6 renamed a flag, `old` is its name in 3.5. If a feature gate replaced a boolean flag, `gate` is that gate.
+etcd 3.7 has removed both kinds of old flags. Quorate accepts them with a warning.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def _origins(text: str) -> object:
 
 
 def _terse(parse: Callable[[str], object]) -> Callable[[str], object]:
-    """Read a value as `parse` does, and say as little of a wrong one as Go's package flag."""
+    """Wrap a parser so that its errors are as terse as those of Go's flag package."""
 
     def parse_tersely(text: str) -> object:
         try:
@@ -337,7 +337,7 @@ _TABLE: Final[tuple[tuple[str, tuple[Flag | str, ...]], ...]] = (
 
 
 def _sections() -> list[tuple[str, list[Flag]]]:
-    """Put the flags that are declared with a field in the place where they are named, or else at the end."""
+    """Return the sections, with each flag name replaced by its declaration. Unnamed flags form the last section."""
     typed = {flag.name: flag for each in (MemberSettings, ServerConfig) for flag in flags_of(each).values()}
     sections = [
         (section, [typed.pop(flag) if isinstance(flag, str) else flag for flag in flags]) for section, flags in _TABLE
@@ -385,7 +385,7 @@ def successor(name: str) -> str:
 
 
 def deprecation(name: str) -> str:
-    """Return the warning for a flag that goes away, in etcd's words, or is gone in 3.7, in ours; empty for most."""
+    """Return the warning for a deprecated flag (etcd's text) or a removed one, or "" for any other flag."""
     if successor(name):
         return f"--{name} is gone in etcd 3.7. It works here; use {successor(name)} instead."
     return DEPRECATED.get(name, "")
@@ -406,7 +406,7 @@ def takes_units(flag: Flag) -> bool:
 
 
 def parser_of(flag: Flag) -> Callable[[str], object]:
-    """Return what reads a flag's text. One of URLs that is empty leaves the default in force."""
+    """Return a flag's parser. For a list of URLs or origins, an empty text keeps the default."""
     parse = PARSERS[flag.kind]
     if flag.name in _UNITS:
         return with_units(parse, *_UNITS[flag.name])
@@ -423,7 +423,7 @@ def _unusable(flag: Flag, text: str) -> bool:
 
 
 def definitions() -> list[framework.Flag]:
-    """Return what the parser needs to know: every setting, the old spellings and the words that are ignored."""
+    """Return the flags for the parser: every setting, the old names, and the ignored flags."""
     kinds = {name: Kind("", parser_of(flag), flag.boolean) for name, flag in FLAGS.items()}
     kinds |= {old: kinds[name] for old, name in OLD_NAMES.items()}
     kinds |= dict.fromkeys(IGNORED, Kind("", str, boolean=True))

@@ -49,8 +49,8 @@ _WORDS: Final[dict[str, bool | float | None]] = {
 }
 _FLOAT: Final = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
 
-# go-yaml accepts the escape \' between double quotes and libyaml does not. Before parsing, this marker is put behind
-# the backslash. That gives the valid escape \e between double quotes, and ordinary characters elsewhere.
+# go-yaml accepts the escape \' between double quotes and libyaml does not. Before parsing, this marker is inserted
+# after the backslash. That gives the valid escape \e between double quotes, and ordinary characters elsewhere.
 _MARKER: Final = "e\U0010fffd"
 _MARKERS: Final = re.compile("[e\x1b]\U0010fffd")
 

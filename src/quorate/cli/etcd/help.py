@@ -1,4 +1,4 @@
-"""What --help prints: the short usage on stderr, and on stdout the flags; both are etcd 3.7.4's, word for word."""
+"""The output of --help: the usage on stderr and the flags on stdout. Both are etcd 3.7.4's, plus Quorate's flags."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ USAGE = """Usage:
     Run the stateless etcd v3 gRPC L7 reverse proxy.
 """  # noqa: E501
 
-# Where etcd's page shows another default than the one that counts, or none.
+# Defaults that etcd's help omits, or shows differently from the actual value.
 SHOWN: Final = {
     "data-dir": " '${name}.etcd'",
     "memory-mlock": "",
@@ -52,7 +52,7 @@ SHOWN: Final = {
     "downgrade-check-time": "",
     "snapshot-catchup-entries": "",
 }
-OPEN: Final = ("initial-cluster-state", "v2-deprecation", "enable-pprof")  # their last sentence has no end there
+OPEN: Final = ("initial-cluster-state", "v2-deprecation", "enable-pprof")  # etcd's help omits their final period
 
 
 def _flags() -> str:
@@ -80,4 +80,4 @@ def _entry(flag: Flag) -> str:
 
 
 FLAGS: Final = _flags()
-"""All flags that etcd shows, then our own."""
+"""The flags that etcd's help lists, followed by Quorate's own."""

@@ -1,4 +1,4 @@
-"""The log that the settings ask for: --logger, --log-* and --enable-log-rotation."""
+"""Builds the server log from --logger, --log-* and --enable-log-rotation."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _JSON_PLACES: Final = {
 
 
 def build_log(values: Values) -> ZapLog:
-    """Return the log that the settings ask for; SettingError, or ExitError for an unknown level: etcd panics."""
+    """Return the configured log. Raises SettingError, or ExitError for an unknown level, on which etcd panics."""
     logger = values.text("logger")
     if logger == "capnslog":
         raise SettingError("--logger=capnslog is removed in v3.5")
@@ -80,7 +80,7 @@ def _rotation(values: Values, outputs: list[str]) -> Rotation:
 
 
 def _json_complaint(error: json.JSONDecodeError) -> str:
-    """Return what Go's decoder would say of the same place."""
+    """Return the error text of Go's JSON decoder for the same position."""
     if error.pos >= len(error.doc.rstrip()):
         return "unexpected end of JSON input"
     after = next((go for python, go in _JSON_PLACES.items() if error.msg.startswith(python)), _JSON_VALUE)

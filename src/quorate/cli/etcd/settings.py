@@ -1,7 +1,8 @@
-"""From the values of flags, environment or file to a member's settings: the checks of etcd, in etcd's order.
+"""Validates the given values and builds `MemberSettings`. The checks and their order are etcd's.
 
-Source of texts and order: etcd's server/embed/config.go (Validate) and server/etcdmain/config.go. A setting whose
-effect we do not have and whose absence would be unsafe is refused here, last.
+The last check refuses settings that Quorate does not implement and cannot safely ignore.
+
+Source: etcd's server/embed/config.go (Validate) and server/etcdmain/config.go.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ _CALLER: Final = "embed/config.go"
 
 
 def resolve(values: Values, gates: dict[str, bool], log: Log) -> MemberSettings:
-    """Check everything and return the member's settings; SettingError at the first that cannot be."""
+    """Validate the values and return the member's settings. Raises SettingError for the first invalid one."""
     for name in ("raft-read-timeout", "raft-write-timeout"):
         if values.number(name) < MIN_RAFT_TIMEOUT_NS:
             log.info("etcdmain/config.go", f"{name} increased to minimum value: 5s")
@@ -51,7 +52,7 @@ def resolve(values: Values, gates: dict[str, bool], log: Log) -> MemberSettings:
     _refuse(values)
     settings = _member_settings(values, gates, advertised, log)
     if _discovers(values):
-        from quorate.cli.etcd.discovery.settings import chosen_registry  # with the client library
+        from quorate.cli.etcd.discovery.settings import chosen_registry  # imports the client library
 
         settings.registry = chosen_registry(values)
     return settings
@@ -97,7 +98,7 @@ def _discovers(values: Values) -> bool:
 
 
 def initial_cluster(values: Values) -> str:
-    """Return the initial cluster as given, or its default: this member alone; empty when discovery is to find it."""
+    """Return --initial-cluster. It defaults to this member alone, or to "" if discovery is used."""
     given = values.text("initial-cluster")
     if values.has_initial_cluster():
         return given
@@ -195,7 +196,7 @@ def _check_tls_versions(values: Values) -> None:
 
 
 def _refuse(values: Values) -> None:
-    """Stop rather than run without what was asked for."""
+    """Raise SettingError if an unsupported setting is used."""
     for flag in FLAGS.values():
         value = values.value(flag.name)
         if flag.state == REFUSED and value != flag.value and value not in ([], [""]):
@@ -203,7 +204,7 @@ def _refuse(values: Values) -> None:
 
 
 def _member_settings(values: Values, gates: dict[str, bool], advertised: list[Url], log: Log) -> MemberSettings:
-    """Fill the typed settings: what a flag was declared for from that flag, the rest as several of them say."""
+    """Build the typed settings. Fields declared with `flag` are copied, and the others are derived here."""
     peers, clients = "initial-advertise-peer-urls", "advertise-client-urls"
     values.values[peers] = _with_default_host(peers, values.urls("listen-peer-urls"), values.urls(peers), log)
     advertised = _with_default_host(clients, values.urls("listen-client-urls"), advertised, log)
@@ -240,7 +241,7 @@ def _member_settings(values: Values, gates: dict[str, bool], advertised: list[Ur
 
 
 def _flagged(settings: type[ServerConfig] | type[MemberSettings], values: Values) -> dict[str, Any]:
-    """Return the fields of a class that are declared with a flag, as the flags were given."""
+    """Return the given values for the fields that a class declares with `flag`."""
     return {field: values.value(flag.name) for field, flag in flags_of(settings).items()}
 
 
@@ -249,7 +250,7 @@ def _named(values: Values, name: str) -> list[str]:
 
 
 def _tls_info(values: Values, side: str, allowed_cns: list[str]) -> TlsInfo:
-    """Return what the flags say about TLS on the ports for clients, or for peers."""
+    """Return the TLS settings for `side`, which is "client" or "peer"."""
     prefix = "peer-" if side == "peer" else ""
     return TlsInfo(
         cert_file=values.text(f"{prefix}cert-file"),
@@ -280,7 +281,8 @@ def _tracing(values: Values) -> TracingSettings | None:
 
 
 def _with_default_host(name: str, listening: list[Url], advertised: list[Url], log: Log) -> list[Url]:
-    """Return the URLs to advertise: default ones with this machine's address when we listen on every address."""
+    """Return the URLs to advertise. If they are the default and the member listens on 0.0.0.0, use the host's address.
+    """
     host, port = ("", "") if not listening or listening[0].is_unix else split_host_port(listening[0].host)
     if advertised == FLAGS[name].value and host == "0.0.0.0":
         from quorate.runtime.hosts import default_host

@@ -1,4 +1,4 @@
-"""What was given of the settings, by whatever means: values by the names of flags, and what is wrong with the names."""
+"""The setting values from flags, the environment or a file, and the handling of removed and deprecated settings."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _V3_DISCOVERY: Final = ("endpoints", "token", "cert", "key", "cacert", "user", "
 
 
 class SettingError(Exception):
-    """A setting, or several together, that cannot be; the text is etcd's."""
+    """A setting or a combination of settings is invalid. The text is etcd's where etcd has one."""
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ class Values(FlagSet):
 
 
 def warn_deprecated(values: Values, log: Log) -> None:
-    """Log what is to be said about settings that are ignored, deprecated, removed in etcd, or do nothing here."""
+    """Warn about settings that are ignored, deprecated, removed in etcd 3.7, or without effect in Quorate."""
     for ignored in values.ignored.values():
         log.warn("etcdmain/config.go", ignored.warning)
     for name in sorted(values.changed):

@@ -1,8 +1,8 @@
-"""Where log lines go: descriptors, files, files that are put aside when they are large, the systemd journal.
+"""Log outputs: file descriptors, files, rotated files and the systemd journal.
 
-Outputs: "default" and "stderr", "stdout", paths of files to append to, "systemd/journal" (alone); "/dev/null" drops
-everything. Files are rotated as lumberjack does it, with names that sort by time: etcd-2026-11-21T00-21-09.666.log,
-and .gz behind that when they are compressed.
+--log-outputs accepts "default" (stderr), "stderr", "stdout", file paths to append to, and "systemd/journal", which
+cannot be combined with others. "/dev/null" discards everything. Files are rotated as by lumberjack. Their names sort by
+time, such as etcd-2026-11-21T00-21-09.666.log, and end in .gz if they are compressed.
 
 Source: etcd's server/embed/config_logging.go, client/pkg/logutil/zap_journal.go; natefinch/lumberjack.
 """
@@ -36,7 +36,7 @@ _FULL_PAUSE_S: Final = 0.01  # for an inherited descriptor that is non-blocking
 
 
 class Output:
-    """Where lines go: a file descriptor that is not ours to close."""
+    """Writes lines to an inherited file descriptor, which it never closes."""
 
     takes_batches = True
     """Whether `write` may be given several lines."""
@@ -46,7 +46,7 @@ class Output:
         self._torn = False  # the last write ended within a line
 
     def may_block(self) -> bool:
-        """Tell whether a write waits for a reader."""
+        """Return whether a write can block until another process reads."""
         try:
             mode = os.fstat(self.descriptor).st_mode
         except OSError:
@@ -110,7 +110,7 @@ class FileOutput(Output):
         self._fifo = stat.S_ISFIFO(os.fstat(fresh).st_mode)
 
     def _follow(self) -> None:
-        """Switch to the file that has the path now; if it cannot be opened, keep the old one."""
+        """Reopen the path if it now names a different file. If that fails, keep the old file."""
         with suppress(OSError):
             if os.path.samestat(os.stat(self.path), os.fstat(self.descriptor)):
                 return
@@ -120,7 +120,8 @@ class FileOutput(Output):
 
 @dataclass
 class Rotation:
-    """When a log file is put aside: sizes in MB, ages in days; 0 means no limit."""
+    """Log rotation settings. `max_size` is in MiB (0 means 100). For `max_age` (days) and `max_backups`, 0 is no limit.
+    """
 
     max_size: int = 100
     max_age: int = 0
@@ -135,7 +136,7 @@ class Rotation:
 class RotatingOutput(FileOutput):
     """A file that is renamed to `name-<time>.ext` when the next line would make it too large.
 
-    Compressing and removing older ones is done by a thread of its own, so that whoever logs does not wait for it.
+    A separate thread compresses and removes the rotated files, so that logging does not wait for it.
     """
 
     def __init__(self, path: str, rotation: Rotation) -> None:
@@ -149,13 +150,13 @@ class RotatingOutput(FileOutput):
         self.size = os.fstat(self.descriptor).st_size
 
     def write(self, line: bytes) -> bool:
-        """Write the line, in a fresh file when it does not fit the present one."""
+        """Write the line. Rotate first if it does not fit in the current file."""
         self._follow()
         if not self._fifo and self.size and self.size + len(line) > self.rotation.max_bytes:
             try:
                 self._rotate()
             except OSError:
-                self.size = 0  # tried again after as many bytes; the lines go on into the present file
+                self.size = 0  # keep using the current file, and retry after another max_bytes
         self.size += len(line)
         return Output.write(self, line)
 
@@ -171,17 +172,17 @@ class RotatingOutput(FileOutput):
         except OSError:
             os.rename(aside, self.path)
             raise
-        # Closed last: lines written to a closed descriptor would go into whatever file or socket has its number next.
+        # Close the old descriptor last. A write to a closed one could reach a file or socket that reuses its number.
         os.close(self.descriptor)
         self.descriptor = fresh
         self.size = 0
         try:
             threading.Thread(target=self.tidy, args=(now,), name="log", daemon=True).start()
         except RuntimeError:
-            return  # no thread is to be had: the next rotation tries again
+            return  # no thread could be started; the next rotation tries again
 
     def tidy(self, now: float) -> None:
-        """Remove the files that are too many or too old, and compress the others."""
+        """Remove rotated files beyond the count or age limit, and compress the others if configured."""
         with self._tidying:
             try:
                 self._tidy(now)
@@ -204,7 +205,7 @@ class RotatingOutput(FileOutput):
                 _compress(path)
 
     def backups(self) -> list[tuple[str, float]]:
-        """Return the files put aside, oldest first, with the time in their names."""
+        """Return the rotated files, oldest first, each with the time in its name."""
         root, extension = os.path.splitext(os.path.basename(self.path))
         pattern = re.compile(
             re.escape(root) + r"-(\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d)(\.\d{3})" + re.escape(extension) + r"(?:\.gz)?\Z"
@@ -228,12 +229,12 @@ def _compress(path: str) -> None:
 
 
 class JournalOutput(Output):
-    """The systemd journal, by its native protocol; a line that it does not take goes to stderr."""
+    """Writes to the systemd journal with its native protocol. A line that cannot be sent goes to stderr."""
 
     takes_batches = False
 
     def __init__(self, path: str = JOURNAL_SOCKET) -> None:
-        """Connect; OSError when there is no journal."""
+        """Connect to the journal. Raises OSError if it is not running."""
         super().__init__(2)
         self._path = path
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -247,7 +248,7 @@ class JournalOutput(Output):
         return True
 
     def write(self, line: bytes) -> bool:
-        """Send one line with its level as priority, the caller's package and our name."""
+        """Send one line, with its priority, the caller's package and the program name as journal fields."""
         try:
             record = json.loads(line)
             level, caller = record.get("level", ""), str(record.get("caller", ""))
@@ -271,14 +272,14 @@ class JournalOutput(Output):
 
 
 def _journal_field(name: str, value: bytes) -> bytes:
-    """Return a field; a value of several lines has its length in front instead of an equals sign."""
+    """Encode a field. A value with newlines is prefixed by its length instead of an equals sign."""
     if b"\n" in value:
         return name.encode() + b"\n" + len(value).to_bytes(8, "little") + value + b"\n"
     return name.encode() + b"=" + value + b"\n"
 
 
 def open_outputs(names: Sequence[str], rotation: Rotation | None = None) -> list[Output]:
-    """Return the outputs of --log-outputs; OSError when a file cannot be opened, or the journal is not there."""
+    """Open the outputs of --log-outputs. Raises OSError if a file or the journal cannot be opened."""
     if "/dev/null" in names:
         return [FileOutput("/dev/null")]
     outputs: list[Output] = []

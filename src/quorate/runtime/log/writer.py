@@ -1,8 +1,9 @@
-"""Getting log lines to an output, and counting those that are lost.
+"""Writes log lines to an output, and counts the lines that are dropped.
 
-A write to a pipe, socket or terminal blocks when nobody reads, and O_NONBLOCK cannot be set on a descriptor that other
-processes share. So `QueuedWriter` writes from a thread. While the reader keeps up, the caller waits for its line, which
-is then not lost if the process is killed. Otherwise lines are queued, and a full queue drops its oldest lines.
+A write to a pipe, socket or terminal blocks if the other side does not read, and O_NONBLOCK cannot be set on a
+descriptor that other processes share. So `QueuedWriter` writes from a thread. While the reader keeps up, the caller
+waits until its line is written, so that the line survives if the process is killed. Otherwise lines are queued, and a
+full queue drops its oldest lines.
 """
 
 from __future__ import annotations
@@ -85,7 +86,7 @@ class QueuedWriter(Writer):
                 self._waited_s += time.monotonic() - now
 
     def flush(self) -> None:
-        """Wait until the lines are written. A slow reader gets at least the last ones; a stalled one is given up."""
+        """Wait until the lines are written. A slow reader gets at least the last lines; a stalled one gets none."""
         with self._changed:
             since = self._writing_since
             if since is not None and time.monotonic() - since > FLUSH_ALL_S + FLUSH_LAST_S:

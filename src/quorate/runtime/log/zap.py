@@ -1,13 +1,12 @@
-"""The member's log, line by line as etcd's zap writes it.
+"""Formats the server log as etcd's zap logger does.
 
     {"level":"info","ts":"2026-11-21T00:21:09.666123Z","caller":"embed/etcd.go:131","msg":"...","key":"value"}
 
-Key order: level, ts, [logger], caller, msg, the fields as given, [stacktrace]. Every line is one JSON object (or, with
-the console format, one line of tab-separated columns), so that whatever reads the log never meets anything else; what
-would otherwise print a traceback (`install`) becomes a line as well.
+The key order is level, ts, [logger], caller, msg, the given fields, [stacktrace]. Every line is one JSON object, or
+tab-separated columns in the console format. `install` turns tracebacks and warnings into log lines too, so that a log
+parser never sees anything else.
 
-`logout` has the outputs; `logwriter` keeps an unread one from blocking the member. Sampling, as etcd has it: of equal
-messages in one second the first 100 pass and then every 100th.
+Sampling is etcd's: of identical messages within one second, the first 100 are logged, and then every 100th.
 
 Source: etcd's client/pkg/logutil/zap.go and server/embed/config_logging.go.
 """
@@ -37,9 +36,9 @@ _SAMPLE_NAMES: Final = 4096
 
 
 class ZapLog(Log):
-    """The log as everybody gets it. May be called from any thread.
+    """The `Log` of a running process. It can be called from any thread.
 
-    A field's name may be given with underscores for etcd's dashes: `took="1s"`, `data_dir=...` is "data-dir".
+    Underscores in field names become dashes, as in etcd's names: `data_dir=...` is logged as "data-dir".
     """
 
     def __init__(self, outputs: Sequence[Output] = (), level: str = "info", console: bool = False) -> None:
@@ -47,7 +46,7 @@ class ZapLog(Log):
         self.threshold = LEVELS[level]
         self.console = console
         self._lock = threading.Lock()
-        self._second = 0  # in which the messages of `_seen` came
+        self._second = 0  # the second that `_seen` counts messages for
         self._seen: dict[tuple[str, str], int] = {}
 
     def debug(self, caller: str, msg: str, **fields: object) -> None:
@@ -72,7 +71,7 @@ class ZapLog(Log):
         self.flush()
 
     def stop_blocking(self) -> None:
-        """From now on, queue and then drop the lines that a reader does not take. Call `flush` before exiting."""
+        """From now on, queue lines for a slow reader and drop them when the queue is full. Call `flush` before exit."""
         with self._lock:
             for place, writer in enumerate(self._writers):
                 if not isinstance(writer, QueuedWriter) and writer.output.may_block():
@@ -134,7 +133,7 @@ class ZapLog(Log):
         return f"{text}\n{stack}" if stack else text
 
     def _plain(self, value: object) -> str:
-        """Return a field's value that JSON has no form for."""
+        """Format a field value that JSON cannot represent."""
         return _time_text(value.time_ns) if isinstance(value, Moment) else str(value)
 
     def _passes(self, level: str, msg: str, second: int) -> bool:
@@ -159,14 +158,14 @@ def stack_of(error: BaseException) -> str:
 
 
 class _Python(logging.Handler):
-    """Takes what libraries say by Python's own logging, such as asyncio of an exception that nobody fetched."""
+    """Forwards records of Python's `logging`, such as asyncio's report of an exception that was never retrieved."""
 
     def __init__(self, log: ZapLog) -> None:
         super().__init__(logging.WARNING)
         self.log = log
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write it at level warn."""
+        """Log the record at level warn."""
         fields: dict[str, object] = {}
         error = record.exc_info[1] if record.exc_info else None
         if error is not None:
@@ -176,7 +175,7 @@ class _Python(logging.Handler):
 
 
 def install(log: ZapLog) -> None:
-    """Make every uncaught exception, every Python warning and what libraries log one line of the log."""
+    """Send uncaught exceptions, Python warnings and the log records of libraries to `log`."""
     import warnings
 
     caller = "etcdmain/main.go"

@@ -1,1 +1,5 @@
-"""TLS: what the flags say, files, contexts, checks of certificates, and the pipe between a socket and its link."""
+"""TLS for a member's connections. Certificate verification is in `quorate.tls`.
+
+Reading order: `info` (settings), `files` (reloading), `ciphers`, `engine` (OpenSSL sessions), `contexts` (verification
+of peers), `pipe` (TLS on a socket), `serve` (listeners), `hello` (SNI for the log), `selfcert` (auto TLS).
+"""

@@ -1,7 +1,8 @@
-"""Names of cipher suites: those of `--cipher-suites` (Go's crypto/tls) to OpenSSL's.
+"""Maps the cipher suite names of `--cipher-suites`, which are Go's, to OpenSSL's.
 
-Go's list for TLS 1.2 and below; the suites of TLS 1.3 may be named, and naming them changes nothing for TLS 1.3, whose
-suites are fixed. Source: etcd's client/pkg/tlsutil/cipher_suites.go, Go's crypto/tls.CipherSuites.
+The list applies to TLS 1.2. As in Go, TLS 1.3 suites can be named but not configured.
+
+Source: etcd's client/pkg/tlsutil/cipher_suites.go, Go's crypto/tls.CipherSuites.
 """
 
 from __future__ import annotations
@@ -46,9 +47,9 @@ GO_DEFAULT: Final = (
     "ECDHE-RSA-AES256-GCM-SHA384:ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-CHACHA20-POLY1305:ECDHE-RSA-AES128-SHA:"
     "ECDHE-ECDSA-AES128-SHA:ECDHE-RSA-AES256-SHA:ECDHE-ECDSA-AES256-SHA"
 )
-"""What Go takes when nothing is asked for, AES with 128 bits first."""
+"""Go's default suites, with AES-128 first."""
 
-_LEVEL: Final = ":@SECLEVEL=1"  # RSA keys of 1,024 bits are good enough for Go
+_LEVEL: Final = ":@SECLEVEL=1"  # Go accepts 1,024-bit RSA keys
 
 NEEDED_FOR_HTTP2: Final = ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256")
 
@@ -61,7 +62,7 @@ def check_names(suites: Sequence[str]) -> None:
 
 
 def check_http2(suites: Sequence[str], min_version: str) -> None:
-    """Refuse a choice with which no client could speak HTTP/2, as Go's server does. Raises StartError."""
+    """Require a suite that HTTP/2 mandates, as Go's server does. Raises StartError."""
     if suites and min_version != "TLS1.3" and not any(suite in NEEDED_FOR_HTTP2 for suite in suites):
         raise StartError(
             "http2: TLSConfig.CipherSuites is missing an HTTP/2-required AES_128_GCM_SHA256 cipher "

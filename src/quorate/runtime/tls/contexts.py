@@ -1,10 +1,10 @@
-"""From `TlsInfo` to TLS sessions and the verification of peers: one context for listening, one for dialing.
+"""Creates TLS sessions from a `TlsInfo` and verifies peers. There is one context for listening and one for dialing.
 
 The certificate, key, trusted CA and revocation files are checked for changes at each connection, so they can be
 replaced while the member runs. Open connections are not verified again.
 
-TLS 1.2 clients can resume a session with a ticket, until the certificate or the CAs change. They are verified like
-any other client. Source: etcd's client/pkg/transport/listener.go (baseConfig, ServerConfig, ClientConfig).
+TLS 1.2 clients can resume a session with a ticket, until the certificate or the CAs change. They are verified like any
+other client. Source: etcd's client/pkg/transport/listener.go (baseConfig, ServerConfig, ClientConfig).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.T
 
 
 class ServerContext:
-    """The TLS of the listeners for clients, or of those for peers."""
+    """The TLS context of the client listeners, or of the peer listeners."""
 
     def __init__(self, info: TlsInfo, log: Log) -> None:
         """Check the settings and files. Raises StartError or TlsError."""
@@ -42,7 +42,7 @@ class ServerContext:
         self._crl = WatchedFile(info.crl_file)
         self._revoked: tuple[int, frozenset[int]] = (0, frozenset())
         self._verified: dict[bytes, tuple[Chain, Chain]] = {}
-        """By a client's own certificate: all that it has sent, and the chain that was found valid."""
+        """Maps a client's leaf certificate to the certificates that it sent and the chain that was verified."""
 
         self._made_of: tuple[KeyPair, CertPool | None] | None = None
         self._expired: KeyPair | None = None
@@ -106,7 +106,7 @@ class ServerContext:
 
 
 class ClientContext:
-    """The TLS of connections to other members."""
+    """The TLS context of outgoing connections to other members."""
 
     def __init__(self, info: TlsInfo, log: Log) -> None:
         """Check the settings and files. Raises StartError or TlsError."""

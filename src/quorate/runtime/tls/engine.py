@@ -48,7 +48,7 @@ class _Observed:
     """What the callbacks have seen of a handshake. It is separate from the session, to avoid a reference cycle."""
 
     def __init__(self, label: bytes) -> None:
-        self.label = label  # of the TLS 1.3 secret with which the peer decrypts our next record
+        self.label = label  # of the TLS 1.3 secret with which the peer decrypts the next record
         self.secret = b""
         self.certificate = False
 
@@ -80,7 +80,7 @@ def _set_groups(context: SSL.Context) -> None:
 
 
 def _problem(error: SSL.Error) -> str:
-    """Return an error of OpenSSL in Go's words."""
+    """Translate an OpenSSL error to Go's text."""
     stack = error.args[0] if error.args else None
     return tls_errors.of_reason(stack[-1][2]) if stack and isinstance(stack, list) else tls_errors.EOF
 
@@ -199,7 +199,7 @@ class Session:
         message = bytes((_FATAL, alert))
         if self._observed.secret:
             return _seal(bytes.fromhex(self._observed.secret.decode()), self._connection.get_cipher_name(), message)
-        # TLS 1.2: an alert is in plaintext until our ChangeCipherSpec. If that was sent, the connection just closes.
+        # TLS 1.2: an alert is in plaintext before ChangeCipherSpec is sent. After that, the connection just closes.
         return _ALERT_RECORD + b"\x03\x03\x00\x02" + message if withheld else b""
 
     def output(self) -> bytes:

@@ -1,7 +1,7 @@
-"""Certificate files that may be replaced while a member runs.
+"""Reloads certificate files that are replaced while a member runs.
 
-A file is read again when it has changed, which costs a stat each time. A stat cannot show a second change within the
-clock's resolution, so a file that is younger than `SETTLED_NS` is read each time.
+Each use checks the file with stat, and reads it again if it has changed. A stat cannot detect a second change within
+the clock's resolution, so a file that is younger than `SETTLED_NS` is read every time.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ class WatchedFile:
         self.path = path
         self.content = b""
         self.version = 0
-        """Grows with each change of the content."""
+        """Incremented whenever the content changes."""
 
         self._stamp: tuple[int, int, int, int] | None = None
 
     def refresh(self) -> int:
-        """Look at the file; return `version`. Raises TlsError when it cannot be read."""
+        """Reload the file if it has changed, and return `version`. Raises TlsError if it cannot be read."""
         try:
             stat = os.stat(self.path)
             stamp = (stat.st_ino, stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns)
@@ -62,7 +62,8 @@ class WatchedPair:
         self._pair = KeyPair(self._cert.content, self._key.content)
 
     def current(self, log: Log, role: str) -> KeyPair:
-        """Return the pair that is in the files now. Logs and raises TlsError; `role` is "peer" or "client" there."""
+        """Return the files' current pair. Logs and raises TlsError; `role` ("peer" or "client") is for that log line.
+        """
         try:
             versions = self._cert.refresh(), self._key.refresh()
             if versions != self._versions:

@@ -1,7 +1,12 @@
-"""The server's name in a client's first message, for the log. (Python's own callback fails aloud for odd names.)
+"""Extracts the server name (SNI) from a ClientHello, for the log.
 
-record: type 22, version 2, length 2 | message: type 1, length 3 | version 2, random 32, session id 1+, suites 2+,
-compression 1+, extensions 2+: type 2, length 2; server_name is type 0: list 2, kind 1 (0 = host), name 2+
+The SNI callback of Python's `ssl` is not used, because it prints an error for unusual names. In the layout below, a
+number is a size in bytes, and "2+" is a 2-byte length followed by that many bytes.
+
+    record       type (22) 1, version 2, length 2
+    message      type (1) 1, length 3, version 2, random 32, session ID 1+, suites 2+, compression 1+, extensions 2+
+    extension    type 2, length 2
+    server_name  extension type 0: list length 2, kind (0 is a host name) 1, name 2+
 """
 
 from __future__ import annotations
@@ -12,7 +17,7 @@ KEPT_BYTES: Final = 2048
 
 
 def asked_name(data: bytes) -> str:
-    """Return the name that a ClientHello asks for; empty when there is none or the message is cut short."""
+    """Return the server name in a ClientHello, or "" if it has none or is truncated."""
     try:
         at = 5 + 4 + 2 + 32
         at += 1 + data[at]

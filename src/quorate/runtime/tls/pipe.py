@@ -1,12 +1,15 @@
-"""TLS between a socket and its link: `TlsPipe` is the protocol of the socket and the transport of the link.
+"""TLS on a connection. `TlsPipe` is the protocol of the raw transport, and the transport of the `Socket` above it.
 
-It drives a `Session` over memory buffers: what has come is decrypted and handed on at once, and a turn's output is
-encrypted and written once. OpenSSL gets one record at a time, for it works through any number of those that bring no
-data, such as key updates, before it returns. asyncio's (uvloop's) own TLS carries puts and ranges as fast and shakes
-hands a little slower, but it tells nobody why a handshake failed and from whom it came, takes one context for a
-listener's life, knows no check between handshake and first byte, and keeps a buffer of 256 KiB for each connection. The
-link is made when the handshake is over, so that strangers cost a socket and, once they have sent something, an SSL
-object.
+It drives a `Session` over memory buffers. Input is decrypted and passed on immediately. The output of a loop iteration
+is encrypted and written once. OpenSSL is fed one record at a time, because it would otherwise process any number of
+records without data, such as key updates, before it returns.
+
+The `Socket` is created only after the handshake. Until then a client costs one file descriptor, plus an SSL object once
+it has sent something.
+
+The TLS of asyncio and uvloop is as fast for puts and ranges, and slightly slower for handshakes. It is not used because
+it does not report why a handshake failed or for which client, cannot change a listener's context, allows no check
+between the handshake and the first byte, and keeps a 256 KiB buffer per connection.
 """
 
 from __future__ import annotations
@@ -27,9 +30,9 @@ if TYPE_CHECKING:
 
 HANDSHAKE_S: Final = 10.0
 RECORD_HEAD_BYTES: Final = 5  # type, version, length
-USELESS_RECORDS: Final = 16  # so many in a row may bring no data (Go: maxUselessRecords)
+USELESS_RECORDS: Final = 16  # the most consecutive records without data (Go: maxUselessRecords)
 HANDSHAKE_RECORDS_MAX: Final = 1024  # a chain of 100 KB in fragments of 512 bytes takes 200
-CHUNK_BYTES: Final = 64 << 10  # of output at a time: a memory buffer stays as large as it ever was
+CHUNK_BYTES: Final = 64 << 10  # output is encrypted in chunks, because OpenSSL's memory buffer never shrinks
 _HANDSHAKE_RECORD: Final = 0x16
 _INTERNAL_ERROR: Final = b"\x15\x03\x01\x00\x02\x02\x50"
 
@@ -40,13 +43,13 @@ _CLOSED: Final = 3
 
 
 class TlsPipe(asyncio.Transport, asyncio.Protocol):
-    """One TLS connection. `make` gives the protocol on top once the connection is open."""
+    """One TLS connection. `make` creates the protocol above it when the connection opens."""
 
     def __init__(self, loop: UvLoop, make: Callable[[], asyncio.Protocol], eager: bool) -> None:
         super().__init__()
         self.tls: Session | None = None
         self.common_name: str | None = None
-        """Of the verified certificate of whoever is at the other end."""
+        """The common name in the peer's verified certificate."""
 
         self._aio = loop.aio
         self._make = make
@@ -56,12 +59,12 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._state = _SHAKING
         self._timer: asyncio.TimerHandle | None = None
         self._rest = b""  # not yet given to OpenSSL
-        self._left = 0  # to come of the record under way
+        self._left = 0  # bytes of the current record that are still missing
         self._useless = 0
         self._handshake_records = 0
         self._paused = False
 
-    # What the two roles do their own way
+    # Overridden by the client and server roles
 
     def begin(self, first: bytes) -> Session:
         """Return the session for the handshake that these bytes begin. Raises TlsError."""
@@ -72,17 +75,17 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         raise NotImplementedError
 
     def shaken(self) -> None:
-        """The handshake is over: check who is there, then call `open` or `refuse`."""
+        """Called after the handshake. It must lead to `open` or `refuse`, after any further checks of the peer."""
         self.open()
 
     def not_tls(self, first: bytes) -> None:  # noqa: ARG002
-        """The other side has begun with something else."""
+        """Called if the peer's first bytes are not a TLS handshake."""
         self.refuse(tls_errors.NOT_TLS)
 
     def failed(self, problem: str) -> None:
-        """The connection ends before it was open."""
+        """Called if the connection closes before it was open."""
 
-    # The socket's side
+    # Protocol methods, called by the raw transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._raw = cast(asyncio.Transport, transport)
@@ -156,7 +159,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
     def _feed_handshake(self, session: Session) -> bool:
         """Continue the handshake, one record at a time so that none after it is consumed; return whether it is done."""
         data, at, left = self._rest, 0, self._left
-        complete = not data and session.handshake()  # a client speaks first
+        complete = not data and session.handshake()  # a client sends the first message
         while not complete and len(data) - at >= (1 if left else RECORD_HEAD_BYTES):
             if left == 0:
                 left = RECORD_HEAD_BYTES + (data[at + 3] << 8 | data[at + 4])
@@ -176,7 +179,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self.refuse("read: i/o timeout")
 
     def open(self) -> None:
-        """Let the link be made, and give it what has already come."""
+        """Create the inner protocol, and pass it the data that has already arrived."""
         raw = self._raw
         if self._state != _CHECKING or raw is None:
             return
@@ -187,7 +190,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._take(b"")
 
     def step_aside(self, first: bytes) -> None:
-        """Give the link the socket itself, and what has come."""
+        """Switch to plaintext: hand the raw transport and the first bytes to the inner protocol."""
         raw, self._raw = self._raw, None
         assert raw is not None
         self._state = _CLOSED
@@ -198,7 +201,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         link.data_received(first)
 
     def refuse(self, problem: str) -> None:
-        """End the connection before it is open."""
+        """Close a connection that is not open yet."""
         if self._state in (_SHAKING, _CHECKING):
             self._end(problem)
             if self._raw is not None:
@@ -217,7 +220,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
     # Records
 
     def _take(self, data: bytes) -> None:
-        """Decrypt what has come, one record at a time, until the link wants no more."""
+        """Decrypt input one record at a time, until the inner protocol pauses reading."""
         if self._rest:
             data = self._rest + data
             self._rest = b""
@@ -242,7 +245,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
             self._rest = data[at:]
 
     def _read(self, tls: Session) -> None:
-        """Hand on what a whole record brings."""
+        """Pass the data of a complete record to the inner protocol."""
         inner = self._inner
         if inner is None:
             return
@@ -256,7 +259,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
             if self._useless > USELESS_RECORDS:
                 self._break()
             else:
-                self._send_raw(tls.output())  # an answer to a key update
+                self._send_raw(tls.output())  # the response to a key update
             return
         self._useless = 0
         if data:
@@ -276,7 +279,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
             if data:
                 raw.write(data)
 
-    # The link's side
+    # Transport methods, called by the inner protocol
 
     def write(self, data: bytes) -> None:  # type: ignore[override]
         tls = self.tls
@@ -293,7 +296,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
             self.abort()
 
     def get_extra_info(self, name: str, default: object = None) -> object:
-        """Return what the socket's transport knows, or "ssl_object" or "common_name"."""
+        """Return "ssl_object", "common_name", or any information of the raw transport."""
         if name == "ssl_object":
             return self.tls
         if name == "common_name":
@@ -320,7 +323,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
             self._raw.resume_reading()
 
     def _resume(self) -> None:
-        """Take what has waited before the socket is read again: its end must not come first."""
+        """Process buffered input before reading again, so that an EOF cannot overtake it."""
         self._take(b"")
         if not self._paused and self._raw is not None:
             self._raw.resume_reading()
@@ -332,13 +335,13 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         return self._raw is not None and self._raw.can_write_eof()
 
     def write_eof(self) -> None:
-        """Say goodbye and end our side; what still comes is dropped, an end of the peer is passed on."""
+        """Send close_notify and half-close. Further input is discarded, but the peer's EOF is passed on."""
         if self._raw is not None:
             self._goodbye()
             self._raw.write_eof()
 
     def close(self) -> None:
-        """Say goodbye, and close when all is sent."""
+        """Send close_notify, and close when all output is sent."""
         if self._raw is not None:
             self._goodbye()
             self._raw.close()
@@ -354,18 +357,18 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
 
 
 def write_now(transport: asyncio.Transport, data: bytes) -> bytes:
-    """Write to the socket without waiting for the loop's own time to do so; return what it does not take."""
+    """Write directly to the socket, bypassing the loop's write buffer. Return the bytes that were not written."""
     plain = transport.get_extra_info("socket")
     if plain is None or transport.is_closing():
         return data
     try:
         return data[os.write(plain.fileno(), data) :]
     except OSError:
-        return data  # it is full or broken; the transport finds out
+        return data  # the socket is full or broken; the transport's own write handles both
 
 
 class ClientPipe(TlsPipe):
-    """A connection that we open. `opened` is set when it is open, with OSError when it never will be."""
+    """An outgoing connection. The future `opened` completes when it is open, or fails with OSError."""
 
     def __init__(self, loop: UvLoop, inner: asyncio.Protocol, settings: ClientContext, host: str, eager: bool) -> None:
         """Raises TlsError."""
@@ -385,13 +388,13 @@ class ClientPipe(TlsPipe):
         self._settings.verify(session, self._server_name)
 
     def open(self) -> None:
-        """Let whoever dials go on."""
+        """Open the connection and complete `opened`."""
         super().open()
         if not self.opened.done():
             self.opened.set_result(None)
 
     def failed(self, problem: str) -> None:
-        """Tell whoever dials."""
+        """Fail `opened`."""
         if not self.opened.done():
             self.opened.set_exception(OSError(problem))
-            self.opened.exception()  # whoever dialed may have given up: nobody need look at it
+            self.opened.exception()  # mark it as retrieved, because the dialer may have timed out

@@ -1,4 +1,4 @@
-"""Certificates of our own making, for auto TLS. Source: SelfCert in etcd's client/pkg/transport/listener.go."""
+"""Generates self-signed certificates for auto TLS. Source: SelfCert in etcd's client/pkg/transport/listener.go."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ NO_VALIDITY: Final = "selfSignedCertValidity is invalid,it should be greater tha
 
 
 def self_signed(disk: Disk, log: Log, directory: str, urls: Sequence[Url], years: int) -> TlsInfo:
-    """Return the pair in a directory, made now unless it is there. Raises StartError."""
+    """Return settings for the certificate and key in a directory, generating them if needed. Raises StartError."""
     if years == 0:
         log.warn(_CALLER, "cannot generate cert", error=NO_VALIDITY)
         raise StartError(NO_VALIDITY)

@@ -1,7 +1,9 @@
-"""The TLS of a listener: handshakes, who may come in, and what the log says of those who may not.
+"""TLS on a listener: runs handshakes, checks clients, and logs rejected connections.
 
-    handshake -> chain -> --*-allowed-cn / --*-allowed-hostname -> the certificate names the address it comes from
-    (members and metrics) -> revocation list -> the link is made
+A connection passes these steps in order:
+
+    handshake -> certificate chain -> --*-allowed-cn or --*-allowed-hostname
+    -> the certificate names the client's address (peer and metrics ports only) -> revocation list -> open
 
 Source: etcd's client/pkg/transport/listener_tls.go and server/embed/config_logging.go.
 """
@@ -36,7 +38,7 @@ _CALLER: Final = "embed/config_logging.go"
 
 
 class TlsGate:
-    """What the connections of one listener have in common."""
+    """Admits the TLS connections of one listener."""
 
     def __init__(
         self,
@@ -47,10 +49,10 @@ class TlsGate:
         check_address: bool,
         plain_too: bool = False,
     ) -> None:
-        """`rejected` is the log's text for those who are turned away.
+        """`rejected` is the log message for a rejected connection.
 
-        With `check_address` a certificate with names must name the address it comes from. `plain_too`: who comes
-        without TLS is served as well.
+        With `check_address`, a certificate that has subject alternative names must name the client's address. With
+        `allow_plaintext`, clients without TLS are served too.
         """
         self.plain_too = plain_too
         self.loop = loop
@@ -66,15 +68,15 @@ class TlsGate:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def close(self) -> None:
-        """Cut off who is not in yet."""
+        """Close all connections that are not open yet."""
         for pipe in list(self.waiting):
             pipe.refuse("use of closed network connection")
 
     def shake(self, pipe: ServerPipe) -> None:
-        """Let a handshake go on in its turn.
+        """Queue the next step of a handshake.
 
-        It is the dearest thing that a stranger can ask for: when many come at once, everything else, raft's heartbeats
-        included, has its turn between slices of them.
+        A handshake is the most expensive work that an unauthenticated client can cause. Handshakes therefore run in
+        time slices, so that many of them cannot delay other work, such as Raft heartbeats.
         """
         self._shaking.append(pipe)
         if not self._scheduled:
@@ -94,7 +96,7 @@ class TlsGate:
                 self.loop.aio.call_soon(self._shake_some)
 
     def check(self, pipe: ServerPipe, identity: Identity) -> None:
-        """Open the pipe or refuse it, now or after a look-up of names."""
+        """Check the client's address and the revocation list, then open or refuse the pipe. This may wait for DNS."""
         if not self.check_address or not (identity.addresses or identity.dns_names):
             self._check_revoked(pipe)
             return
@@ -137,7 +139,7 @@ class TlsGate:
 
 
 class ServerPipe(TlsPipe):
-    """A connection that has come."""
+    """An accepted TLS connection."""
 
     def __init__(self, gate: TlsGate, make: Callable[[], asyncio.Protocol], eager: bool) -> None:
         super().__init__(gate.loop, make, eager)
@@ -160,12 +162,12 @@ class ServerPipe(TlsPipe):
         self.gate.waiting[self] = None
 
     def begin(self, first: bytes) -> Session:
-        """Take the certificate as it is now."""
+        """Start a session with the current certificate."""
         self.hello = first[:KEPT_BYTES]
         return self.gate.context.engine().session()
 
     def not_tls(self, first: bytes) -> None:
-        """Let it in if the port is for both."""
+        """Serve the client in plaintext if the port allows that."""
         if self.gate.plain_too:
             self.gate.waiting.pop(self, None)
             self.step_aside(first)
@@ -173,7 +175,7 @@ class ServerPipe(TlsPipe):
             super().not_tls(first)
 
     def shake(self) -> None:
-        """Wait for a turn, with all that has come until then."""
+        """Queue the handshake. Its next step processes all input that has arrived by then."""
         if not self._queued:
             self._queued = True
             self.gate.shake(self)

@@ -1,4 +1,5 @@
-"""Discovery services: where the members of a new cluster find each other.
+"""Discovery services, through which the members of a new cluster find each other.
 
-`v3` is a running etcd cluster, asked by our client library; `v2` one that serves the v2 API, or discovery.etcd.io.
+`settings` selects the service. `v3` uses a running etcd cluster through the client library. `v2` uses a server with the
+v2 API, such as discovery.etcd.io.
 """

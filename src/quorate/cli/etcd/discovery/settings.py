@@ -1,4 +1,4 @@
-"""Which discovery service the settings ask for, if any."""
+"""Selects and configures the discovery service from the --discovery* settings."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quorate.server.boot.join import Registry
 
 
 def chosen_registry(values: Values) -> Registry | None:
-    """Return the registry of --discovery or --discovery-endpoints; SettingError for what cannot be."""
+    """Return the registry for --discovery or --discovery-endpoints, or None. Raises SettingError."""
     if values.text("discovery"):
         from quorate.cli.etcd.discovery.v2 import V2Registry
 
@@ -45,7 +45,7 @@ def chosen_registry(values: Values) -> Registry | None:
 
 
 def _tls(values: Values) -> TlsOptions | None:
-    """Return TLS options when files, or --discovery-insecure-transport=false, ask for TLS."""
+    """Return TLS options if a TLS flag is set or --discovery-insecure-transport is false."""
     cert, key, ca = (values.text(f"discovery-{name}") for name in ("cert", "key", "cacert"))
     skip = values.on("discovery-insecure-skip-tls-verify")
     if problem := half_pair(cert, key):

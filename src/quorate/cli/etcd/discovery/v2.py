@@ -1,10 +1,12 @@
-"""Discovery by a v2 service (--discovery URL): discovery.etcd.io, or an etcd up to 3.5 with its v2 API enabled.
+"""v2 discovery (--discovery URL), through discovery.etcd.io or an etcd up to 3.5 with the v2 API enabled.
 
-    URL/_config/size     how many members the new cluster will have
-    URL/ID               "name=url,name=url2" of a member, made by itself and by nobody twice
+    URL/_config/size     the number of members in the new cluster
+    URL/ID               a member's "name=url,name=url2"; each member creates its own key, which must not exist yet
 
-The first SIZE members by creation are the cluster. A service that does not answer is asked again, with pauses that grow
-from 2 to 256 seconds. Source: etcd 3.5's server/etcdserver/api/v2discovery/discovery.go and client/v2/keys.go.
+The first SIZE members to register form the cluster. If the service is unreachable, requests are retried with a backoff
+from 2 to 256 seconds.
+
+Source: etcd 3.5's server/etcdserver/api/v2discovery/discovery.go and client/v2/keys.go.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ INDEX_CLEARED: Final = 401
 
 
 class _KeysError(Exception):
-    """An answer of the keys API that says no."""
+    """An error response of the v2 keys API."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -39,11 +41,11 @@ class _KeysError(Exception):
 
 
 class _UnreachableError(Exception):
-    """The service does not answer, or is broken."""
+    """The service is unreachable or returned a server error."""
 
 
 class V2Registry(Registry):
-    """A registry behind a discovery URL. `proxy`: of the HTTP proxy to use, with or without "http://"."""
+    """The registry at a discovery URL. `proxy` is the address of an HTTP proxy, with or without "http://"."""
 
     def __init__(self, url: str, proxy: str = "") -> None:
         self.token = url
@@ -76,11 +78,11 @@ class _Keys:
         self._opener = opener
 
     def get(self, name: str, query: str = "", limit_s: float = REQUEST_S) -> tuple[dict[str, Any], int]:
-        """Return a node and the index of the answer. Raises _KeysError, _UnreachableError, DiscoveryError."""
+        """Return a node and the response's index. Raises _KeysError, _UnreachableError or DiscoveryError."""
         return self._ask(urllib.request.Request(f"{self._base}{name}{query}"), limit_s)
 
     def create(self, name: str, value: str) -> None:
-        """Make a node that must not exist."""
+        """Create a node. It must not exist yet."""
         body = urllib.parse.urlencode({"value": value}).encode()
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
         url = f"{self._base}{name}?prevExist=false"
@@ -109,7 +111,7 @@ class _Keys:
 
 
 class _Joining:
-    """One member's way into the registry."""
+    """Registers one member and waits for the others."""
 
     def __init__(self, keys: _Keys, member: str, log: Log) -> None:
         self._keys = keys
@@ -150,7 +152,7 @@ class _Joining:
         return _cluster_of(nodes, size)
 
     def _check(self) -> tuple[int, list[dict[str, Any]], int]:
-        """Return the size, the members' nodes in the order of their creation, and the index of what was read."""
+        """Return the cluster size, the members' nodes in creation order, and the index of the read."""
         while True:
             try:
                 size = self._size()

@@ -1,10 +1,11 @@
-"""Discovery by a running cluster (--discovery-token, --discovery-endpoints).
+"""v3 discovery, through a running cluster (--discovery-token, --discovery-endpoints).
 
-    /_etcd/registry/TOKEN/_config/size     how many members the new cluster will have; somebody has put it there
-    /_etcd/registry/TOKEN/members/ID       "name=url,name=url2" of a member, put by itself
+    /_etcd/registry/TOKEN/_config/size     the number of members in the new cluster, set by the operator
+    /_etcd/registry/TOKEN/members/ID       a member's "name=url,name=url2", written by that member
 
-The first SIZE members by create revision are the cluster; whoever comes later finds it full. A service that does not
-answer is asked again, with pauses that grow from 2 to 256 seconds.
+The first SIZE members by create revision form the cluster. Later ones fail with "cluster is full". If the service is
+unreachable, requests are retried with a backoff from 2 to 256 seconds.
+
 Source: etcd's server/etcdserver/api/v3discovery/discovery.go.
 """
 
@@ -27,7 +28,7 @@ LONGEST_PAUSE: Final = 8
 
 
 class V3Registry(Registry):
-    """A registry in a running cluster, to which `connect` leads. That raises ValueError, and OSError for files."""
+    """A registry in a running cluster. `connect` returns a client, or raises ValueError or OSError (for TLS files)."""
 
     def __init__(self, token: str, endpoints: list[str], connect: Callable[[], BlockingClient]) -> None:
         self.token = token
@@ -53,7 +54,7 @@ class V3Registry(Registry):
 
 
 class _Joining:
-    """One member's way into the registry."""
+    """Registers one member and waits for the others."""
 
     def __init__(self, client: BlockingClient, token: str, member: str, log: Log, fields: dict[str, object]) -> None:
         self._root = posixpath.normpath(f"/_etcd/registry/{token}")

@@ -1,1 +1,1 @@
-"""The sub-commands of `etcd`: `gateway` and `grpc-proxy`."""
+"""The subcommands of `etcd`. `commands` declares their flags, and `gateway` and `grpc_proxy` run them."""

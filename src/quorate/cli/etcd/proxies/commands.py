@@ -1,4 +1,4 @@
-"""`etcd gateway` and `etcd grpc-proxy`, each with its one command `start`."""
+"""The flags of `etcd gateway start` and `etcd grpc-proxy start`. The help texts are etcd's."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def _group(name: str, start: Command) -> Command:
 
 
 class Proxies(Program):
-    """`etcd` as far as it has sub-commands."""
+    """The `etcd` program when it is called with a subcommand."""
 
     package = "quorate.cli.etcd.proxies"
     context = Context

@@ -16,7 +16,7 @@ from quorate.runtime.process import announce, raise_descriptor_limit
 
 
 def start(flags: Context) -> None:
-    """Forward connections until a signal comes. Raises ExitError."""
+    """Forward connections until the process is stopped by a signal. Raises ExitError."""
     raise_descriptor_limit()
     log = ZapLog()
     log.info("etcdmain/gateway.go", "Running: ", args=list(sys.argv))
@@ -35,7 +35,7 @@ def start(flags: Context) -> None:
 
 
 def _refused(text: str) -> ExitError:
-    """Say on stdout, as etcd does, why the gateway does not start."""
+    """Print why the gateway cannot start. Like etcd, use stdout."""
     sys.stdout.write(text)
     return ExitError(ERROR)
 
@@ -65,7 +65,7 @@ def _without_scheme(endpoint: str) -> str:
 
 
 def _listen_address(flags: Context, remotes: list[Remote]) -> tuple[str, str]:
-    """Return where to listen, which must not be where we would connect to."""
+    """Return the host and port to listen on. They must not be one of the endpoints, which would form a loop."""
     address = flags.text("listen-addr")
     try:
         host, port = split_host_port(address)

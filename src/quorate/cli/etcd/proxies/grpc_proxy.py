@@ -29,7 +29,7 @@ NOT_DONE: Final = ("experimental-leasing-prefix", "experimental-enable-grpc-logg
 
 
 def start(flags: Context) -> None:
-    """Serve until a signal comes. Raises ExitError."""
+    """Serve until the process is stopped by a signal. Raises ExitError."""
     raise_descriptor_limit()
     log = ZapLog(level="debug" if flags.on("debug") else "info")
     loop = UvLoop(log)
@@ -117,7 +117,7 @@ def _cluster_tls(flags: Context, log: ZapLog) -> TlsOptions | None:
 
 
 def _refuse_common_name(path: str, key_path: str) -> None:
-    """Refuse a certificate that names a user: the cluster would take every client of the proxy for that one."""
+    """Refuse a certificate with a common name, because the cluster would authenticate every client as that user."""
     from quorate.tls.pem import KeyPair, read_file
 
     if name := KeyPair(read_file(path), read_file(key_path)).certificate.identity.common_name:
