@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
 NAMESERVER_VARIABLE: Final = "QUORATE_NAMESERVER"
 HOSTS_FILE: Final = "/etc/hosts"
-ANSWER_S: Final = 5.0
-LOOKUP_S: Final = 10.0
+QUERY_TIMEOUT_S: Final = 5.0
+LOOKUP_TIMEOUT_S: Final = 10.0
 MEMBERS: Final = "etcd-server"
 CLIENTS: Final = "etcd-client"
 
@@ -37,8 +37,8 @@ class LookupFailedError(Exception):
 
 def lookup_failed(host: str, error: OSError) -> LookupFailedError:
     """Convert an error of the system's resolver to Go's text."""
-    nobody = error.errno in (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
-    return LookupFailedError(f"lookup {host}: {'no such host' if nobody else error.strerror}")
+    not_found = error.errno in (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
+    return LookupFailedError(f"lookup {host}: {'no such host' if not_found else error.strerror}")
 
 
 @dataclass(frozen=True)
@@ -146,8 +146,8 @@ class Names:
                 resolver.read_resolv_conf("/etc/resolv.conf")
             except dns.resolver.NoResolverConfiguration:
                 resolver.nameservers = ["127.0.0.1"]
-        resolver.timeout = ANSWER_S
-        resolver.lifetime = LOOKUP_S
+        resolver.timeout = QUERY_TIMEOUT_S
+        resolver.lifetime = LOOKUP_TIMEOUT_S
         return resolver, f" on {join_host_port(str(resolver.nameservers[0]), resolver.port)}"
 
 
@@ -179,16 +179,16 @@ def initial_members(
         raise LookupFailedError(f"{failed}{error}") from None
     for each in services:
         try:
-            ours = own.get(names.tcp_address(each.host_port), "")
+            own_url = own.get(names.tcp_address(each.host_port), "")
         except LookupFailedError as error:
             problem = str(error)
             continue
-        name = own_name if ours else ""
+        name = own_name if own_url else ""
         if not name:
             name, number = str(number), number + 1
         url = f"{scheme}://{join_host_port(each.target.removesuffix('.'), each.port)}"
-        if ours and urlsplit(ours).scheme != scheme:
-            problem = f"bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {ours}"
+        if own_url and urlsplit(own_url).scheme != scheme:
+            problem = f"bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {own_url}"
         else:
             members.append(f"{name}={url}")
     if not members and problem:

@@ -79,10 +79,10 @@ class Flag:
 
 def flag(name: str, kind: str, value: object, help: str, note: str = "", old: str = "", yaml: bool = True) -> Any:
     """Declare a dataclass field that a flag fills; `value` is the default of both."""
-    told = {"flag": Flag(name, kind, value, help, note=note, old=old, yaml=yaml)}
+    metadata = {"flag": Flag(name, kind, value, help, note=note, old=old, yaml=yaml)}
     if isinstance(value, list):
-        return field(default_factory=lambda: list(value), metadata=told)
-    return field(default=value, metadata=told)
+        return field(default_factory=lambda: list(value), metadata=metadata)
+    return field(default=value, metadata=metadata)
 
 
 def flags_of(settings: Any) -> dict[str, Flag]:

@@ -35,6 +35,6 @@ class Histogram:
 
     def observe(self, value: float, times: int = 1) -> None:
         """Record a value `times` times. Values are in seconds unless the metric has another unit."""
-        place = 0 if value <= self._least else bisect_left(self.bounds, value)  # most values are in the first bucket
-        self.counts[place] += times
+        index = 0 if value <= self._least else bisect_left(self.bounds, value)  # most values are in the first bucket
+        self.counts[index] += times
         self.sum += value * times

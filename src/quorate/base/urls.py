@@ -67,7 +67,7 @@ def split_host_port(address: str) -> tuple[str, str]:
     return host, address[colon + 1 :]
 
 
-def _host_trouble(host: str) -> str:
+def _host_error(host: str) -> str:
     """Return Go's error text for the "user@host:port" part of a URL, or "" if it is valid."""
     user, _, host = host.rpartition("@")
     if not _USER.fullmatch(user):
@@ -110,9 +110,9 @@ def parse_url(text: str) -> Url:
     if rest.startswith("//"):
         host, slash, path = rest[2:].partition("/")
         path = slash + path
-        trouble = _host_trouble(host)
-        if trouble:
-            raise UrlError(f"parse {quoted}: {trouble}")
+        error = _host_error(host)
+        if error:
+            raise UrlError(f"parse {quoted}: {error}")
         host = host.rpartition("@")[2]
     else:
         path = rest

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ctypes
+import os
 import platform
 import re
 from contextlib import ExitStack
@@ -9,26 +11,27 @@ from typing import Final
 
 from quorate.base.gotext import format_duration, parse_duration
 from quorate.base.start_error import StartError
-from quorate.base.units import HOUR
+from quorate.base.units import HOUR, db_sizes, human_bytes
 from quorate.interfaces import Disk, Log
 from quorate.membership.member import format_initial_cluster, parse_initial_cluster
 from quorate.mvcc.store import StoreOptions
 from quorate.runtime.domain import members_of_domain
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.memory import defragment_at_start, lock_memory
 from quorate.runtime.remote_peers import RemotePeers
 from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.shared.config import COMPACTOR_REVISION
 from quorate.server.shared.parts import ServerParts
-from quorate.storage.backend import BackendOptions
+from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.wal import has_segments
 from quorate.version import ETCD_VERSION, VERSION
 
 RECOMMENDED_REQUEST_BYTES: Final = 10 << 20
 _EMBED: Final = "embed/etcd.go"
 _CONFIG: Final = "embed/config.go"
+_MCL_CURRENT: Final = 1
+_MCL_FUTURE: Final = 2
 
 
 def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security: Security) -> ServerParts:
@@ -64,11 +67,40 @@ def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security:
     with ExitStack() as failed:
         failed.callback(parts.close)
         if settings.memory_mlock:
-            lock_memory()
+            _lock_memory()
         if settings.bootstrap_defrag_megabytes:
-            defragment_at_start(parts.backend, settings.bootstrap_defrag_megabytes << 20, log)
+            _defragment_at_start(parts.backend, settings.bootstrap_defrag_megabytes << 20, log)
         failed.pop_all()
     return parts
+
+
+def _lock_memory() -> None:
+    """Lock all pages of this process in RAM (--memory-mlock). Raises StartError if the system does not allow it.
+
+    etcd locks only the database's mapping. mlockall covers that mapping and the rest of the process.
+    """
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.mlockall(_MCL_CURRENT | _MCL_FUTURE) != 0:
+        reason = os.strerror(ctypes.get_errno())
+        raise StartError(f"cannot lock memory (mlock): {reason}; raise the limit (ulimit -l) or remove --memory-mlock")
+
+
+def _defragment_at_start(backend: Backend, threshold: int, log: Log) -> None:
+    """Start a defragmentation if it would free at least `threshold` bytes. Source: etcdserver/bootstrap.go."""
+    size, in_use = backend.size(), backend.size_in_use()
+    if size - in_use >= threshold:
+        backend.defragment(_ignore)
+        return
+    fields: dict[str, object] = {
+        **db_sizes(size, in_use),
+        "bootstrap-defrag-threshold-bytes": threshold,
+        "bootstrap-defrag-threshold": human_bytes(threshold),
+    }
+    log.info("etcdserver/bootstrap.go", "Skipping defragmentation", **fields)
+
+
+def _ignore(_error: Exception | None) -> None:
+    """Do nothing, because the backend has already logged the result."""
 
 
 def _retention(mode: str, text: str) -> int:

@@ -20,7 +20,7 @@ from quorate.interfaces import Log, Loop, Timer
 from quorate.runtime.settings import MemberSettings
 
 MODULE = "quorate.console.sidecar"
-LOOK_NS = 2 * SECOND  # how often to check that the process is still running
+POLL_INTERVAL_NS = 2 * SECOND  # how often to check that the process is still running
 _MAIN = "etcdmain/etcd.go"
 
 
@@ -43,14 +43,14 @@ class Console:
         except OSError as error:
             self._log.warn(_MAIN, "failed to start the console", error=str(error))
             return
-        self._log.info(_MAIN, "starting the console; its address is in a file", path=self._address_file)
-        self._timer = self._loop.later(LOOK_NS, self._look)
+        self._log.info(_MAIN, "starting the console; read its sign-in URL from this file", path=self._address_file)
+        self._timer = self._loop.later(POLL_INTERVAL_NS, self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         """Restart the process if a signal killed it. If it exited on its own, it has printed the reason."""
         status = self._process.poll()
         if status is None:
-            self._timer = self._loop.later(LOOK_NS, self._look)
+            self._timer = self._loop.later(POLL_INTERVAL_NS, self._poll)
             return
         with suppress(OSError):
             os.unlink(self._address_file)
@@ -58,7 +58,7 @@ class Console:
         if status < 0:
             self.start()
 
-    def leave(self) -> None:
+    def stop_monitoring(self) -> None:
         """Stop restarting the process. It exits when the member does."""
         if self._timer is not None:
             self._timer.cancel()
@@ -67,7 +67,7 @@ class Console:
 def _start(settings: MemberSettings, address_file: str) -> subprocess.Popen[bytes]:
     """Start the console process. Raises OSError."""
     info = settings.client_tls
-    told = {
+    config = {
         "address_file": address_file,
         "listen": settings.listen_console_urls[0].text,
         "endpoints": [*_own_endpoints(settings), *settings.server.client_urls],
@@ -81,8 +81,8 @@ def _start(settings: MemberSettings, address_file: str) -> subprocess.Popen[byte
     }
     # -P keeps the working directory out of sys.path, so that files in it cannot shadow modules.
     process = subprocess.Popen([sys.executable, "-P", "-m", MODULE], stdin=subprocess.PIPE)
-    assert process.stdin is not None, "asked for"
-    process.stdin.write(json.dumps(told).encode() + b"\n")
+    assert process.stdin is not None, "stdin is a pipe"
+    process.stdin.write(json.dumps(config).encode() + b"\n")
     process.stdin.flush()
     return process
 

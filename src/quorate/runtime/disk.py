@@ -58,19 +58,19 @@ def _storage(method: Callable[P, R]) -> Callable[P, R]:
 class OsFile(File):
     """An open file descriptor. Every OSError of its methods names the file."""
 
-    def __init__(self, path: str, fd: int, patience_s: float = 0.0) -> None:
+    def __init__(self, path: str, fd: int, lock_timeout_s: float = 0.0) -> None:
         self.path = path
         self._fd = fd
-        self._patience_s = patience_s
+        self._lock_timeout_s = lock_timeout_s
         self._locked = 0
 
     @_storage
     def named(self) -> bool:
         try:
-            there = os.stat(self.path)
+            current = os.stat(self.path)
         except FileNotFoundError:
             return False
-        return os.path.samestat(there, os.fstat(self._fd))
+        return os.path.samestat(current, os.fstat(self._fd))
 
     @_storage
     def unshared(self) -> bool:
@@ -160,8 +160,8 @@ class OsFile(File):
     @_storage
     def lock(self, kind: int, wait: bool) -> bool:
         """Take the lock, or return False if it is held elsewhere. With `wait`, first wait up to the lock timeout."""
-        if wait and self._patience_s > 0:
-            return self._lock_within(kind, self._patience_s)
+        if wait and self._lock_timeout_s > 0:
+            return self._lock_within(kind, self._lock_timeout_s)
         try:
             self._lock(kind, wait)
         except OSError as error:
@@ -225,15 +225,15 @@ class OsFile(File):
 class OsDisk(Disk):
     """The operating system's file system. `lock_timeout_s` limits the wait for a file lock; 0 means no limit."""
 
-    def __init__(self, patience_s: float = 0.0) -> None:
-        self._patience_s = patience_s
+    def __init__(self, lock_timeout_s: float = 0.0) -> None:
+        self._lock_timeout_s = lock_timeout_s
 
     @_storage
     def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
         flags = os.O_RDONLY if read_only else os.O_RDWR
         if create:
             flags |= os.O_CREAT
-        return OsFile(path, os.open(path, flags | getattr(os, "O_CLOEXEC", 0), mode), self._patience_s)
+        return OsFile(path, os.open(path, flags | getattr(os, "O_CLOEXEC", 0), mode), self._lock_timeout_s)
 
     @_storage
     def make_dirs(self, path: str, mode: int = 0o700) -> None:

@@ -7,12 +7,12 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.runtime.disk import OsDisk
-from quorate.runtime.fatal import MemberLoop
 from quorate.runtime.log.zap import ZapLog
+from quorate.runtime.loop import MemberLoop
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 
-LOCK_PATIENCE_S: Final = 2.0  # the previous member may still be releasing the data directory
+LOCK_TIMEOUT_S: Final = 2.0  # the previous member may still be releasing the data directory
 STOP_S: Final = 10.0  # how long to wait for a member to stop after its start timed out
 
 
@@ -21,7 +21,7 @@ class MemberThread:
 
     def __init__(self, settings: MemberSettings, log: ZapLog) -> None:
         self.loop = MemberLoop(log, self._exit)
-        self.member = Member(settings, log, self.loop, OsDisk(LOCK_PATIENCE_S))
+        self.member = Member(settings, log, self.loop, OsDisk(LOCK_TIMEOUT_S))
         self.exit_code: int | None = None
         self._begun = threading.Event()
         self._ready = threading.Event()
@@ -49,24 +49,24 @@ class MemberThread:
         self._wait(self._ready, timeout_s)
 
     def _wait(self, event: threading.Event, timeout_s: float) -> None:
-        there = False
+        reached = False
         try:
-            there = event.wait(timeout_s)
+            reached = event.wait(timeout_s)
         finally:
-            if not there:
+            if not reached:
                 with suppress(TimeoutError):
                     self.stop(STOP_S)
         if self._error is not None:
             raise self._error
-        if not there:
-            raise TimeoutError("the member is not ready")
+        if not reached:
+            raise TimeoutError(f"the member is not ready after {timeout_s:g} s; see its log")
 
     def stop(self, timeout_s: float = 30.0) -> None:
         """Stop, and wait until everything is closed."""
         with suppress(RuntimeError):  # the loop has just been closed
             self.loop.aio.call_soon_threadsafe(self.member.stop, self.loop.stop)
         if not self._stopped.wait(timeout_s):
-            raise TimeoutError("the member does not stop")
+            raise TimeoutError(f"the member did not stop within {timeout_s:g} s")
         self._thread.join()
 
     def _run(self) -> None:
@@ -85,5 +85,5 @@ class MemberThread:
     def _exit(self, code: int) -> None:
         # A fatal error must not exit the embedding process. Stop the loop, and record the error for the caller.
         self.exit_code = code
-        self._error = self._error or RuntimeError("the member has stopped; see its log")
+        self._error = self._error or RuntimeError("the member stopped after a fatal error; see its log")
         self.loop.stop()

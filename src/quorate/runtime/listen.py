@@ -31,7 +31,7 @@ from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
 from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
 
-LOOKED_AT: Final = 256
+EVICTION_SCAN_MAX: Final = 256
 _UNNAMED: Final = itertools.count(1)
 
 
@@ -51,7 +51,7 @@ class Listener:
         self.router = router
         self.handler = handler if handler is not None else FunctionHandler(_not_found)
         self.limits = limits if limits is not None else Limits()
-        self.hub = SocketGroup(loop, self.limits, log if log is not None else NullLog(), budgets)
+        self.group = SocketGroup(loop, self.limits, log if log is not None else NullLog(), budgets)
         self.gate: TlsGate | None = None
         self.max_connections = 0  # 0 means no limit
         self._server: asyncio.Server | None = None
@@ -68,52 +68,52 @@ class Listener:
 
     def protocol(self) -> asyncio.Protocol:
         """Return the protocol for a newly accepted connection."""
-        if self.max_connections and self._count() >= self.max_connections and not self._make_room():
+        if self.max_connections and self._count() >= self.max_connections and not self._evict():
             return Refusal()
         if self.gate is None:
             return ServerSocket(self)
-        return ServerPipe(self.gate, lambda: ServerSocket(self), self.hub.eager)
+        return ServerPipe(self.gate, lambda: ServerSocket(self), self.group.eager)
 
     def _count(self) -> int:
-        return len(self.hub.links) + (len(self.gate.waiting) if self.gate is not None else 0)
+        return len(self.group.sockets) + (len(self.gate.waiting) if self.gate is not None else 0)
 
-    def _make_room(self) -> bool:
+    def _evict(self) -> bool:
         """Close one connection to make way for a new one. Return False if all are busy."""
-        spare = self._spare()
-        if spare is not None:
-            spare.abort()
-            self.hub.remove(spare)
+        candidate = self._eviction_candidate()
+        if candidate is not None:
+            candidate.abort()
+            self.group.remove(candidate)
             return True
         if self.gate is not None and self.gate.waiting:
             next(iter(self.gate.waiting)).refuse("too many connections")
             return True
         return False
 
-    def _spare(self) -> Socket | None:
+    def _eviction_candidate(self) -> Socket | None:
         """Return a socket to evict: one that was never used, or else an idle one.
 
         Examines the oldest EVICTION_SCAN_MAX sockets. Busy ones move to the end, so that the next scan sees others.
         """
-        links = self.hub.links
+        sockets = self.group.sockets
         idle: Socket | None = None
-        for link in list(itertools.islice(links, LOOKED_AT)):
-            eviction_priority = link.endpoint.eviction_priority() if link.endpoint is not None else UNUSED
+        for sock in list(itertools.islice(sockets, EVICTION_SCAN_MAX)):
+            eviction_priority = sock.endpoint.eviction_priority() if sock.endpoint is not None else UNUSED
             if eviction_priority == UNUSED:
-                return link
+                return sock
             if eviction_priority == IDLE and idle is None:
-                idle = link
+                idle = sock
             elif eviction_priority == BUSY:
-                del links[link]
-                links[link] = None
+                del sockets[sock]
+                sockets[sock] = None
         return idle
 
     def http2(self, peer: str) -> ServerConnection:
-        conn = ServerConnection(self.router, self.limits, self.loop.monotonic_ns, peer, self.hub.stats)
+        conn = ServerConnection(self.router, self.limits, self.loop.monotonic_ns, peer, self.group.stats)
         conn.http = self.handler
         return conn
 
     def http1(self, peer: str) -> Http1Connection:
-        conn = Http1Connection(self.handler, self.limits, self.loop.monotonic_ns, peer, self.hub.stats)
+        conn = Http1Connection(self.handler, self.limits, self.loop.monotonic_ns, peer, self.group.stats)
         conn.date = self._http_date
         return conn
 
@@ -130,16 +130,16 @@ class Listener:
         Bidirectional streams are ended immediately. Connections that remain after `limit_ns` are aborted.
         """
         self._stop_accepting()
-        self.hub.emptied = lambda: self._drained(done)
-        if not self.hub.links:
+        self.group.emptied = lambda: self._drained(done)
+        if not self.group.sockets:
             self.loop.soon(lambda: self._drained(done))
             return
-        self._limit_timer = self.loop.aio.call_later(limit_ns / SECOND, self.hub.abort_all)
-        for link in list(self.hub.links):
-            link.drain()
-        for link in list(self.hub.links):
-            if isinstance(link.endpoint, ServerConnection):
-                _end_streams(link.endpoint)
+        self._limit_timer = self.loop.aio.call_later(limit_ns / SECOND, self.group.abort_all)
+        for sock in list(self.group.sockets):
+            sock.drain()
+        for sock in list(self.group.sockets):
+            if isinstance(sock.endpoint, ServerConnection):
+                _end_streams(sock.endpoint)
 
     def _stop_accepting(self) -> None:
         if self._server is not None:
@@ -148,7 +148,7 @@ class Listener:
             self.gate.close()
 
     def _drained(self, done: Callable[[], None]) -> None:
-        self.hub.emptied = None
+        self.group.emptied = None
         if self._limit_timer is not None:
             self._limit_timer.cancel()
             self._limit_timer = None
@@ -156,14 +156,14 @@ class Listener:
 
     def close(self) -> None:
         self._stop_accepting()
-        self.hub.abort_all()
+        self.group.abort_all()
 
 
 class ServerSocket(Socket):
     """An accepted socket. The client's first bytes select its endpoint."""
 
     def __init__(self, listener: Listener) -> None:
-        super().__init__(listener.hub, None)
+        super().__init__(listener.group, None)
         self._listener = listener
         self._first = b""
 

@@ -1,9 +1,9 @@
 """All listeners of a member. They are bound first, start accepting when the member can serve, and are closed last.
 
-    peers     other members
-    clients   gRPC, and also HTTP unless --listen-client-http-urls is set
-    web       client HTTP at --listen-client-http-urls
-    metrics   /metrics and /health
+peers     other members
+clients   gRPC, and also HTTP unless --listen-client-http-urls is set
+web       client HTTP at --listen-client-http-urls
+metrics   /metrics and /health
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ _SERVE: Final = "embed/serve.go"
 class Port:
     """A URL with its socket and listener. `allow_plaintext` means that an http and an https URL share the port."""
 
-    def __init__(self, url: Url, sock: socket.socket, plain_too: bool) -> None:
+    def __init__(self, url: Url, sock: socket.socket, allow_plaintext: bool) -> None:
         self.url = url
         self.sock = sock
-        self.plain_too = plain_too
+        self.allow_plaintext = allow_plaintext
         self.listener: Listener | None = None
         self._file = self._identity()
 
@@ -122,8 +122,8 @@ class Listeners:
     def serve_peers(self, handler: HttpHandler) -> None:
         for port in self.peers:
             listener = self._serve(port, Router(), handler, self._security.gate_for_peers(port.url))
-            listener.hub.eager = True
-            listener.hub.priority = CONSENSUS
+            listener.group.eager = True
+            listener.group.priority = CONSENSUS
             listener.limits.output_high_bytes = OUTPUT_BYTES
             self._log.info(_EMBED, "serving peer traffic", address=address_of(port.sock))
 
@@ -135,11 +135,11 @@ class Listeners:
     def serve_clients(self, router: Router, web: Callable[[Url], HttpHandler]) -> None:
         """Serve gRPC with `router`, and HTTP with the handler that `web` returns for each URL."""
         for port in self.clients:
-            gate = self._security.gate_for_clients(port.url, port.plain_too)
+            gate = self._security.gate_for_clients(port.url, port.allow_plaintext)
             self._serve(port, router, None if self.web else web(port.url), gate)
             self._log_traffic(port, "grpc" if self.web else "grpc+http")
         for port in self.web:
-            self._serve(port, Router(), web(port.url), self._security.gate_for_clients(port.url, port.plain_too))
+            self._serve(port, Router(), web(port.url), self._security.gate_for_clients(port.url, port.allow_plaintext))
             self._log_traffic(port, "http")
 
     def _serve(self, port: Port, router: Router, handler: HttpHandler | None, gate: TlsGate | None) -> Listener:
@@ -183,7 +183,7 @@ class Listeners:
 
     def _log_traffic(self, port: Port, traffic: str) -> None:
         fields: dict[str, object] = {"traffic": traffic, "address": address_of(port.sock)}
-        if port.plain_too or not port.url.is_secure:
+        if port.allow_plaintext or not port.url.is_secure:
             text = "serving client traffic insecurely; this is strongly discouraged!"
             self._log.info(_SERVE, text, **fields)
         if port.url.is_secure:
@@ -191,13 +191,13 @@ class Listeners:
 
     def client_stats(self) -> list[TransportStats]:
         """Return the transport statistics of the client listeners that serve gRPC."""
-        return [port.listener.hub.stats for port in self.clients if port.listener is not None]
+        return [port.listener.group.stats for port in self.clients if port.listener is not None]
 
     def flush_peers(self) -> None:
         """Write queued data to peers now, instead of at the end of the loop iteration."""
         for port in self.peers:
             if port.listener is not None:
-                port.listener.hub.flush()
+                port.listener.group.flush()
 
     # Close
 

@@ -29,7 +29,7 @@ class Lookups:
 
     def __init__(self, aio: asyncio.AbstractEventLoop) -> None:
         self._aio = aio
-        self._asked: dict[str, asyncio.Future[Outcome]] = {}
+        self._pending: dict[str, asyncio.Future[Outcome]] = {}
 
     async def addresses(self, host: str) -> list[str]:
         """Return a host's addresses.
@@ -42,11 +42,11 @@ class Lookups:
             pass
         else:
             return [host]
-        answer = self._asked.get(host)
-        if answer is None:
+        result = self._pending.get(host)
+        if result is None:
             threading.Thread(target=self._look_up, args=(host,), name="names", daemon=True).start()
-            answer = self._asked[host] = self._aio.create_future()  # only after the thread has started
-        outcome = await asyncio.shield(answer)
+            result = self._pending[host] = self._aio.create_future()  # only after the thread has started
+        outcome = await asyncio.shield(result)
         if isinstance(outcome, Exception):
             raise outcome
         return outcome
@@ -61,12 +61,12 @@ class Lookups:
         except Exception as error:  # any error must reach the callers, or they would wait forever
             outcome = error
         try:
-            self._aio.call_soon_threadsafe(self._answer, host, outcome)
+            self._aio.call_soon_threadsafe(self._resolve, host, outcome)
         except RuntimeError:
             pass  # the loop has been closed
 
-    def _answer(self, host: str, outcome: Outcome) -> None:
-        self._asked.pop(host).set_result(outcome)
+    def _resolve(self, host: str, outcome: Outcome) -> None:
+        self._pending.pop(host).set_result(outcome)
 
 
 async def leads_to(aio: asyncio.AbstractEventLoop, host: str, names: list[str]) -> tuple[bool, str]:

@@ -12,23 +12,28 @@ because it comes from a side job. Raft and apply call `fatal` themselves.
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import queue
 import random
 import threading
 import time
 from collections.abc import Callable
+from typing import Final
 
 import uvloop
 
-from quorate.errors import is_fatal
+from quorate.errors import CorruptError, is_fatal, reason_of
 from quorate.interfaces import Log, Loop, NullLog, Timer
-from quorate.runtime.log.zap import stack_of
+from quorate.runtime.log.zap import ZapLog, stack_of
 from quorate.runtime.steps import NOTABLE_NS, Steps
 from quorate.sched.scheduler import CLIENT
 
 Job = tuple[Callable[[], object], Callable[[object, BaseException | None], None]]
 Outcome = tuple[Callable[[object, BaseException | None], None], object, BaseException | None]
+
+_CALLER: Final = "runtime/loop.py"
+_DISK_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
 class UvTimer(Timer):
@@ -84,9 +89,9 @@ class UvLoop(Loop):
 
     def _arm(self) -> None:
         self._armed = True
-        self.aio.call_soon(self._turn)
+        self.aio.call_soon(self._run_iteration)
 
-    def _turn(self) -> None:
+    def _run_iteration(self) -> None:
         self._armed = False
         calls = self._soon
         self._soon = []
@@ -134,17 +139,19 @@ class UvLoop(Loop):
 
     def work(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
         """Run a job in the storage thread."""
-        self._give("storage", job, done)
+        self._submit("storage", job, done)
 
     def sync(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
         """Run an fsync in the WAL thread."""
-        self._give("log", job, done)
+        self._submit("log", job, done)
 
     def compute(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
         """Run a long computation in the compute thread. The job must release the GIL."""
-        self._give("compute", job, done)
+        self._submit("compute", job, done)
 
-    def _give(self, name: str, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def _submit(
+        self, name: str, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
+    ) -> None:
         known = self._threads.get(name)
         if known is None:
             jobs: queue.SimpleQueue[Job | None] = queue.SimpleQueue()
@@ -197,7 +204,7 @@ class UvLoop(Loop):
             self.fatal(error)
             return False
         text = "a background task failed; the member continues"
-        self.log.error("runtime/loop.go", text, error=str(error), stacktrace=stack_of(error))
+        self.log.error(_CALLER, text, error=str(error), stacktrace=stack_of(error))
         return True
 
     def fatal(self, error: BaseException) -> None:
@@ -206,13 +213,13 @@ class UvLoop(Loop):
         The exit status is etcd's: 1 for an I/O error, and 2 (that of a Go panic) for anything else.
         """
         try:
-            self.explain(error)
+            self.log_fatal_error(error)
             self.log.flush()
         finally:
             self.exit_hook(1 if isinstance(error, OSError) else 2)
 
-    def explain(self, error: BaseException) -> None:
-        self.log.error("runtime/loop.go", "the member stops at once", error=str(error) or type(error).__name__)
+    def log_fatal_error(self, error: BaseException) -> None:
+        self.log.error(_CALLER, "fatal error; exiting", error=str(error) or type(error).__name__)
 
     def run(self) -> None:
         """Run until `stop`."""
@@ -234,3 +241,39 @@ class UvLoop(Loop):
         if left:
             self.aio.run_until_complete(asyncio.gather(*left, return_exceptions=True))
         self.aio.close()
+
+
+class MemberLoop(UvLoop):
+    """The loop of a member. It reports a fatal error in one log line at level fatal."""
+
+    def __init__(self, log: ZapLog, exit_hook: Callable[[int], None] = os._exit) -> None:
+        super().__init__(log, exit_hook)
+        self.zap = log
+
+    def log_fatal_error(self, error: BaseException) -> None:
+        """Log the error with `log_fatal`."""
+        log_fatal(self.zap, error)
+
+
+def log_fatal(log: ZapLog, error: BaseException) -> None:
+    """Log why a member must stop, with the file and offset if the error has them."""
+    if isinstance(error, CorruptError):
+        fields: dict[str, object] = {"error": str(error), "path": error.path}
+        if error.offset >= 0:
+            fields["offset"] = error.offset
+        text = "data is corrupt; stopping the member. Replace the member, or restore the cluster from a snapshot"
+        log.fatal("etcdserver/server.go", text, **fields)
+    elif isinstance(error, OSError):
+        if error.errno in _DISK_FULL:
+            what = "the disk is full; stopping the member. Free some disk space, then restart the member"
+        else:
+            what = "a file operation failed; stopping the member. Check the disk and the file's permissions"
+        fields = {"error": reason_of(error)}
+        if error.filename:
+            fields["path"] = error.filename
+        log.fatal("etcdserver/server.go", what, **fields, stacktrace=stack_of(error))
+    else:
+        what = f"{type(error).__name__}: {error}"
+        log.fatal(
+            "etcdserver/server.go", "unexpected error; stopping the member", error=what, stacktrace=stack_of(error)
+        )

@@ -43,11 +43,11 @@ from quorate.wire.rpc import Router
 PROGRESS_NS: Final = 10 * MINUTE
 UNARY_WARNING_NS: Final = 300 * MILLISECOND
 # etcd serves these without counting them.
-OWN_UNCOUNTED: Final = (b"/v3lockpb.", b"/v3electionpb.")
+UNTIMED_SERVICES: Final = (b"/v3lockpb.", b"/v3electionpb.")
 
 _LEAVE_NS: Final = 1 * SECOND
-_LAST_WORDS_NS: Final = SECOND // 10  # how long a removed member may take to send its last responses
-_CLEANING_TURNS: Final = 100  # at shutdown, wait up to this many times 1 ms for the cleanup of closed calls
+_REMOVED_DRAIN_NS: Final = SECOND // 10  # how long a removed member may take to send its last responses
+_CLEANUP_POLLS: Final = 100  # at shutdown, wait up to this many times 1 ms for the cleanup of closed calls
 
 _EMBED: Final = "embed/etcd.go"
 
@@ -151,7 +151,7 @@ class Member:
             method.observer = tracing or stats
             method.traced = tracing is not None
             method.slow_ns = 0 if debug else self.settings.warning_unary_ns or UNARY_WARNING_NS
-            if extensive and method.seconds is None and not path.startswith(OWN_UNCOUNTED):
+            if extensive and method.seconds is None and not path.startswith(UNTIMED_SERVICES):
                 method.seconds = Histogram(RPC_SECONDS)
 
     def _published(self, handlers: Handlers) -> None:
@@ -203,11 +203,11 @@ class Member:
         }
         self.log.info(_EMBED, "closing etcd server", **fields)
 
-        def after_clients(turns: int = _CLEANING_TURNS) -> None:
+        def after_clients(polls: int = _CLEANUP_POLLS) -> None:
             if self.server is None:
                 after_server()
-            elif turns and self.loop.scheduler.busy():  # for example, closed calls still have to leave lock queues
-                self.loop.later(MILLISECOND, partial(after_clients, turns - 1))
+            elif polls and self.loop.scheduler.busy():  # for example, closed calls still have to leave lock queues
+                self.loop.later(MILLISECOND, partial(after_clients, polls - 1))
             else:
                 self.server.stop(after_server)
 
@@ -217,7 +217,7 @@ class Member:
             then()
 
         left = self.server is not None and self.server.left
-        self.listeners.drain_clients(_LAST_WORDS_NS if left else config.request_timeout_ns, after_clients)
+        self.listeners.drain_clients(_REMOVED_DRAIN_NS if left else config.request_timeout_ns, after_clients)
 
 
 def __getattr__(name: str) -> object:

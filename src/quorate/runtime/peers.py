@@ -41,8 +41,8 @@ class PeerDialer(Dialer):
         self._tls = tls
         self._from = (local_address, 0) if local_address else None
         self._limit_s = DIAL_S + election_ns / SECOND
-        self._hub = SocketGroup(loop, Limits(), log)
-        self._hub.priority = CONSENSUS
+        self._group = SocketGroup(loop, Limits(), log)
+        self._group.priority = CONSENSUS
         self._lookups = Lookups(loop.aio)
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False
@@ -57,7 +57,7 @@ class PeerDialer(Dialer):
 
     async def _dial(self, text: str, dialled: Dialled) -> None:
         try:
-            link = await asyncio.wait_for(self._connect(parse_url(text), dialled), self._limit_s)
+            sock = await asyncio.wait_for(self._connect(parse_url(text), dialled), self._limit_s)
         except TimeoutError:
             dialled.refused(f"dial tcp {text.partition('://')[2]}: i/o timeout")
         except LookupFailedError as error:
@@ -68,17 +68,17 @@ class PeerDialer(Dialer):
             dialled.refused(f"dial {text}: {error}")
         else:
             if dialled.closed:
-                link.abort()
+                sock.abort()
 
     async def _connect(self, url: Url, dialled: Dialled) -> Socket:
-        link = Socket(self._hub, dialled)
+        sock = Socket(self._group, dialled)
         host, port = (url.host, "0") if url.is_unix else url.host_port()
         pipe: ClientPipe | None = None
         if url.is_secure:
             pipe = ClientPipe(
-                self._loop, link, self._tls(), host.partition(":")[0] if url.is_unix else host, self._hub.eager
+                self._loop, sock, self._tls(), host.partition(":")[0] if url.is_unix else host, self._group.eager
             )
-        protocol = link if pipe is None else pipe
+        protocol = sock if pipe is None else pipe
         if url.is_unix:
             await self._loop.aio.create_unix_connection(lambda: protocol, url.host)
         elif (proxy := proxy_for(url.scheme, host, int(port))) is not None:
@@ -95,7 +95,7 @@ class PeerDialer(Dialer):
             except BaseException:
                 pipe.abort()
                 raise
-        return link
+        return sock
 
     async def _open(self, host: str, attempt: Callable[[str], Awaitable[None]]) -> None:
         """Try the host's addresses in order. As in Go, each gets a share of the timeout."""
@@ -112,8 +112,8 @@ class PeerDialer(Dialer):
     async def _open_proxied(
         self, protocol: asyncio.Protocol, proxy: Proxy, target: tuple[str, int] | None, address: str
     ) -> None:
-        sock = await proxy.connect_async(target, self._from, address)
-        await self._loop.aio.create_connection(lambda: protocol, sock=sock)
+        tunnel = await proxy.connect_async(target, self._from, address)
+        await self._loop.aio.create_connection(lambda: protocol, sock=tunnel)
 
     async def _open_one(self, protocol: asyncio.Protocol, port: int, address: str) -> None:
         try:
@@ -125,4 +125,4 @@ class PeerDialer(Dialer):
         self._closed = True
         for task in list(self._tasks):
             task.cancel()
-        self._hub.abort_all()
+        self._group.abort_all()

@@ -22,8 +22,8 @@ from quorate.errors import CorruptError, path_error
 from quorate.runtime.bind import ListenError
 from quorate.runtime.console import Console
 from quorate.runtime.disk import OsDisk
-from quorate.runtime.fatal import MemberLoop, log_fatal
 from quorate.runtime.log.zap import ZapLog, stack_of
+from quorate.runtime.loop import MemberLoop, log_fatal
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.signals import exit_on_signals
@@ -58,12 +58,12 @@ class Process:
         """Run until a signal, or until the member leaves its cluster; return the exit status."""
         exit_on_signals(self.log.flush)
         raise_descriptor_limit()
-        if not self._look_at_data_dir():
+        if not self._check_data_dir():
             return 1
         try:
             self.member.start()
         except DiscoveryFailedError as error:
-            self._explain(error)
+            self._log_discovery_failure(error)
             return 1
         except StartError as error:
             self.log.fatal(_MAIN, error.headline, error=str(error))
@@ -81,10 +81,10 @@ class Process:
             os.kill(os.getpid(), self.signal)
         return self.status
 
-    def _explain(self, failed: DiscoveryFailedError) -> None:
+    def _log_discovery_failure(self, failed: DiscoveryFailedError) -> None:
         log, cause = self.log, failed.cause
         fields: dict[str, object] = {"discovery-token": self.settings.registry.token if self.settings.registry else ""}
-        anew = "do not reuse discovery token; generate a new one to bootstrap a cluster"
+        advice = "do not reuse discovery token; generate a new one to bootstrap a cluster"
         if cause.duplicate == "id":
             fields = {"name": self.settings.server.name, **fields}
             text = "member has been registered with discovery service"
@@ -96,13 +96,13 @@ class Process:
             text = "member with duplicated name has already been registered"
             log.warn(_MAIN, text, **fields, error=str(cause))
             log.warn(_MAIN, "cURL the discovery token URL for details")
-            log.warn(_MAIN, anew)
+            log.warn(_MAIN, advice)
         else:
             text = "failed to bootstrap; discovery token was already used"
             log.warn(_MAIN, text, **fields, error=str(failed))
-            log.warn(_MAIN, anew)
+            log.warn(_MAIN, advice)
 
-    def _look_at_data_dir(self) -> bool:
+    def _check_data_dir(self) -> bool:
         """Log the state of the data directory. Return False if the member cannot start on it."""
         path = self.settings.server.data_dir
         try:
@@ -135,7 +135,7 @@ class Process:
         announce(self.log)
 
     def _removed(self) -> None:
-        self._console.leave()
+        self._console.stop_monitoring()
         self.member.stop(self.loop.stop)
 
     def _on_signal(self, number: int) -> None:
@@ -145,7 +145,7 @@ class Process:
         for each in _SIGNAL_NAMES:
             self.loop.aio.remove_signal_handler(each)
         exit_on_signals(self.log.flush)
-        self._console.leave()
+        self._console.stop_monitoring()
         self.member.stop(self.loop.stop)
 
 
@@ -186,5 +186,5 @@ def serve(settings: MemberSettings, log: ZapLog) -> int:
         return Process(settings, log).run()
     except Exception as error:
         what = f"{type(error).__name__}: {error}"
-        log.fatal(_MAIN, "unexpected error; the member stops", error=what, stacktrace=stack_of(error))
+        log.fatal(_MAIN, "unexpected error; stopping the member", error=what, stacktrace=stack_of(error))
         return 1

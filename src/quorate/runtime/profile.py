@@ -36,16 +36,16 @@ TOP: Final = 50
 
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
 _INDEX: Final = """<html><head><title>/debug/pprof/</title></head><body>
-<p>Profiles of this member, as text:</p>
+<p>Profiles of this member, in plain text:</p>
 <ul>
 <li><a href="profile?seconds=10">profile?seconds=10</a>: sampled stacks, folded for flame graphs</li>
 <li><a href="goroutine?debug=2">goroutine?debug=2</a>: asyncio tasks and threads with their stacks</li>
-<li><a href="threadcreate">threadcreate</a>: the threads</li>
+<li><a href="threadcreate">threadcreate</a>: threads</li>
 <li><a href="heap">heap</a>: allocated blocks and objects by type</li>
-<li><a href="allocs?seconds=5">allocs?seconds=5</a>: where memory was allocated meanwhile</li>
-<li><a href="cmdline">cmdline</a>: the command</li>
+<li><a href="allocs?seconds=5">allocs?seconds=5</a>: allocations during that time, by source line</li>
+<li><a href="cmdline">cmdline</a>: the command line</li>
 </ul>
-<p>Compiled functions have no frames of their own in a profile: they count for their callers.</p>
+<p>Compiled functions have no Python frames, so their time is attributed to their callers.</p>
 </body></html>
 """
 
@@ -75,14 +75,14 @@ class Profiles:
         except ValueError:
             seconds = 0
         if not 0 < seconds <= MAX_SECONDS:
-            reply(text_error(400, f"seconds must be above 0 and at most {MAX_SECONDS}"))
+            reply(text_error(400, f"seconds must be greater than 0 and at most {MAX_SECONDS}"))
             return
         if self._busy:
             reply(text_error(500, "Could not enable CPU profiling: cpu profiling already in use"))
             return
         self._busy = True
 
-        def answer(response: Response) -> None:
+        def respond(response: Response) -> None:
             self._busy = False
             reply(response)
 
@@ -92,7 +92,7 @@ class Profiles:
             except Exception as error:  # a failed profile must not stop the member
                 response = text_error(500, f"{type(error).__name__}: {error}")
             try:
-                self._on_loop(lambda: answer(response))
+                self._on_loop(lambda: respond(response))
             except RuntimeError:
                 return  # the loop is closed
 
@@ -189,9 +189,9 @@ def _heap() -> str:
     lines = [f"{count} {name}" for name, count in counts.most_common(TOP)]
     head = [
         f"allocated blocks: {sys.getallocatedblocks()}",
-        f"objects frozen at the start: {gc.get_freeze_count()}",
+        f"objects frozen at startup: {gc.get_freeze_count()}",
         f"collections by generation: {[one['collections'] for one in gc.get_stats()]}",
-        "containers by type, since the start:",
+        "container objects created after startup, by type:",
     ]
     return "\n".join(head + lines) + "\n"
 

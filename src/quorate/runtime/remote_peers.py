@@ -23,9 +23,9 @@ from quorate.tls import TlsError
 if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import ClientContext
 
-MAX_ANSWER_BYTES: Final = 16 << 20
+MAX_RESPONSE_BYTES: Final = 16 << 20
 THREADS_MAX: Final = 16
-RESOLVE_AGAIN_S: Final = 1.0
+RESOLVE_RETRY_S: Final = 1.0
 _NETUTIL: Final = "netutil/netutil.go"
 
 
@@ -50,9 +50,9 @@ class RemotePeers(PeerProbe):
                 except LookupFailedError as error:
                     fields: dict[str, object] = {"host": host_port, "retry-interval": "1s", "error": str(error)}
                     self._log.warn(_NETUTIL, "failed to resolve URL Host", **fields)
-                    if time.monotonic() + RESOLVE_AGAIN_S > deadline:
+                    if time.monotonic() + RESOLVE_RETRY_S > deadline:
                         raise ResolveError(str(error)) from None
-                    time.sleep(RESOLVE_AGAIN_S)
+                    time.sleep(RESOLVE_RETRY_S)
                 else:
                     self._log.info(_NETUTIL, "resolved URL Host", host=host_port, resolved_addr=address)
                     return address
@@ -68,7 +68,7 @@ class RemotePeers(PeerProbe):
         with ThreadPoolExecutor(min(len(urls), THREADS_MAX)) as pool:
             return list(pool.map(lambda url: self._get(url, limit_ns / SECOND, headers or {}, body), urls))
 
-    def _get(self, text: str, limit_s: float, sent: dict[str, str], asked: bytes) -> Answer | None:
+    def _get(self, text: str, limit_s: float, sent: dict[str, str], request_body: bytes) -> Answer | None:
         base, _, path = text.partition("://")[2].partition("/")
         try:
             url = parse_url(f"{text.partition('://')[0]}://{base}")
@@ -85,9 +85,9 @@ class RemotePeers(PeerProbe):
                         sent = {**sent, "Proxy-Authorization": proxy.authorization}
                 if url.is_secure:
                     self._secure(connection)
-                connection.request("GET", target, asked or None, sent)
+                connection.request("GET", target, request_body or None, sent)
                 response = connection.getresponse()
-                body = response.read(MAX_ANSWER_BYTES)
+                body = response.read(MAX_RESPONSE_BYTES)
                 headers = {name.lower(): value for name, value in response.getheaders()}
                 return Answer(response.status, headers, body)
             finally:

@@ -158,9 +158,9 @@ class Security:
 
     # Gates. Each method returns None for a URL without TLS.
 
-    def gate_for_clients(self, url: Url, plain_too: bool) -> TlsGate | None:
+    def gate_for_clients(self, url: Url, allow_plaintext: bool) -> TlsGate | None:
         """Return the gate of a client listener. `allow_plaintext` is for a port with both an http and an https URL."""
-        return self._gate(url, self._clients, ON_CLIENTS, check_address=False, plain_too=plain_too)
+        return self._gate(url, self._clients, ON_CLIENTS, check_address=False, allow_plaintext=allow_plaintext)
 
     def gate_for_metrics(self, url: Url) -> TlsGate | None:
         """Return the gate of a metrics listener."""
@@ -171,9 +171,9 @@ class Security:
         return self._gate(url, self._peers, ON_PEERS, not self._settings.peer_tls.skip_client_san_verify)
 
     def _gate(
-        self, url: Url, context: ServerContext | None, rejected: str, check_address: bool, plain_too: bool = False
+        self, url: Url, context: ServerContext | None, rejected: str, check_address: bool, allow_plaintext: bool = False
     ) -> TlsGate | None:
         if not url.is_secure:
             return None
         assert context is not None, url
-        return TlsGate(self._loop, context, self._log, rejected, check_address, plain_too)
+        return TlsGate(self._loop, context, self._log, rejected, check_address, allow_plaintext)

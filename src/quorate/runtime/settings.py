@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from quorate.base.flag import flag
 from quorate.base.units import HOUR, SECOND
 from quorate.base.urls import Url, parse_urls
+from quorate.sched.limits import STREAMS_MAX
 from quorate.server.shared.config import ServerConfig
 
 if TYPE_CHECKING:
@@ -49,11 +50,12 @@ class MemberSettings:
     listen_metrics_urls: list[Url] = flag("listen-metrics-urls", "urls", [],
         "List of URLs to listen on for the /metrics and /health endpoints. For https, the client URL TLS info is used.")
     listen_console_urls: list[Url] = flag("listen-console-url", "urls", [],
-        "URL to serve the console in the browser on, which runs as a process beside the member.")
+        "URL on which to serve the web console. The console runs as a child process of the member.")
     reuse_port: bool = flag("socket-reuse-port", "bool", False,
         "Enable to set socket option SO_REUSEPORT on listeners allowing rebinding of a port already in use.")
     reuse_address: bool = flag("socket-reuse-address", "bool", False,
-        "Enable to set socket option SO_REUSEADDR on listeners allowing binding to an address in TIME_WAIT state.")
+        "Enable to set socket option SO_REUSEADDR on listeners allowing binding to an address in TIME_WAIT state.",
+        note="SO_REUSEADDR is always set")
 
     advertise_peer_urls: list[Url] = flag("initial-advertise-peer-urls", "urls", parse_urls(["http://localhost:2380"]),
         "List of this member's peer URLs to advertise to the rest of the cluster.")
@@ -72,12 +74,12 @@ class MemberSettings:
     force_new_cluster: bool = flag("force-new-cluster", "bool", False, "Force to create a new one-member cluster.")
     unsafe_no_fsync: bool = flag("unsafe-no-fsync", "bool", False, "Disables fsync, unsafe, will cause data loss.")
     memory_mlock: bool = flag("memory-mlock", "bool", False,
-        "Enable to enforce etcd pages (in particular bbolt) to stay in RAM.", note="locks all memory of the process",
-        old="experimental-memory-mlock")
+        "Enable to enforce etcd pages (in particular bbolt) to stay in RAM.",
+        note="locks all memory of the process, not only the database", old="experimental-memory-mlock")
     bootstrap_defrag_megabytes: int = flag("bootstrap-defrag-threshold-megabytes", "uint", 0,
         "Enable the defrag during etcd server bootstrap on condition that it will free at least the provided threshold "
         "of disk space. Needs to be set to non-zero value to take effect.",
-        note="it begins with the start, and goes on while clients are served",
+        note="runs in the background, so the member serves clients meanwhile",
         old="experimental-bootstrap-defrag-threshold-megabytes")
     features: dict[str, bool] = field(default_factory=dict)
     """The feature gates, which /metrics reports."""
@@ -98,7 +100,8 @@ class MemberSettings:
     """0 means 10 minutes."""
 
     max_concurrent_streams: int = flag("max-concurrent-streams", "uint32", (1 << 32) - 1,
-        "Maximum concurrent streams that each client can open at a time.")
+        "Maximum concurrent streams that each client can open at a time.",
+        note=f"capped at {STREAMS_MAX:,} per connection")
     keepalive_min_ns: int = flag("grpc-keepalive-min-time", "duration", 5 * SECOND,
         "Minimum duration interval that a client should wait before pinging server.")
     keepalive_interval_ns: int = flag("grpc-keepalive-interval", "duration", 2 * HOUR,
@@ -113,7 +116,8 @@ class MemberSettings:
         "Acceptable hostnames from HTTP client requests, if server is not secure (empty or * means allow all).")
 
     enable_pprof: bool = flag("enable-pprof", "bool", False,
-        'Enable runtime profiling data via HTTP server. Address is at client URL + "/debug/pprof/".')
+        'Enable runtime profiling data via HTTP server. Address is at client URL + "/debug/pprof/".',
+        note="profiles are plain text, which `go tool pprof` cannot read")
     metrics: str = flag("metrics", "string", "basic",
         "Set level of detail for exported metrics, specify 'extensive' to include server side grpc histogram metrics.")
     warning_unary_ns: int = flag("warning-unary-request-duration", "duration", 0,

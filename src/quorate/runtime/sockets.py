@@ -36,16 +36,17 @@ FINE_TICK_NS: Final = 10_000_000
 LINGER_NS: Final = SECOND
 LINGER_BYTES: Final = 16 << 20
 WRITE_HIGH_BYTES: Final = 256 << 10
+_CALLER: Final = "runtime/sockets.py"
 
 
 class Socket(asyncio.Protocol):
     """One socket and its endpoint."""
 
-    def __init__(self, hub: SocketGroup, endpoint: Endpoint | None) -> None:
-        self.hub = hub
+    def __init__(self, group: SocketGroup, endpoint: Endpoint | None) -> None:
+        self.group = group
         self.endpoint = endpoint
         self.transport: asyncio.Transport | None = None
-        self.began_ns = hub.loop.monotonic_ns()
+        self.began_ns = group.loop.monotonic_ns()
         self.dirty = False
         self.write_paused = False
         self.read_paused = False
@@ -54,8 +55,8 @@ class Socket(asyncio.Protocol):
         self.finished = False  # the endpoint has closed, and all its output was passed to the transport
         self.dropped_bytes = 0  # input discarded since `finished` was set
         # After the endpoint has closed: the unsent bytes at the last tick, and when that number last changed.
-        self.left_bytes = -1
-        self.left_ns = 0
+        self.unsent_bytes = -1
+        self.unsent_changed_ns = 0
         if endpoint is not None:
             self.adopt(endpoint)
 
@@ -64,9 +65,9 @@ class Socket(asyncio.Protocol):
         self.endpoint = endpoint
         endpoint.wants_write = self._wants_write
         endpoint.reading_changed = self._reading_changed
-        endpoint.handler_failed = self.hub.handler_failed
+        endpoint.handler_failed = self.group.handler_failed
         if self.transport is not None:
-            self.hub.mark(self)  # an HTTP/2 connection sends its SETTINGS immediately
+            self.group.mark(self)  # an HTTP/2 connection sends its SETTINGS immediately
 
     # Called by asyncio
 
@@ -77,9 +78,9 @@ class Socket(asyncio.Protocol):
         plain = transport.get_extra_info("socket")
         if plain is not None and plain.family != socket.AF_UNIX:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.hub.add(self)
+        self.group.add(self)
         if self.endpoint is not None:
-            self.hub.mark(self)
+            self.group.mark(self)
 
     def data_received(self, data: bytes) -> None:
         endpoint = self.endpoint
@@ -90,21 +91,21 @@ class Socket(asyncio.Protocol):
             if self.dropped_bytes > LINGER_BYTES:
                 self.abort()
             return
-        hub = self.hub
-        loop = hub.loop
+        group = self.group
+        loop = group.loop
         began_ns = loop.monotonic_ns()
         try:
             endpoint.receive(data)
         except Exception as error:
-            hub.on_exception(self, error)
+            group.on_exception(self, error)
             return
         took_ns = loop.monotonic_ns() - began_ns
-        if loop.scheduler.charge(hub.priority, took_ns):
-            hub.stats.late = True
+        if loop.scheduler.charge(group.priority, took_ns):
+            group.stats.late = True
         if took_ns > NOTABLE_NS:
             loop.steps.took("requests from a connection", took_ns)
         if endpoint.deadline_ns:
-            hub.arm(self)
+            group.arm(self)
         if self.write_paused:
             self._update_reading()
 
@@ -120,25 +121,25 @@ class Socket(asyncio.Protocol):
         self.transport = None
         if self.endpoint is not None:
             self.endpoint.lost()  # before `remove`, so that a stopping member cleans up the calls before it exits
-        self.hub.remove(self)
+        self.group.remove(self)
 
     def pause_writing(self) -> None:
         self.write_paused = True
 
     def resume_writing(self) -> None:
         self.write_paused = False
-        self.hub.mark(self)
+        self.group.mark(self)
         self._update_reading()
 
     # Called by the endpoint and the group
 
     def _wants_write(self, _: Endpoint) -> None:
-        self.hub.mark(self)
+        self.group.mark(self)
 
     def _reading_changed(self, endpoint: Endpoint) -> None:
         self._update_reading()
         if endpoint.deadline_ns:
-            self.hub.arm(self)  # for the deadlines of calls that started since the last read
+            self.group.arm(self)  # for the deadlines of calls that started since the last read
 
     def _update_reading(self) -> None:
         endpoint = self.endpoint
@@ -164,7 +165,7 @@ class Socket(asyncio.Protocol):
             return 0
         data = endpoint.take_output()
         size = len(data)
-        if data and self.hub.eager and not self.secure and transport.get_write_buffer_size() == 0:
+        if data and self.group.eager and not self.secure and transport.get_write_buffer_size() == 0:
             data = write_now(transport, data)
         if data:
             transport.write(data)
@@ -185,21 +186,21 @@ class Socket(asyncio.Protocol):
     def tick(self, now_ns: int) -> None:
         endpoint = self.endpoint
         if endpoint is None:
-            if now_ns - self.began_ns > self.hub.limits.handshake_ns:
+            if now_ns - self.began_ns > self.group.limits.handshake_ns:
                 self.abort()
             return
         endpoint.tick(now_ns)
         if endpoint.closed and self.transport is not None:
-            self._part(self.transport.get_write_buffer_size() + endpoint.backlog(), endpoint, now_ns)
+            self._linger(self.transport.get_write_buffer_size() + endpoint.backlog(), endpoint, now_ns)
 
-    def _part(self, left_bytes: int, endpoint: Endpoint, now_ns: int) -> None:
+    def _linger(self, unsent_bytes: int, endpoint: Endpoint, now_ns: int) -> None:
         """Wait for the peer to close. After a clean close, keep waiting while it reads the remaining output."""
-        if left_bytes != self.left_bytes:
-            self.left_bytes = left_bytes
-            self.left_ns = now_ns
+        if unsent_bytes != self.unsent_bytes:
+            self.unsent_bytes = unsent_bytes
+            self.unsent_changed_ns = now_ns
             return
-        patience_ns = self.hub.limits.partial_ns if left_bytes and not endpoint.close_text else LINGER_NS
-        if now_ns - self.left_ns >= patience_ns:
+        timeout_ns = self.group.limits.partial_ns if unsent_bytes and not endpoint.close_text else LINGER_NS
+        if now_ns - self.unsent_changed_ns >= timeout_ns:
             self.abort()
 
     def drain(self) -> None:
@@ -221,7 +222,7 @@ class SocketGroup:
         self.limits = limits
         self.log = log
         self.stats = TransportStats(budgets)
-        self.links: dict[Socket, None] = {}
+        self.sockets: dict[Socket, None] = {}
         self.emptied: Callable[[], None] | None = None
         self.eager = False
         """Write directly in `flush`. Otherwise uvloop buffers the writes until the end of its iteration."""
@@ -233,31 +234,31 @@ class SocketGroup:
         self._fine_ns = 0  # the deadline for which `_fine` is set
         self._coarse: asyncio.TimerHandle | None = None
 
-    def add(self, link: Socket) -> None:
-        self.links[link] = None
+    def add(self, sock: Socket) -> None:
+        self.sockets[sock] = None
         self.stats.connections += 1
         if self._coarse is None:
             self._coarse = self.loop.aio.call_later(1.0, self._tick_all)
 
-    def remove(self, link: Socket) -> None:
-        if link in self.links:
-            del self.links[link]
+    def remove(self, sock: Socket) -> None:
+        if sock in self.sockets:
+            del self.sockets[sock]
             self.stats.connections -= 1
-        self._armed.pop(link, None)
-        if not self.links:
+        self._armed.pop(sock, None)
+        if not self.sockets:
             if self._coarse is not None:
                 self._coarse.cancel()
                 self._coarse = None
             if self.emptied is not None:
                 self.emptied()
 
-    def mark(self, link: Socket) -> None:
+    def mark(self, sock: Socket) -> None:
         """Schedule a flush of the socket at the end of the loop iteration."""
-        if not link.dirty:
-            link.dirty = True
+        if not sock.dirty:
+            sock.dirty = True
             if not self._dirty:
                 self.loop.at_turn_end(self._flush)
-            self._dirty.append(link)
+            self._dirty.append(sock)
 
     def flush(self) -> None:
         """Write the sockets' queued output now, instead of at the end of the loop iteration."""
@@ -275,15 +276,15 @@ class SocketGroup:
         end_ns = self.loop.scheduler.slice_end(self.priority, ITERATION_NS)
         served, bulk, high = 0, 0, self.limits.output_high_bytes
         skipped: list[Socket] = []
-        for link in dirty:
-            if bulk >= BULK_WRITE_BYTES and link.endpoint is not None and link.endpoint.backlog() >= high:
-                skipped.append(link)
+        for sock in dirty:
+            if bulk >= BULK_WRITE_BYTES and sock.endpoint is not None and sock.endpoint.backlog() >= high:
+                skipped.append(sock)
                 continue
-            link.dirty = False
+            sock.dirty = False
             try:
-                bulk += link.flush()
+                bulk += sock.flush()
             except Exception as error:
-                self.on_exception(link, error)
+                self.on_exception(sock, error)
             if not self.stats.late and self.loop.monotonic_ns() > end_ns:
                 self.stats.late = True
                 served = len(self._dirty)
@@ -293,13 +294,13 @@ class SocketGroup:
             self._dirty = skipped + self._dirty[served:] + self._dirty[:served]
         self.stats.late = False
 
-    def arm(self, link: Socket) -> None:
+    def arm(self, sock: Socket) -> None:
         """Schedule a tick of the socket at its endpoint's deadline."""
-        self._armed[link] = None
-        if link.endpoint is not None and (self._fine is None or link.endpoint.deadline_ns < self._fine_ns):
-            self._ring_at(link.endpoint.deadline_ns)
+        self._armed[sock] = None
+        if sock.endpoint is not None and (self._fine is None or sock.endpoint.deadline_ns < self._fine_ns):
+            self._schedule_tick(sock.endpoint.deadline_ns)
 
-    def _ring_at(self, deadline_ns: int) -> None:
+    def _schedule_tick(self, deadline_ns: int) -> None:
         if self._fine is not None:
             self._fine.cancel()
         self._fine_ns = deadline_ns
@@ -310,44 +311,42 @@ class SocketGroup:
         self._fine = None
         now_ns = self.loop.monotonic_ns()
         next_ns = 0
-        for link in list(self._armed):
-            endpoint = link.endpoint
+        for sock in list(self._armed):
+            endpoint = sock.endpoint
             if endpoint is not None and 0 < endpoint.deadline_ns <= now_ns:
-                self._tick(link, now_ns)
+                self._tick(sock, now_ns)
             if endpoint is None or endpoint.closed or endpoint.deadline_ns == 0:
-                self._armed.pop(link, None)
+                self._armed.pop(sock, None)
             elif next_ns == 0 or endpoint.deadline_ns < next_ns:
                 next_ns = endpoint.deadline_ns
         if next_ns:
-            self._ring_at(next_ns)
+            self._schedule_tick(next_ns)
 
     def _tick_all(self) -> None:
         self._coarse = self.loop.aio.call_later(1.0, self._tick_all)
         now_ns = self.loop.monotonic_ns()
-        for link in list(self.links):
-            self._tick(link, now_ns)
+        for sock in list(self.sockets):
+            self._tick(sock, now_ns)
 
-    def _tick(self, link: Socket, now_ns: int) -> None:
+    def _tick(self, sock: Socket, now_ns: int) -> None:
         try:
-            link.tick(now_ns)
+            sock.tick(now_ns)
         except Exception as error:
-            self.on_exception(link, error)
+            self.on_exception(sock, error)
 
-    def on_exception(self, link: Socket, error: Exception) -> None:
+    def on_exception(self, sock: Socket, error: Exception) -> None:
         """Handle an unexpected exception on a socket: abort that connection, and keep serving the others."""
-        self.log.error(
-            "runtime/listen.go", "connection handler failed", error=repr(error), remote_addr=self._peer_of(link)
-        )
-        link.abort()
+        self.log.error(_CALLER, "connection handler failed", error=repr(error), remote_addr=self._peer_of(sock))
+        sock.abort()
 
-    def _peer_of(self, link: Socket) -> str:
-        endpoint = link.endpoint
+    def _peer_of(self, sock: Socket) -> str:
+        endpoint = sock.endpoint
         return endpoint.peer if isinstance(endpoint, (ServerConnection, Http1Connection)) else ""
 
     def handler_failed(self, path: bytes, error: Exception) -> None:
         text = path.decode("utf-8", "replace")
-        self.log.error("runtime/listen.go", "handler failed", path=text, error=repr(error))
+        self.log.error(_CALLER, "handler failed", path=text, error=repr(error))
 
     def abort_all(self) -> None:
-        for link in list(self.links):
-            link.abort()
+        for sock in list(self.sockets):
+            sock.abort()

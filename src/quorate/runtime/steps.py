@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import time
+from functools import partial
 from typing import Final
 
 from quorate.base.gotext import format_duration
@@ -12,6 +14,21 @@ from quorate.interfaces import Log
 NOTABLE_NS: Final = 1_000_000
 LONG_NS: Final = 50_000_000
 LONGEST_KEPT: Final = 10
+
+
+def step_name(step: object) -> str:
+    """Return a readable name for a callback or a description. It never includes an address or an argument."""
+    while isinstance(step, partial):
+        step = step.func
+    if isinstance(step, str):
+        return step
+    name = getattr(step, "__qualname__", None)
+    if name is not None:
+        return str(name)
+    # mypyc compiles a closure to an instance of a class such as "done_start_Server_obj".
+    kind = type(step)
+    name = re.sub(r"^_*mypyc_lambda_+\d+", "lambda", kind.__name__).removesuffix("_obj")
+    return f"{kind.__module__.removeprefix('quorate.')}.{name}"
 
 
 class Steps:
@@ -28,7 +45,7 @@ class Steps:
         self.seconds.observe(duration_ns / 1e9)
         if self.log is None:
             return
-        name = str(getattr(step, "__qualname__", step))
+        name = step_name(step)
         longest = self.longest
         if len(longest) < LONGEST_KEPT or duration_ns > longest[-1][0]:
             longest.append((duration_ns, name, time.time_ns()))
@@ -36,7 +53,7 @@ class Steps:
             del longest[LONGEST_KEPT:]
         if duration_ns > LONG_NS:
             took = format_duration(duration_ns)
-            self.log.warn("runtime/steps.go", "one step kept everything else waiting", step=name, took=took)
+            self.log.warn("runtime/steps.py", "event loop blocked", step=name, took=took)
 
     def histogram(self) -> Histogram:
         """Return the histogram of all steps. Its sum omits the steps below NOTABLE_NS."""

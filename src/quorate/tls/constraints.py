@@ -18,17 +18,17 @@ _ANY_POLICY = "2.5.29.32.0"
 
 def name_problem(chain: Sequence[Certificate]) -> str:
     """Return which name is not allowed by a CA above it, or "" if all are allowed."""
-    for depth, authority in enumerate(chain):
-        if authority.permitted or authority.excluded:
+    for depth, ca in enumerate(chain):
+        if ca.permitted or ca.excluded:
             for certificate in chain[:depth]:
                 for kind in _KINDS:
                     for name in certificate.names.get(kind, ()):
-                        if problem := _check_name(authority, kind, name):
+                        if problem := _check_name(ca, kind, name):
                             return problem
     return ""
 
 
-def _check_name(authority: Certificate, kind: int, name: bytes) -> str:
+def _check_name(ca: Certificate, kind: int, name: bytes) -> str:
     shown = f"{_KINDS[kind]} {quote(str(ip_address(name)) if kind == IP else name.decode())}"
     domain = "" if kind == IP else _domain(kind, name.decode().lower())
     if domain is None:
@@ -42,10 +42,10 @@ def _check_name(authority: Certificate, kind: int, name: bytes) -> str:
             return name.rpartition(b"@")[0] == constraint.rpartition(b"@")[0] and name.lower() == constraint.lower()
         return _within_domain(domain, constraint.decode().lower(), excluding)
 
-    permitted = authority.permitted.get(kind)
+    permitted = ca.permitted.get(kind)
     if permitted and not any(within(each, False) for each in permitted):
         return f"{shown} is not permitted by any constraint"
-    for each in authority.excluded.get(kind, ()):
+    for each in ca.excluded.get(kind, ()):
         if within(each, True):
             return f"{shown} is excluded by constraint {quote(_network(each) if kind == IP else each.decode())}"
     return ""

@@ -67,7 +67,7 @@ def pem_blocks(data: bytes) -> list[tuple[str, bytes, bytes]]:
     return blocks
 
 
-def damaged_blocks(pem: bytes) -> int:
+def malformed_blocks(pem: bytes) -> int:
     """Return how many blocks begin that `pem_blocks` skips, as in a file that is half written."""
     return len(re.findall(_BEGIN, pem, re.MULTILINE)) - len(pem_blocks(pem))
 
@@ -113,7 +113,7 @@ def revoked_serials(content: bytes) -> frozenset[int]:
     content = re.sub(rb"(?m)^[ \t]*+#.*+", b"", content)
     content = re.sub(rb"-----(?:BEGIN|END) X509 CRL-----", rb"\n\g<0>\n", content)
     lists = [data for kind, _, data in pem_blocks(content) if kind == "X509 CRL"]
-    # A list must never be skipped: neither a damaged block, nor DER (which always holds an OID) between the blocks.
+    # A list must never be skipped: neither a malformed block, nor DER (which always holds an OID) between the blocks.
     if content.count(b"X509 CRL-") != 2 * len(lists) or OID in content:
         raise TlsError("x509: malformed crl")
     return frozenset(crl_serials(b"".join(lists)))

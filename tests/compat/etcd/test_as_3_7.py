@@ -1,4 +1,4 @@
-"""What etcd 3.7 says and takes otherwise than 3.5.1: the same words to both."""
+"""Where etcd 3.7 differs from 3.5.1 in flags and messages, Quorate follows 3.7."""
 
 from __future__ import annotations
 

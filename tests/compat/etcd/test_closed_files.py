@@ -1,4 +1,4 @@
-"""Files that may not be read or made: each command names the step and the file, in the words of real etcd 3.7.4."""
+"""If a file cannot be read or created, each command names the operation and the file as etcd 3.7.4 does."""
 
 from __future__ import annotations
 

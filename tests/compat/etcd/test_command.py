@@ -1,4 +1,4 @@
-"""The command as a process that never gets to serve: texts, streams and exit statuses, beside real etcd's."""
+"""Runs of `etcd` that exit before serving: messages, streams and exit statuses, compared with upstream's."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The YAML file: values, types, texts; the refusals beside real etcd's."""
+"""The config file: values, types and error messages, compared with upstream etcd's."""
 
 from __future__ import annotations
 

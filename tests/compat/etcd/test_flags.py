@@ -1,4 +1,4 @@
-"""The table of settings against real etcd's --help, and what is made from it."""
+"""The table of settings, compared with upstream's --help, and the output that is generated from it."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_variables() -> None:
 def test_help_is_etcd_s_and_names_what_is_our_own() -> None:
     for name in re.findall(r"^  --([a-z0-9-]+)", etcd_help.FLAGS, re.MULTILINE):
         assert name in FLAGS or name in OLD_NAMES or name in IGNORED, name
-    own, _, etcds = (text.strip() for text in reversed(etcd_help.FLAGS.partition("Quorate's own:")))
+    own, _, etcds = (text.strip() for text in reversed(etcd_help.FLAGS.partition("Quorate only:")))
     assert {name for name in FLAGS if f"--{name} '" in own} == {flag.name for flag in dict(SECTIONS)[OWN]} != set()
     real = subprocess.run([real_release("3.7", "etcd"), "--help"], capture_output=True, text=True, check=True)
     assert etcds == real.stdout.strip()
@@ -119,7 +119,9 @@ def test_flags_that_etcd_3_7_has_no_more_name_their_successors() -> None:
         ("experimental-enable-distributed-tracing", "--enable-distributed-tracing"),
         ("discovery", "--discovery-token and --discovery-endpoints"),
     ):
-        assert deprecation(gone) == f"--{gone} is gone in etcd 3.7. It works here; use {successor} instead."
+        assert (
+            deprecation(gone) == f"--{gone} was removed in etcd 3.7. Quorate still accepts it; use {successor} instead."
+        )
 
 
 def test_the_page_about_settings_is_up_to_date() -> None:

@@ -1,4 +1,4 @@
-"""Commands stand in the world as Go's do: closed and full streams, signals that mean nothing to them."""
+"""Commands handle closed or full standard streams and ignored signals as Go programs do."""
 
 from __future__ import annotations
 

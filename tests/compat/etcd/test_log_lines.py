@@ -1,4 +1,4 @@
-"""Lines of the log beside real etcd's: requests at level debug, refused entries, outputs that cannot be."""
+"""Log lines compared with upstream etcd's: requests at level debug, refused entries and invalid outputs."""
 
 from __future__ import annotations
 

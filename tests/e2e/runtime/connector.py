@@ -1,4 +1,4 @@
-"""Connections in the client's role, over the same links as the member's: for tests of both roles of `wire`."""
+"""Client connections over the member's `Socket` class, to test both roles of `wire`."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ class Connector:
         self.limits = Limits(max_receive_bytes=2**31 - 1)
         self.limits.max_assembly_bytes = 2**31 - 1
         self.limits.keepalive_ns = 0
-        self.hub = SocketGroup(loop, self.limits, NullLog())
+        self.group = SocketGroup(loop, self.limits, NullLog())
 
     async def connect(self, host: str, port: int) -> ClientConnection:
         """Open one connection. Calls may be made at once; they leave when the server has greeted."""
         authority = f"{host}:{port}".encode()
-        conn = ClientConnection(self.limits, self.loop.monotonic_ns, self.hub.stats, authority, b"http")
-        link = ClientLink(self.hub, conn)
-        await self.loop.aio.create_connection(lambda: link, host, port)
+        conn = ClientConnection(self.limits, self.loop.monotonic_ns, self.group.stats, authority, b"http")
+        sock = ClientSocket(self.group, conn)
+        await self.loop.aio.create_connection(lambda: sock, host, port)
         return conn
 
     def close(self) -> None:
-        self.hub.abort_all()
+        self.group.abort_all()
 
 
-class ClientLink(Socket):
-    """The link of a connection in the client's role."""
+class ClientSocket(Socket):
+    """The socket of a client connection."""
 
-    def __init__(self, hub: SocketGroup, endpoint: ClientConnection) -> None:
-        super().__init__(hub, endpoint)
+    def __init__(self, group: SocketGroup, endpoint: ClientConnection) -> None:
+        super().__init__(group, endpoint)
         endpoint.deadline_set = self._deadline_set
 
     def _deadline_set(self) -> None:
-        self.hub.arm(self)
+        self.group.arm(self)

@@ -1,4 +1,4 @@
-"""Copied to sitecustomize.py: takes from a Python process on Linux what Python on macOS does not have."""
+"""Installed as sitecustomize.py: removes the features that Python lacks on macOS from a process on Linux."""
 
 import _signal
 import _socket

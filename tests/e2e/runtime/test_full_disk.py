@@ -1,6 +1,6 @@
-"""A disk that is really full: the member stops with one line that names the file, and nothing acknowledged is lost.
+"""On a full disk, the member stops with a log line that names the file, and loses no acknowledged write.
 
-Needs the right to mount a small tmpfs; skipped, with the reason, where that is missing.
+Needs permission to mount a small tmpfs, and is skipped without it.
 """
 
 from __future__ import annotations

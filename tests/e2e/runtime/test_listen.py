@@ -1,4 +1,4 @@
-"""Sockets: our listener against grpcio, curl, h2load and plain sockets; our connector against a grpcio server."""
+"""The listener against grpcio, curl, h2load and plain sockets, and the client connection against a grpcio server."""
 
 import asyncio
 import contextlib
@@ -107,7 +107,7 @@ class World:
 
     def close(self):
         self.do(self.listener.close)
-        self.until(lambda: not self.listener.hub.links)
+        self.until(lambda: not self.listener.group.sockets)
         self.loop.aio.call_soon_threadsafe(self.loop.stop)
         self.thread.join(10)
         self.loop.close()
@@ -219,12 +219,12 @@ def test_a_deadline_far_away_costs_nothing_meanwhile(world, channel):
     call = method(channel, "unary_unary", "Unary")
     call(b"", timeout=1e9)
     call(b"", timeout=3600)
-    hub = world.listener.hub
-    assert world.do(lambda: hub._fine.when() - world.loop.aio.time()) > 3000
+    group = world.listener.group
+    assert world.do(lambda: group._fine.when() - world.loop.aio.time()) > 3000
     with pytest.raises(grpc.RpcError):
         method(channel, "unary_unary", "Hang")(b"", timeout=0.2)  # a nearer one comes first
     world.until(lambda: len(world.service.ended) == 1)
-    world.until(lambda: hub._fine is None or hub._fine.when() - world.loop.aio.time() > 3000)
+    world.until(lambda: group._fine is None or group._fine.when() - world.loop.aio.time() > 3000)
 
 
 def test_gzip_requests(world):
@@ -372,9 +372,9 @@ def test_a_client_that_never_reads_is_not_read_from_and_costs_little():
                 for number in range(9_000):
                     stream = 2 * number + 1
                     plain.sendall(headers(stream, b"/test.Echo/Big") + data(stream, b"100000"))
-            link = next(iter(world.listener.hub.links))
-            world.until(lambda: link.read_paused)
-            assert world.do(link.endpoint.backlog) < 8 << 20
+            sock = next(iter(world.listener.group.sockets))
+            world.until(lambda: sock.read_paused)
+            assert world.do(sock.endpoint.backlog) < 8 << 20
             # Once it reads, all is served.
             total = 0
             plain.settimeout(5)
@@ -383,7 +383,7 @@ def test_a_client_that_never_reads_is_not_read_from_and_costs_little():
                 assert piece
                 total += len(piece)
             world.until(lambda: world.router.methods[b"/test.Echo/Big"].sent > 100)
-        world.until(lambda: not world.listener.hub.links)
+        world.until(lambda: not world.listener.group.sockets)
     finally:
         world.close()
 
@@ -395,11 +395,11 @@ def test_a_last_reply_waits_for_a_client_that_reads_slowly(world, request_head):
     with socket.create_connection(("127.0.0.1", world.port), timeout=10) as plain:
         plain.sendall(request_head)
         total = len(plain.recv(1))
-        world.until(lambda: [link for link in world.listener.hub.links if link.endpoint.closed])
-        link = next(iter(world.listener.hub.links))
+        world.until(lambda: [sock for sock in world.listener.group.sockets if sock.endpoint.closed])
+        sock = next(iter(world.listener.group.sockets))
         now_ns = world.loop.monotonic_ns()
         for seconds in range(1, 50):
-            world.do(lambda seconds=seconds: link.tick(now_ns + seconds * SECOND))
+            world.do(lambda seconds=seconds: sock.tick(now_ns + seconds * SECOND))
         while piece := plain.recv(1 << 20):
             total += len(piece)
         assert total > 20_000_000
@@ -408,13 +408,13 @@ def test_a_last_reply_waits_for_a_client_that_reads_slowly(world, request_head):
 def test_a_last_reply_does_not_wait_for_ever(world):
     with socket.create_connection(("127.0.0.1", world.port), timeout=10) as plain:
         plain.sendall(b"GET /flood HTTP/1.0\r\n\r\n")
-        world.until(lambda: [link for link in world.listener.hub.links if link.endpoint.closed])
-        link = next(iter(world.listener.hub.links))
-        world.until(lambda: link.write_paused)
+        world.until(lambda: [sock for sock in world.listener.group.sockets if sock.endpoint.closed])
+        sock = next(iter(world.listener.group.sockets))
+        world.until(lambda: sock.write_paused)
         now_ns = world.loop.monotonic_ns()
         for minutes in (1, 3):
-            world.do(lambda minutes=minutes: link.tick(now_ns + minutes * 60 * SECOND))
-        world.until(lambda: not world.listener.hub.links)
+            world.do(lambda minutes=minutes: sock.tick(now_ns + minutes * 60 * SECOND))
+        world.until(lambda: not world.listener.group.sockets)
 
 
 def test_an_endless_reply_ends_with_its_client(world):
@@ -596,7 +596,7 @@ def test_our_client_against_our_server_and_its_end(world):
         hanging = Result(conn, "Hang", [b""])
         while not world.service.hanging:
             await asyncio.sleep(0.001)
-        world.listener.hub.abort_all()
+        world.listener.group.abort_all()
         assert (await hanging.done)[0] == 14
         assert conn.closed
 
@@ -639,7 +639,7 @@ def test_who_vanishes_leaves_nothing_behind(secure, tmp_path):
         world.service.hanging.clear()
         world.web.open.clear()
         assert alive(*kinds) == before
-        assert world.do(lambda: world.listener.hub.stats.unsent.used) == 0
+        assert world.do(lambda: world.listener.group.stats.unsent.used) == 0
     finally:
         gc.enable()
         world.close()
@@ -659,5 +659,5 @@ def vanish(world, secure, request):
     with plain:
         plain.sendall(request)
         assert plain.recv(1000)
-        world.until(lambda: len(world.listener.hub.links) == 1)
-    world.until(lambda: not world.listener.hub.links)
+        world.until(lambda: len(world.listener.group.sockets) == 1)
+    world.until(lambda: not world.listener.group.sockets)

@@ -1,4 +1,4 @@
-"""The lines of the log: order of keys, times, levels, outputs, rotation, uncaught errors."""
+"""Log lines: key order, timestamps, levels, outputs, rotation and uncaught errors."""
 
 from __future__ import annotations
 

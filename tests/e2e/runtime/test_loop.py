@@ -1,4 +1,4 @@
-"""The loop on uvloop: order of a turn, timers, the storage thread, and the end of a member that cannot go on."""
+"""The event loop: callback order, timers, the storage thread and fatal errors."""
 
 import threading
 

@@ -1,4 +1,4 @@
-"""SRV records and addresses, asked of a name server on loopback."""
+"""SRV and address lookups against a name server on loopback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Our HTTP/2 against nghttp2's: `nghttp` as a client of our server, `nghttpd` as a server of our client."""
+"""HTTP/2 against nghttp2: `nghttp` as a client of Quorate's server, and `nghttpd` as a server for its client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Connections that members open to each other: whose certificate is good enough, and what becomes of odd URLs."""
+"""Outgoing peer connections: certificate verification and unusual URLs."""
 
 from __future__ import annotations
 

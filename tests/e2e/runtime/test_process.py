@@ -1,4 +1,4 @@
-"""The process around a member: readiness, signals, ports, the log's lines, and what stops it at once."""
+"""A member's process: readiness, signals, ports, log lines and fatal errors."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ from quorate.base.urls import parse_url, parse_urls
 from quorate.errors import CorruptError
 from quorate.runtime.bind import ListenError, address_of, listen
 from quorate.runtime.embedded import MemberThread
-from quorate.runtime.fatal import MemberLoop
 from quorate.runtime.listeners import Port
 from quorate.runtime.log.outputs import FileOutput
 from quorate.runtime.log.zap import ZapLog
+from quorate.runtime.loop import MemberLoop
 from quorate.runtime.process import notify_ready
 from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
@@ -275,9 +275,9 @@ def test_the_last_line_names_file_and_offset(tmp_path: Path) -> None:
     found = [json.loads(line) for line in path.read_text().splitlines()]
     assert {line["level"] for line in found} == {"fatal"}
     assert (found[0]["path"], found[0]["offset"]) == ("/d/member/wal/0.wal", 512)
-    assert found[1]["msg"] == "the disk is full; the member stops"
+    assert found[1]["msg"] == "the disk is full; stopping the member. Free some disk space, then restart the member"
     assert found[1]["path"] == "/d/member/snap/db"
-    assert found[2]["msg"] == "a file operation has failed; the member stops"
+    assert found[2]["msg"] == "a file operation failed; stopping the member. Check the disk and the file's permissions"
     assert "KeyError" in found[3]["stacktrace"]
 
 

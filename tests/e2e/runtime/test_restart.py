@@ -1,4 +1,4 @@
-"""A member's data directory through restarts and crashes. (Between ours and real etcd: tests/compat/interchange.)"""
+"""The data directory across restarts and crashes. tests/compat/interchange covers exchanging it with etcd."""
 
 from __future__ import annotations
 

@@ -1,12 +1,13 @@
-"""What keeps the loop long is noticed and named."""
+"""Callbacks that block the event loop are measured and named."""
 
 from __future__ import annotations
 
 import time
+from functools import partial
 
 from quorate.interfaces import Log
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.steps import LONG_NS, LONGEST_KEPT, Steps
+from quorate.runtime.steps import LONG_NS, LONGEST_KEPT, Steps, step_name
 
 
 class Lines(Log):
@@ -26,6 +27,15 @@ def test_the_longest_are_kept_and_very_long_ones_are_logged() -> None:
     assert [each["step"] for each in steps.summary()] == [f"step {number}" for number in range(19, 9, -1)]
     assert log.lines[0] == {"step": "step 11", "took": "55ms"}
     assert len(log.lines) == 9
+
+
+def test_step_names_have_no_addresses_or_arguments() -> None:
+    def compiled(name: str) -> object:
+        return type(name, (), {"__module__": "quorate.server.core"})()
+
+    assert step_name(partial(partial(Steps.took, "secret"), 1)) == "Steps.took"
+    assert step_name(compiled("done_start_Server_obj")) == "server.core.done_start_Server"
+    assert step_name(compiled("__mypyc_lambda__3_start_Server_obj")) == "server.core.lambda_start_Server"
 
 
 def test_a_loop_names_its_steps() -> None:

@@ -1,4 +1,4 @@
-"""Spans of RPCs at a small collector, beside real etcd's."""
+"""RPC spans at a test collector, compared with upstream etcd's."""
 
 from __future__ import annotations
 

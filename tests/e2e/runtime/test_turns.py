@@ -1,4 +1,4 @@
-"""How the connections of a listener share a turn: no sockets, and a clock that only handlers move."""
+"""How a listener's connections share a loop iteration. There are no sockets, and only handlers advance the clock."""
 
 from types import SimpleNamespace
 
@@ -44,7 +44,7 @@ class Transport:
 
 
 class World:
-    """A hub with so many connections, each request of which takes WORK_NS."""
+    """A socket group with a number of connections. Each request takes WORK_NS."""
 
     def __init__(self, kind, count):
         self.clock = Clock()
@@ -52,11 +52,11 @@ class World:
         aio = SimpleNamespace(call_later=lambda delay, call: None)
         loop = SimpleNamespace(monotonic_ns=self.clock, at_turn_end=self.ends.append, steps=Steps(), aio=aio)
         self.scheduler = loop.scheduler = Scheduler(self.clock, None, None, None)
-        self.hub = SocketGroup(loop, Limits(), NullLog())
+        self.group = SocketGroup(loop, Limits(), NullLog())
         self.served = []
-        self.links = [Socket(self.hub, self.connection(kind, str(number))) for number in range(count)]
-        for link in self.links:
-            link.connection_made(Transport())
+        self.sockets = [Socket(self.group, self.connection(kind, str(number))) for number in range(count)]
+        for sock in self.sockets:
+            sock.connection_made(Transport())
         self.end_turn()
 
     def connection(self, kind, name):
@@ -73,10 +73,10 @@ class World:
             call.complete(b"ok")
 
         if kind == "HTTP/1.1":
-            return Http1Connection(FunctionHandler(web), self.hub.limits, self.clock, name, self.hub.stats)
+            return Http1Connection(FunctionHandler(web), self.group.limits, self.clock, name, self.group.stats)
         router = Router()
         router.unary("/test.Echo/Unary", call)
-        return ServerConnection(router, self.hub.limits, self.clock, name, self.hub.stats)
+        return ServerConnection(router, self.group.limits, self.clock, name, self.group.stats)
 
     def end_turn(self):
         ends = self.ends[:]
@@ -98,8 +98,8 @@ def request(kind):
 def test_all_connections_together_leave_a_turn_to_others(kind):
     world = World(kind, 40)
     a_turn = ITERATION_NS // WORK_NS + 1
-    for link in world.links:
-        link.data_received(request(kind))
+    for sock in world.sockets:
+        sock.data_received(request(kind))
     assert len(world.served) == a_turn
     world.end_turn()
     assert len(world.served) == a_turn + 1, "after the deadline, one waiting connection is still served"
@@ -108,13 +108,13 @@ def test_all_connections_together_leave_a_turn_to_others(kind):
         world.end_turn()
         assert len(world.served) - before <= a_turn
     assert sorted(world.served, key=int) == [str(number) for number in range(40)]
-    assert all(b"ok" in link.transport.written and not link.transport.paused for link in world.links)
+    assert all(b"ok" in sock.transport.written and not sock.transport.paused for sock in world.sockets)
 
 
 def test_who_had_no_time_in_one_turn_is_first_in_the_next():
     world = World("HTTP/1.1", 12)
-    for number, link in enumerate(world.links):
-        link.data_received(request("HTTP/1.1") * (20 if number < 11 else 1))
+    for number, sock in enumerate(world.sockets):
+        sock.data_received(request("HTTP/1.1") * (20 if number < 11 else 1))
     turns = 0
     while "11" not in world.served:
         world.end_turn()

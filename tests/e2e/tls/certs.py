@@ -1,4 +1,4 @@
-"""Certificates for tests: an authority, and what it issues, written to files in the forms that operators have."""
+"""Test certificates: a CA and the certificates that it issues, in the file formats that operators use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients of every make, certificates as cfssl, openssl and kubeadm lay them out, and our own client and etcdctl."""
+"""TLS with third-party clients, Quorate's client and etcdctl, and the file layouts of cfssl, openssl and kubeadm."""
 
 from __future__ import annotations
 

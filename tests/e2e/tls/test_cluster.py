@@ -1,4 +1,4 @@
-"""Clusters whose members speak mutual TLS, real etcd and ours mixed; and what members do with strangers."""
+"""Mixed clusters of Quorate and upstream etcd with mutual TLS, and the rejection of unauthenticated peers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who may come in, and what the log says of those who may not: one member in this process."""
+"""Which TLS clients an in-process member accepts, and what it logs about rejected ones."""
 
 from __future__ import annotations
 
@@ -348,8 +348,8 @@ def test_ends(authority: Authority, tmp_path: Path) -> None:
         junk.close()
         sock.close()
         assert served(member.client_port, context)
-        hub = member.thread.member.listeners.clients[0].listener.hub  # type: ignore[union-attr]
-        until(lambda: not hub.links)
+        group = member.thread.member.listeners.clients[0].listener.group  # type: ignore[union-attr]
+        until(lambda: not group.sockets)
 
 
 class Resuming:

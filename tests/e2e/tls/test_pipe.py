@@ -1,4 +1,4 @@
-"""What comes over a connection once it is open, without sockets."""
+"""Data transfer over an open TLS connection, without sockets."""
 
 from __future__ import annotations
 
@@ -81,10 +81,10 @@ class World:
         self.pipe = ClientPipe(SimpleNamespace(aio=aio), self.link, settings, "localhost", False)  # type: ignore[arg-type]
         self.pipe.connection_made(self.socket)  # type: ignore[arg-type]
         while self.link.pipe is None:
-            self.shake()
-        self.shake()
+            self.advance_handshake()
+        self.advance_handshake()
 
-    def shake(self) -> None:
+    def advance_handshake(self) -> None:
         self.theirs.write(self.socket.written)
         self.socket.written = b""
         try:

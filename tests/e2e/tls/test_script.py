@@ -1,6 +1,6 @@
-"""The operators' script over TLS with client certificates: the real etcdctl prints the same with both servers.
+"""An operator's script over TLS with client certificates: upstream's etcdctl prints the same with both servers.
 
-One member and three, users named by certificates, passwords typed at a terminal; and nothing secret in any log.
+It covers one and three members, users named by certificates, and typed passwords. No log may contain a secret.
 """
 
 from __future__ import annotations

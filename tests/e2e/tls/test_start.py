@@ -1,4 +1,4 @@
-"""What the start says about TLS, in the words of real etcd; auto TLS; permissions of directories and keys."""
+"""TLS messages at startup, compared with upstream etcd's; auto TLS; permissions of directories and keys."""
 
 from __future__ import annotations
 

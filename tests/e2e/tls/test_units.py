@@ -1,4 +1,4 @@
-"""The small parts: names in certificates, cipher suites, PEM files, words."""
+"""Unit tests of certificate names, cipher suites, PEM files and error texts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quorate.runtime.tls import ciphers
 from quorate.runtime.tls.contexts import ClientContext, ServerContext
 from quorate.runtime.tls.engine import Engine
 from quorate.runtime.tls.files import WatchedFile
-from quorate.runtime.tls.hello import asked_name
+from quorate.runtime.tls.hello import server_name_of
 from quorate.runtime.tls.info import TlsInfo
 from quorate.tls import TlsError
 from quorate.tls.certificate import Certificate
@@ -200,9 +200,9 @@ def test_the_name_that_a_client_asks_for(name: str | None) -> None:
     with pytest.raises(ssl.SSLWantReadError):
         context.wrap_bio(ssl.MemoryBIO(), sent, server_hostname=name).do_handshake()
     hello = sent.read()
-    assert asked_name(hello) == (name or "")
+    assert server_name_of(hello) == (name or "")
     for length in range(0, len(hello), 7):
-        assert (name or "").startswith(asked_name(hello[:length]))
+        assert (name or "").startswith(server_name_of(hello[:length]))
 
 
 def test_words() -> None:

@@ -1,4 +1,4 @@
-"""Members that speak TLS, as processes (real and ours) and in this process."""
+"""Members with TLS: Quorate and upstream etcd as processes, and Quorate in this process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Texts as Go prints and reads them; the examples are what real etcd and etcdctl have printed."""
+"""Go's text formats. The examples are output of upstream etcd and etcdctl."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Protobuf by hand, against the real library."""
+"""The handwritten protobuf codec, compared with the protobuf library."""
 
 import pytest
 from hypothesis import given

@@ -142,8 +142,8 @@ _UNITS: Final[dict[str, tuple[Callable[[str], int], int, str]]] = {
 
 NO_V2: Final = "the v2 API is not served"
 NO_V2_PROXY: Final = "the v2 proxy is not supported"
-GONE: Final = "Of 3.5 alone"
-OWN: Final = "Quorate's own"
+GONE: Final = "v2 flags of etcd 3.5"
+OWN: Final = "Quorate only"
 
 _TABLE: Final[tuple[tuple[str, tuple[Flag | str, ...]], ...]] = (
     ("Member", (
@@ -157,13 +157,14 @@ _TABLE: Final[tuple[tuple[str, tuple[Flag | str, ...]], ...]] = (
         "max-snapshots", "max-wals", "memory-mlock", "quota-backend-bytes",
         Flag("backend-bbolt-freelist-type", "string", "",
              "BackendFreelistType specifies the type of freelist that boltdb backend uses(array and map are supported "
-             "types).", NONE, "there is one kind of freelist; the file is the same"),
+             "types).", NONE,
+             "Quorate has one freelist implementation, and the file format is the same for both types"),
         "backend-batch-interval", "backend-batch-limit", "max-txn-ops", "max-request-bytes", "max-concurrent-streams",
         "grpc-keepalive-min-time", "grpc-keepalive-interval", "grpc-keepalive-timeout", "socket-reuse-port",
         "socket-reuse-address", "enable-grpc-gateway", "raft-read-timeout", "raft-write-timeout",
         Flag("feature-gates", "gates", {},
              "A set of key=value pairs that describe server level feature gates for alpha/experimental features.",
-             note="InitialCorruptCheck and CompactHashCheck work as said; for the others see the flags they replace"),
+             note="see [Feature gates](#feature-gates)"),
     )),
     ("Clustering", (
         "initial-advertise-peer-urls",
@@ -313,12 +314,12 @@ _TABLE: Final[tuple[tuple[str, tuple[Flag | str, ...]], ...]] = (
         "watch-progress-notify-interval", "warning-apply-duration",
         Flag("experimental-txn-mode-write-with-shared-buffer", "bool", True,
              "Enable the write transaction to use a shared buffer in its readonly check operations.", NONE,
-             "nothing to choose here", gate="TxnModeWriteWithSharedBuffer"),
+             "Quorate has no such buffer", gate="TxnModeWriteWithSharedBuffer"),
         "bootstrap-defrag-threshold-megabytes", "max-learners", "compaction-sleep-interval", "downgrade-check-time",
         "snapshot-catchup-entries",
         Flag("experimental-stop-grpc-service-on-defrag", "bool", False,
              "Enable etcd gRPC service to stop serving client requests on defragmentation.", NONE,
-             "defragmentation does not block clients here", gate="StopGRPCServiceOnDefrag"),
+             "defragmentation does not block clients", gate="StopGRPCServiceOnDefrag"),
     )),
     ("Unsafe feature", ("force-new-cluster", "unsafe-no-fsync")),
     (GONE, (
@@ -387,7 +388,7 @@ def successor(name: str) -> str:
 def deprecation(name: str) -> str:
     """Return the warning for a deprecated flag (etcd's text) or a removed one, or "" for any other flag."""
     if successor(name):
-        return f"--{name} is gone in etcd 3.7. It works here; use {successor(name)} instead."
+        return f"--{name} was removed in etcd 3.7. Quorate still accepts it; use {successor(name)} instead."
     return DEPRECATED.get(name, "")
 
 

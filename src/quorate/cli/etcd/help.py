@@ -52,23 +52,27 @@ SHOWN: Final = {
     "downgrade-check-time": "",
     "snapshot-catchup-entries": "",
 }
-OPEN: Final = ("initial-cluster-state", "v2-deprecation", "enable-pprof")  # etcd's help omits their final period
+NO_FINAL_PERIOD: Final = (
+    "initial-cluster-state",
+    "v2-deprecation",
+    "enable-pprof",
+)  # etcd's help omits their final period
 
 
 def _flags() -> str:
     shown = {section: "".join([_entry(flag) for flag in flags if not flag.gate]) for section, flags in SECTIONS}
-    etcds = "".join([f"\n{section}:\n{text}" for section, text in shown.items() if section not in (GONE, OWN)])
-    return f"""{etcds}
+    upstream = "".join([f"\n{section}:\n{text}" for section, text in shown.items() if section not in (GONE, OWN)])
+    return f"""{upstream}
 CAUTIOUS with unsafe flag! It may break the guarantees given by the consensus protocol!
 
 {OWN}:
-{shown[OWN]}Flags of etcd 3.5 and 3.6 that are not listed here work as well, with a warning that names their successors.
+{shown[OWN]}Flags of etcd 3.5 and 3.6 that are not listed here also work. A warning names their replacements.
 Unlike etcd, Quorate accepts durations such as "10m" in the configuration file, and sizes such as "8GB" or "8Gi".
 """
 
 
 def _entry(flag: Flag) -> str:
-    text = flag.help.removesuffix(".") if flag.name in OPEN else flag.help
+    text = flag.help.removesuffix(".") if flag.name in NO_FINAL_PERIOD else flag.help
     if flag.name == "feature-gates":
         text += " Options are:"
         for name, value in GATES.items():

@@ -58,7 +58,7 @@ def _rotation(values: Values, outputs: list[str]) -> Rotation:
     try:
         wanted = json.loads(values.text("log-rotation-config-json"))
     except json.JSONDecodeError as error:
-        raise SettingError(f"improperly formatted log rotation config: {_json_complaint(error)}") from None
+        raise SettingError(f"improperly formatted log rotation config: {_json_error(error)}") from None
     if not isinstance(wanted, dict):
         raise SettingError(
             "invalid log rotation config: json: cannot unmarshal into Go value of type lumberjack.Logger"
@@ -79,7 +79,7 @@ def _rotation(values: Values, outputs: list[str]) -> Rotation:
     )
 
 
-def _json_complaint(error: json.JSONDecodeError) -> str:
+def _json_error(error: json.JSONDecodeError) -> str:
     """Return the error text of Go's JSON decoder for the same position."""
     if error.pos >= len(error.doc.rstrip()):
         return "unexpected end of JSON input"

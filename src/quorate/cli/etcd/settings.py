@@ -281,8 +281,7 @@ def _tracing(values: Values) -> TracingSettings | None:
 
 
 def _with_default_host(name: str, listening: list[Url], advertised: list[Url], log: Log) -> list[Url]:
-    """Return the URLs to advertise. If they are the default and the member listens on 0.0.0.0, use the host's address.
-    """
+    """Return the URLs to advertise. With the default URLs and a listener on 0.0.0.0, use the host's address."""
     host, port = ("", "") if not listening or listening[0].is_unix else split_host_port(listening[0].host)
     if advertised == FLAGS[name].value and host == "0.0.0.0":
         from quorate.runtime.hosts import default_host

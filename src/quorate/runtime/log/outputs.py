@@ -120,8 +120,7 @@ class FileOutput(Output):
 
 @dataclass
 class Rotation:
-    """Log rotation settings. `max_size` is in MiB (0 means 100). For `max_age` (days) and `max_backups`, 0 is no limit.
-    """
+    """Log rotation: `max_size` in MiB (0 means 100), `max_age` in days, and `max_backups` (0 means no limit)."""
 
     max_size: int = 100
     max_age: int = 0

@@ -90,8 +90,8 @@ class QueuedWriter(Writer):
         with self._changed:
             since = self._writing_since
             if since is not None and time.monotonic() - since > FLUSH_ALL_S + FLUSH_LAST_S:
-                patience_s = 2 * RETRY_S  # the reader may have just come back
-                if not self._changed.wait_for(lambda: self._writing_since != since, patience_s):
+                grace_s = 2 * RETRY_S  # the reader may have just come back
+                if not self._changed.wait_for(lambda: self._writing_since != since, grace_s):
                     return
             if not self._changed.wait_for(self._idle, FLUSH_ALL_S):
                 self._trim(BATCH_BYTES)

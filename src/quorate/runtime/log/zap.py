@@ -73,9 +73,9 @@ class ZapLog(Log):
     def stop_blocking(self) -> None:
         """From now on, queue lines for a slow reader and drop them when the queue is full. Call `flush` before exit."""
         with self._lock:
-            for place, writer in enumerate(self._writers):
+            for index, writer in enumerate(self._writers):
                 if not isinstance(writer, QueuedWriter) and writer.output.may_block():
-                    self._writers[place] = QueuedWriter(writer.output, self._dropped_line)
+                    self._writers[index] = QueuedWriter(writer.output, self._dropped_line)
 
     def flush(self) -> None:
         """Wait, for a few seconds at most, until queued lines are written. Takes no lock, for signal handlers."""
@@ -111,7 +111,7 @@ class ZapLog(Log):
 
     def _dropped_line(self, count: int) -> bytes:
         text = "dropped log lines because the log output was blocked or failing"
-        return self._format("warn", "runtime/logwriter.go", text, {"dropped-lines": count}, time.time_ns())
+        return self._format("warn", "runtime/log/writer.py", text, {"dropped-lines": count}, time.time_ns())
 
     def _format(self, level: str, caller: str, msg: str, fields: dict[str, object], now_ns: int) -> bytes:
         fields = {name.replace("_", "-"): value for name, value in fields.items()}

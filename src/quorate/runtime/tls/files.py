@@ -14,7 +14,7 @@ from quorate.errors import path_error
 from quorate.interfaces import Log
 from quorate.tls import TlsError
 from quorate.tls.certificate import Certificate
-from quorate.tls.pem import KeyPair, damaged_blocks, pem_blocks, read_file, system_roots
+from quorate.tls.pem import KeyPair, malformed_blocks, pem_blocks, read_file, system_roots
 from quorate.tls.verify import CertPool
 
 SETTLED_NS: Final = 2 * 10**9
@@ -62,8 +62,7 @@ class WatchedPair:
         self._pair = KeyPair(self._cert.content, self._key.content)
 
     def current(self, log: Log, role: str) -> KeyPair:
-        """Return the files' current pair. Logs and raises TlsError; `role` ("peer" or "client") is for that log line.
-        """
+        """Return the files' current pair. Logs and raises TlsError; `role` ("peer" or "client") is for the log."""
         try:
             versions = self._cert.refresh(), self._key.refresh()
             if versions != self._versions:
@@ -89,7 +88,7 @@ class TrustedCas:
         self._log = log
         self._version = self._file.refresh() if path else 0
         self._pool = CertPool(self._parse()) if path else None
-        self._damaged = damaged_blocks(self._file.content)  # skipped at the start, so they do not prevent a reload
+        self._malformed = malformed_blocks(self._file.content)  # skipped at the start, so they do not prevent a reload
         self._problem = ""
 
     def _parse(self) -> list[Certificate]:
@@ -104,10 +103,10 @@ class TrustedCas:
             if path and self._file.refresh() != self._version:
                 self._version = self._file.version
                 certificates = self._parse()
-                damaged = damaged_blocks(self._file.content)
-                if not certificates or damaged > self._damaged:
+                malformed = malformed_blocks(self._file.content)
+                if not certificates or malformed > self._malformed:
                     raise TlsError("the file is empty or has an incomplete certificate")
-                self._pool, self._damaged = CertPool(certificates), damaged
+                self._pool, self._malformed = CertPool(certificates), malformed
                 self._log.info(CALLER, "reloaded trusted CA file", path=path, certificates=len(certificates))
             self._problem = ""
         except TlsError as error:

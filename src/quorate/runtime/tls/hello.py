@@ -16,7 +16,7 @@ from typing import Final
 KEPT_BYTES: Final = 2048
 
 
-def asked_name(data: bytes) -> str:
+def server_name_of(data: bytes) -> str:
     """Return the server name in a ClientHello, or "" if it has none or is truncated."""
     try:
         at = 5 + 4 + 2 + 32

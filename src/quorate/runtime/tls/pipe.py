@@ -36,7 +36,7 @@ CHUNK_BYTES: Final = 64 << 10  # output is encrypted in chunks, because OpenSSL'
 _HANDSHAKE_RECORD: Final = 0x16
 _INTERNAL_ERROR: Final = b"\x15\x03\x01\x00\x02\x02\x50"
 
-_SHAKING: Final = 0
+_HANDSHAKING: Final = 0
 _CHECKING: Final = 1
 _OPEN: Final = 2
 _CLOSED: Final = 3
@@ -56,7 +56,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._eager = eager
         self._raw: asyncio.Transport | None = None
         self._inner: asyncio.Protocol | None = None
-        self._state = _SHAKING
+        self._state = _HANDSHAKING
         self._timer: asyncio.TimerHandle | None = None
         self._rest = b""  # not yet given to OpenSSL
         self._left = 0  # bytes of the current record that are still missing
@@ -74,7 +74,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         """Verify the peer's certificates. Raises VerificationError."""
         raise NotImplementedError
 
-    def shaken(self) -> None:
+    def on_handshake_done(self) -> None:
         """Called after the handshake. It must lead to `open` or `refuse`, after any further checks of the peer."""
         self.open()
 
@@ -92,12 +92,12 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         plain = transport.get_extra_info("socket")
         if plain is not None and plain.family != socket.AF_UNIX:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._timer = self._aio.call_later(HANDSHAKE_S, self._late)
+        self._timer = self._aio.call_later(HANDSHAKE_S, self._on_timeout)
 
     def data_received(self, data: bytes) -> None:
         if self._state == _OPEN:
-            self._take(data)
-        elif self._state == _SHAKING:
+            self._decrypt(data)
+        elif self._state == _HANDSHAKING:
             if self.tls is None:
                 if data[0] != _HANDSHAKE_RECORD:
                     self.not_tls(data)
@@ -109,19 +109,19 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
                     self.refuse(str(error))
                     return
             self._rest += data
-            self.shake()
+            self.advance_handshake()
         elif self._state == _CHECKING:
             self._rest += data
 
     def eof_received(self) -> bool:
         if self._state == _OPEN and self._inner is not None:
             return bool(self._inner.eof_received())
-        if self._state in (_SHAKING, _CHECKING):
+        if self._state in (_HANDSHAKING, _CHECKING):
             self.refuse(tls_errors.EOF)
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._state in (_SHAKING, _CHECKING):
+        if self._state in (_HANDSHAKING, _CHECKING):
             self._end(tls_errors.EOF if exc is None else f"read: {str(exc).lower()}")
         self._raw = None
         inner, self._inner = self._inner, None
@@ -138,8 +138,8 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
 
     # The handshake
 
-    def shake(self) -> None:
-        if self._state != _SHAKING:
+    def advance_handshake(self) -> None:
+        if self._state != _HANDSHAKING:
             return
         session = self.tls
         assert session is not None
@@ -154,7 +154,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._send_raw(session.output())
         if complete:
             self._state = _CHECKING
-            self.shaken()
+            self.on_handshake_done()
 
     def _feed_handshake(self, session: Session) -> bool:
         """Continue the handshake, one record at a time so that none after it is consumed; return whether it is done."""
@@ -174,7 +174,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._rest, self._left = data[at:], left
         return complete
 
-    def _late(self) -> None:
+    def _on_timeout(self) -> None:
         self._timer = None
         self.refuse("read: i/o timeout")
 
@@ -187,22 +187,22 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._disarm()
         self._inner = self._make()
         self._inner.connection_made(self)
-        self._take(b"")
+        self._decrypt(b"")
 
-    def step_aside(self, first: bytes) -> None:
+    def switch_to_plaintext(self, first: bytes) -> None:
         """Switch to plaintext: hand the raw transport and the first bytes to the inner protocol."""
         raw, self._raw = self._raw, None
         assert raw is not None
         self._state = _CLOSED
         self._disarm()
-        link = self._make()
-        raw.set_protocol(link)
-        link.connection_made(raw)
-        link.data_received(first)
+        inner = self._make()
+        raw.set_protocol(inner)
+        inner.connection_made(raw)
+        inner.data_received(first)
 
     def refuse(self, problem: str) -> None:
         """Close a connection that is not open yet."""
-        if self._state in (_SHAKING, _CHECKING):
+        if self._state in (_HANDSHAKING, _CHECKING):
             self._end(problem)
             if self._raw is not None:
                 self._raw.close()
@@ -219,7 +219,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
 
     # Records
 
-    def _take(self, data: bytes) -> None:
+    def _decrypt(self, data: bytes) -> None:
         """Decrypt input one record at a time, until the inner protocol pauses reading."""
         if self._rest:
             data = self._rest + data
@@ -324,7 +324,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
 
     def _resume(self) -> None:
         """Process buffered input before reading again, so that an EOF cannot overtake it."""
-        self._take(b"")
+        self._decrypt(b"")
         if not self._paused and self._raw is not None:
             self._raw.resume_reading()
 
@@ -337,16 +337,16 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
     def write_eof(self) -> None:
         """Send close_notify and half-close. Further input is discarded, but the peer's EOF is passed on."""
         if self._raw is not None:
-            self._goodbye()
+            self._send_close_notify()
             self._raw.write_eof()
 
     def close(self) -> None:
         """Send close_notify, and close when all output is sent."""
         if self._raw is not None:
-            self._goodbye()
+            self._send_close_notify()
             self._raw.close()
 
-    def _goodbye(self) -> None:
+    def _send_close_notify(self) -> None:
         if self._state == _OPEN and self.tls is not None:
             self._state = _CLOSED
             self._send_raw(self.tls.close())
@@ -381,7 +381,7 @@ class ClientPipe(TlsPipe):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self.tls = self._engine.session(self._server_name)
-        self.shake()
+        self.advance_handshake()
 
     def verify(self, session: Session) -> None:
         """Verify the server's certificates."""

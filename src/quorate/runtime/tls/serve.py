@@ -21,7 +21,7 @@ from quorate.interfaces import Log
 from quorate.runtime.bind import address_text, host_text
 from quorate.runtime.lookups import leads_to
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.tls.hello import KEPT_BYTES, asked_name
+from quorate.runtime.tls.hello import KEPT_BYTES, server_name_of
 from quorate.runtime.tls.pipe import TlsPipe
 from quorate.sched.limits import CLIENT_SLICE_NS
 from quorate.sched.scheduler import CLIENT
@@ -47,14 +47,14 @@ class TlsGate:
         log: Log,
         rejected: str,
         check_address: bool,
-        plain_too: bool = False,
+        allow_plaintext: bool = False,
     ) -> None:
         """`rejected` is the log message for a rejected connection.
 
         With `check_address`, a certificate that has subject alternative names must name the client's address. With
         `allow_plaintext`, clients without TLS are served too.
         """
-        self.plain_too = plain_too
+        self.allow_plaintext = allow_plaintext
         self.loop = loop
         self.context = context
         self.check_address = check_address
@@ -63,7 +63,7 @@ class TlsGate:
 
         self._log = log
         self._rejected = rejected
-        self._shaking: deque[ServerPipe] = deque()
+        self._handshakes: deque[ServerPipe] = deque()
         self._scheduled = False
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -72,28 +72,28 @@ class TlsGate:
         for pipe in list(self.waiting):
             pipe.refuse("use of closed network connection")
 
-    def shake(self, pipe: ServerPipe) -> None:
+    def queue_handshake(self, pipe: ServerPipe) -> None:
         """Queue the next step of a handshake.
 
         A handshake is the most expensive work that an unauthenticated client can cause. Handshakes therefore run in
         time slices, so that many of them cannot delay other work, such as Raft heartbeats.
         """
-        self._shaking.append(pipe)
+        self._handshakes.append(pipe)
         if not self._scheduled:
             self._scheduled = True
-            self.loop.aio.call_soon(self._shake_some)
+            self.loop.aio.call_soon(self._run_handshakes)
 
-    def _shake_some(self) -> None:
+    def _run_handshakes(self) -> None:
         until_ns = self.loop.scheduler.slice_end(CLIENT, CLIENT_SLICE_NS)
         try:
-            while self._shaking:
-                self._shaking.popleft().resume()
+            while self._handshakes:
+                self._handshakes.popleft().resume()
                 if self.loop.monotonic_ns() >= until_ns:
                     break
         finally:
-            self._scheduled = bool(self._shaking)
+            self._scheduled = bool(self._handshakes)
             if self._scheduled:
-                self.loop.aio.call_soon(self._shake_some)
+                self.loop.aio.call_soon(self._run_handshakes)
 
     def check(self, pipe: ServerPipe, identity: Identity) -> None:
         """Check the client's address and the revocation list, then open or refuse the pipe. This may wait for DNS."""
@@ -129,7 +129,7 @@ class TlsGate:
             pipe.open()
 
     def rejected(self, pipe: ServerPipe, problem: str) -> None:
-        fields: dict[str, object] = {"remote-addr": pipe.remote, "server-name": asked_name(pipe.hello)}
+        fields: dict[str, object] = {"remote-addr": pipe.remote, "server-name": server_name_of(pipe.hello)}
         if pipe.certificates:
             identity = pipe.certificates[0].identity
             fields["ip-addresses"] = [str(each) for each in identity.addresses]
@@ -168,21 +168,21 @@ class ServerPipe(TlsPipe):
 
     def not_tls(self, first: bytes) -> None:
         """Serve the client in plaintext if the port allows that."""
-        if self.gate.plain_too:
+        if self.gate.allow_plaintext:
             self.gate.waiting.pop(self, None)
-            self.step_aside(first)
+            self.switch_to_plaintext(first)
         else:
             super().not_tls(first)
 
-    def shake(self) -> None:
+    def advance_handshake(self) -> None:
         """Queue the handshake. Its next step processes all input that has arrived by then."""
         if not self._queued:
             self._queued = True
-            self.gate.shake(self)
+            self.gate.queue_handshake(self)
 
     def resume(self) -> None:
         self._queued = False
-        super().shake()
+        super().advance_handshake()
 
     def verify(self, session: Session) -> None:
         """Verify the client's certificates, if it was asked for any."""
@@ -190,7 +190,7 @@ class ServerPipe(TlsPipe):
         if self.certificates:
             self.gate.context.info.check_allowed(self.certificates[0].identity)
 
-    def shaken(self) -> None:
+    def on_handshake_done(self) -> None:
         """Check the client's address and the revocation list."""
         if not self.certificates:
             self.open()

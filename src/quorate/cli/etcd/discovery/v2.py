@@ -27,7 +27,7 @@ from quorate.server.boot.join import DiscoveryError, Registry
 _CALLER: Final = "v2discovery/discovery.go"
 REQUEST_S: Final = 5.0
 WAIT_S: Final = 600.0
-LONGEST_PAUSE: Final = 8
+MAX_BACKOFF_EXPONENT: Final = 8
 NODE_EXISTS: Final = 105
 INDEX_CLEARED: Final = 401
 
@@ -72,27 +72,27 @@ class _Keys:
     def __init__(self, url: str, opener: urllib.request.OpenerDirector) -> None:
         parts = urllib.parse.urlsplit(url)
         if parts.scheme not in ("http", "https") or not parts.netloc:
-            raise DiscoveryError(f'parse "{url}": a discovery URL is http://host:port/path')
+            raise DiscoveryError(f'parse "{url}": a discovery URL must have the form http[s]://host:port/path')
         self.service = f"{parts.scheme}://{parts.netloc}"
         self._base = url.rstrip("/")
         self._opener = opener
 
     def get(self, name: str, query: str = "", limit_s: float = REQUEST_S) -> tuple[dict[str, Any], int]:
         """Return a node and the response's index. Raises _KeysError, _UnreachableError or DiscoveryError."""
-        return self._ask(urllib.request.Request(f"{self._base}{name}{query}"), limit_s)
+        return self._request(urllib.request.Request(f"{self._base}{name}{query}"), limit_s)
 
     def create(self, name: str, value: str) -> None:
         """Create a node. It must not exist yet."""
         body = urllib.parse.urlencode({"value": value}).encode()
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
         url = f"{self._base}{name}?prevExist=false"
-        self._ask(urllib.request.Request(url, body, headers, method="PUT"), REQUEST_S)
+        self._request(urllib.request.Request(url, body, headers, method="PUT"), REQUEST_S)
 
-    def _ask(self, request: urllib.request.Request, limit_s: float) -> tuple[dict[str, Any], int]:
+    def _request(self, request: urllib.request.Request, limit_s: float) -> tuple[dict[str, Any], int]:
         try:
             try:
-                with self._opener.open(request, timeout=limit_s) as answer:
-                    status, headers, body = answer.status, answer.headers, answer.read()
+                with self._opener.open(request, timeout=limit_s) as response:
+                    status, headers, body = response.status, response.headers, response.read()
             except urllib.error.HTTPError as error:
                 status, headers, body = error.code, error.headers, error.read()
         except (OSError, http.client.HTTPException) as error:
@@ -189,7 +189,7 @@ class _Joining:
 
     def _back_off(self, step: str) -> None:
         self._retries += 1
-        seconds = 1 << min(self._retries, LONGEST_PAUSE)
+        seconds = 1 << min(self._retries, MAX_BACKOFF_EXPONENT)
         text = "retry connecting to discovery service"
         self._log.info(_CALLER, text, url=self._keys.service, reason=step, backoff=f"{seconds}s")
         time.sleep(seconds)

@@ -24,7 +24,7 @@ from quorate.membership.member import hex_id, parse_initial_cluster
 from quorate.server.boot.join import DiscoveryError, Registry
 
 _CALLER: Final = "v3discovery/discovery.go"
-LONGEST_PAUSE: Final = 8
+MAX_BACKOFF_EXPONENT: Final = 8
 
 
 class V3Registry(Registry):
@@ -163,7 +163,7 @@ class _Joining:
 
     def _back_off(self, step: str) -> None:
         self._retries += 1
-        seconds = 1 << min(self._retries, LONGEST_PAUSE)
+        seconds = 1 << min(self._retries, MAX_BACKOFF_EXPONENT)
         text = "retry connecting to discovery service"
         self._log.warn(_CALLER, text, **self._fields, reason=step, backoff=f"{seconds}s")
         time.sleep(seconds)

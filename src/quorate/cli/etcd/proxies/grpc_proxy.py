@@ -25,7 +25,7 @@ from quorate.runtime.tls.info import TlsInfo
 from quorate.tls import TlsError
 
 _CALLER: Final = "etcdmain/grpc_proxy.go"
-NOT_DONE: Final = ("experimental-leasing-prefix", "experimental-enable-grpc-logging")
+UNSUPPORTED_FLAGS: Final = ("experimental-leasing-prefix", "experimental-enable-grpc-logging")
 
 
 def start(flags: Context) -> None:
@@ -65,7 +65,7 @@ def _check(flags: Context) -> None:
         raise ValueError('invalid advertise-client-url ""')
     if flags.on("auto-tls") and not flags.value("self-signed-cert-validity"):
         raise ValueError("selfSignedCertValidity is invalid,it should be greater than 0")
-    for name in NOT_DONE:
+    for name in UNSUPPORTED_FLAGS:
         if flags.value(name):
             raise ValueError(f"--{name} is not supported")
 
