@@ -364,6 +364,10 @@ def cluster_put_leader(cluster: Cluster, scale: float) -> float:
     return put_distinct(cluster.leader(), scale * 0.6)
 
 
+def cluster_put_serial(cluster: Cluster, scale: float) -> float:
+    return put_h2load(1, 1, 2_000)(cluster.leader(), scale)
+
+
 def cluster_range(cluster: Cluster, scale: float) -> float:
     fill(cluster.leader(), 10_000)
     return cluster_generate(
@@ -404,8 +408,9 @@ def cluster_mixed(cluster: Cluster, scale: float) -> float:
 CLUSTER_ROWS: dict[str, tuple[str, bool, Callable[[Cluster, float], float]]] = {
     "3-put": ("3 members: put, 30 x 20 on all, distinct keys", True, cluster_put),
     "3-put-leader": ("3 members: put, 10 x 20 on the leader", True, cluster_put_leader),
+    "3-put-1x1": ("3 members: put, 1 x 1 on the leader (h2load)", True, cluster_put_serial),
     "3-range": ("3 members: linearizable range, 30 x 20 on all", True, cluster_range),
-    "tls-3-put-leader": ("3 members, TLS among them: put, 10 x 20 on the leader", True, cluster_put_leader),
+    "tls-3-put-leader": ("3 members, peer TLS: put, 10 x 20 on the leader", True, cluster_put_leader),
     "3-mixed": ("3 members: 4 ranges to 1 put, 30 x 20 on all", True, cluster_mixed),
 }
 
@@ -489,7 +494,7 @@ def main() -> int:
     parser.add_argument("--scale", type=float, default=1.0)
     parser.add_argument("rows", nargs="*", choices=[[], *ROWS, *TLS_ROWS, *CLUSTER_ROWS])
     options = parser.parse_args()
-    print(f"{'row':<52} {'ours : real':>12} {'real':>12} {'ours':>12}")
+    print(f"{'row':<52} {'ratio':>12} {'etcd':>12} {'Quorate':>12}")
     for name in options.rows or [*ROWS, *TLS_ROWS, *CLUSTER_ROWS]:
         title, more, _ = {**ROWS, **TLS_ROWS}[name] if name not in CLUSTER_ROWS else CLUSTER_ROWS[name]
         real, ours = measure(name, options.rounds, options.scale)

@@ -1,11 +1,10 @@
-"""The shape of the source: limits that hold it, and the picture of its rooms in docs/architecture.md.
+"""Check the structure of the source, and draw the package diagram in docs/architecture.md.
 
-    python tools/structure.py            draw the picture from the imports
-    python tools/structure.py --check    say what is beyond a limit, or no longer as drawn, and exit with 1
+    python tools/structure.py            draw the diagram from the imports
+    python tools/structure.py --check    report exceeded limits and an outdated diagram, and exit with 1
 
-A room is a folder directly below src/quorate. No module has more than 800 lines, no function more than 60, no
-constructor more than 8 parameters, unless the line above its `def` is a comment that says why. No files import each
-other in a circle; imports for type checkers count.
+The limits are the constants below. A function may exceed its limits if the comment above it starts with "# Long:" and
+gives the reason. Import cycles are errors; imports for type checkers count.
 """
 
 from __future__ import annotations
@@ -13,7 +12,8 @@ from __future__ import annotations
 import ast
 import re
 import sys
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
@@ -21,17 +21,19 @@ ROOT = Path(__file__).parent.parent
 SOURCE = ROOT / "src"
 PAGE = ROOT / "docs/architecture.md"
 MODULE_LINES, FUNCTION_LINES, PARAMETERS = 800, 60, 8
+FOLDER_MODULES, SERVER_MODULES = 30, 8  # side by side, including __init__.py
+WAIVER = "# Long:"
 
 Imports = Mapping[str, set[str]]
 
 
 def module_name(path: Path) -> str:
-    """Return what a file is imported as."""
+    """Return the dotted name of a source file."""
     return ".".join(path.relative_to(SOURCE).with_suffix("").parts).removesuffix(".__init__")
 
 
 def imported(tree: ast.Module, modules: Mapping[str, object]) -> Iterator[str]:
-    """Yield the modules of ours that one imports."""
+    """Yield the Quorate modules that a module imports."""
     for node in ast.walk(tree):
         names: list[str] = []
         if isinstance(node, ast.Import):
@@ -45,7 +47,7 @@ def imported(tree: ast.Module, modules: Mapping[str, object]) -> Iterator[str]:
 
 
 def beyond_limits(name: str, text: str, tree: ast.Module) -> Iterator[str]:
-    """Yield a sentence for whatever is too long in a module, or takes too much."""
+    """Yield a message for each limit that a module exceeds."""
     lines = text.splitlines()
     if len(lines) > MODULE_LINES:
         yield f"{name} has {len(lines)} lines"
@@ -54,7 +56,7 @@ def beyond_limits(name: str, text: str, tree: ast.Module) -> Iterator[str]:
             length = (node.end_lineno or 0) - node.lineno + 1
             taken = len(node.args.args) + len(node.args.kwonlyargs) - 1
             above = min([node.lineno, *(one.lineno for one in node.decorator_list)]) - 2
-            if lines[above].lstrip().startswith("#"):
+            if lines[above].lstrip().startswith(WAIVER):
                 continue
             if length > FUNCTION_LINES:
                 yield f"{name}:{node.lineno}: {node.name} has {length} lines"
@@ -62,28 +64,35 @@ def beyond_limits(name: str, text: str, tree: ast.Module) -> Iterator[str]:
                 yield f"{name}:{node.lineno}: a constructor with {taken} parameters"
 
 
-def rooms_of(imports: Imports) -> dict[str, set[str]]:
-    """Return which rooms each room uses."""
-    rooms: dict[str, set[str]] = {path.parent.name: set() for path in SOURCE.glob("quorate/*/__init__.py")}
+def oversized_folders(paths: Iterable[Path]) -> Iterator[str]:
+    """Yield a message for each folder that holds too many modules."""
+    for folder, count in Counter(path.parent.relative_to(SOURCE) for path in paths).items():
+        if count > (SERVER_MODULES if folder == Path("quorate/server") else FOLDER_MODULES):
+            yield f"{folder} has {count} modules: group them into subpackages"
+
+
+def packages_of(imports: Imports) -> dict[str, set[str]]:
+    """Return which packages each package uses."""
+    packages: dict[str, set[str]] = {path.parent.name: set() for path in SOURCE.glob("quorate/*/__init__.py")}
     for name, used in imports.items():
-        room = f"{name}.".split(".")[1]
-        if room in rooms:
-            rooms[room] |= {f"{other}.".split(".")[1] for other in used} & rooms.keys() - {room}
-    return rooms
+        package = f"{name}.".split(".")[1]
+        if package in packages:
+            packages[package] |= {f"{other}.".split(".")[1] for other in used} & packages.keys() - {package}
+    return packages
 
 
-def picture(rooms: Mapping[str, set[str]]) -> str:
-    """Return a flowchart of the rooms, from the top; an arrow that follows from two others is left out."""
+def diagram(packages: Mapping[str, set[str]]) -> str:
+    """Return a flowchart of the packages, from the top; an arrow that follows from two others is left out."""
     below: dict[str, set[str]] = {}
     arrows: dict[str, set[str]] = {}
-    for room in TopologicalSorter(rooms).static_order():
-        used = rooms[room]
-        below[room] = used.union(*(below[one] for one in used))
-        arrows[room] = used - set().union(*(below[one] for one in used))
+    for package in TopologicalSorter(packages).static_order():
+        used = packages[package]
+        below[package] = used.union(*(below[one] for one in used))
+        arrows[package] = used - set().union(*(below[one] for one in used))
     lines = [
-        f"    {room} --> {' & '.join(sorted(arrows[room]))}"
-        for room in sorted(rooms, key=lambda room: (-len(below[room]), room))
-        if arrows[room]
+        f"    {package} --> {' & '.join(sorted(arrows[package]))}"
+        for package in sorted(packages, key=lambda package: (-len(below[package]), package))
+        if arrows[package]
     ]
     return "\n".join(["```mermaid", "flowchart TD", *lines, "```"])
 
@@ -92,7 +101,7 @@ def main() -> int:
     """Draw, or check."""
     paths = {module_name(path): path for path in SOURCE.rglob("*.py") if not path.stem.endswith("_pb2")}
     imports: dict[str, set[str]] = {}
-    wrong: list[str] = []
+    wrong = list(oversized_folders(paths.values()))
     for name, path in paths.items():
         text = path.read_text()
         tree = ast.parse(text)
@@ -100,15 +109,15 @@ def main() -> int:
         wrong += beyond_limits(name, text, tree)
     try:
         TopologicalSorter(imports).prepare()
-    except CycleError as circle:
-        wrong.append(f"files import each other in a circle: {' <- '.join(circle.args[1])}")
+    except CycleError as cycle:
+        wrong.append(f"import cycle: {' <- '.join(cycle.args[1])}")
     page = PAGE.read_text()
-    drawn = re.sub(r"```mermaid\n.*?```", picture(rooms_of(imports)), page, count=1, flags=re.DOTALL)
+    drawn = re.sub(r"```mermaid\n.*?```", diagram(packages_of(imports)), page, count=1, flags=re.DOTALL)
     if "--check" not in sys.argv:
         PAGE.write_text(drawn)
         return 0
     if drawn != page:
-        wrong.append(f"{PAGE.relative_to(ROOT)} shows other rooms than there are: run `make docs`")
+        wrong.append(f"{PAGE.relative_to(ROOT)} has an outdated diagram: run `make docs`")
     print("\n".join(wrong), end="\n" if wrong else "")
     return 1 if wrong else 0
 
