@@ -1,4 +1,4 @@
-"""Base64 as the gateway takes it: of either alphabet, with its padding or without, with line ends between."""
+"""Base64 decoding for the gateway: standard or URL-safe alphabet, optional padding, and line breaks allowed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _URL_SAFE: Final = bytes.maketrans(b"-_+/", b"+/  ")
 
 
 def decode(text: bytes) -> bytes | None:
-    """Return the bytes, None when this is no base64. What is not a multiple of four long must have no padding."""
+    """Decode base64; return None if it is invalid. Padding is allowed only if the length is a multiple of four."""
     padded = len(text) % 4 == 0
     if b"-" in text or b"_" in text:
         text = text.translate(_URL_SAFE)

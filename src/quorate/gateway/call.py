@@ -1,7 +1,7 @@
-"""One call that came through the gateway, as its service sees it, and its replies as JSON.
+"""A gateway call: the `ServerCall` that the service sees, with its responses written as JSON.
 
-A unary method's answer is one JSON object. A stream's are lines, `{"result":...}` each, and a last `{"error":...}` when
-it fails. Source: grpc-gateway 2.29, runtime/{handler,errors}.go.
+A unary response is one JSON object. A stream is a sequence of `{"result":...}` lines, followed by an `{"error":...}`
+line if it fails. Source: grpc-gateway 2.29, runtime/{handler,errors}.go.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Method, ServerCall
 from quorate.wire.web import Field, HttpReply
 
-PORTION_BYTES: Final = 32 << 10  # of a response that is made into JSON at once
+PORTION_BYTES: Final = 32 << 10  # bytes of a response that are converted to JSON at once
 STEP_BYTES: Final = 16 << 10
 
 JSON: Final = (b"Content-Type", b"application/json")
@@ -35,7 +35,7 @@ HTTP_STATUS: Final = (200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400
 
 
 def refuse(reply: HttpReply, extra: list[Field], error: RpcError) -> None:
-    """Answer with an error; `extra` are headers that every answer to this request has."""
+    """Respond with an error. `extra` has the headers that every response to this request carries."""
     headers = [*extra, JSON]
     if error.code == errors.UNAUTHENTICATED:
         headers.append((b"Www-Authenticate", error.text.encode()))
@@ -46,60 +46,60 @@ def _status(error: RpcError) -> str:
     return f'{{"code":{error.code}' + (f',"message":{text(error.text)}}}' if error.text else "}")
 
 
-class Places:
-    """Lets so many calls be under way at once, 0: any number; others wait, as on the connection of etcd's gateway."""
+class CallSlots:
+    """Limits concurrent calls to `count` (0 = unlimited). The others wait, as on the connection of etcd's gateway."""
 
     def __init__(self, count: int) -> None:
         self._count = count
-        self._inside: set[GatewayCall] = set()
-        self._waiting: dict[GatewayCall, None] = {}  # in their order
+        self._running: set[GatewayCall] = set()
+        self._waiting: dict[GatewayCall, None] = {}  # in arrival order
         self._filling = False
 
-    def ask(self, call: GatewayCall) -> None:
-        """Let a call in as soon as there is room."""
+    def acquire(self, call: GatewayCall) -> None:
+        """Start a call as soon as a slot is free."""
         self._waiting[call] = None
         self._fill()
 
-    def leave(self, call: GatewayCall) -> None:
-        """Forget a call that has ended, and let another one in."""
+    def release(self, call: GatewayCall) -> None:
+        """Remove a call that has ended, and start the next one."""
         self._waiting.pop(call, None)
-        self._inside.discard(call)
+        self._running.discard(call)
         self._fill()
 
     def _fill(self) -> None:
         if self._filling:
-            return  # a call that was let in has ended at once
+            return  # reentered by a call that ended as soon as it started
         self._filling = True
-        while self._waiting and (self._count == 0 or len(self._inside) < self._count):
+        while self._waiting and (self._count == 0 or len(self._running) < self._count):
             call = next(iter(self._waiting))
             del self._waiting[call]
-            self._inside.add(call)
+            self._running.add(call)
             call.enter()
         self._filling = False
 
 
 class Shared:
-    """What all calls of one gateway share. `stats` counts the bytes of messages, as a listener's does."""
+    """State shared by all calls of one gateway. `stats` counts message bytes, like a listener's."""
 
     def __init__(
         self,
         loop: Loop,
         budgets: Budgets,
-        places: Places,
+        slots: CallSlots,
         handler_failed: Callable[[bytes, Exception], None] | None = None,
     ) -> None:
         self.stats = TransportStats(budgets)
         self.clock = loop.monotonic_ns
         self.scheduler = loop.scheduler
-        self.last = Piece(b"")  # the end of the last message: all observers of an election get the same
-        self.places = places
+        self.last = Piece(b"")  # the shared part of the last message; all observers of an election get the same bytes
+        self.slots = slots
         self.handler_failed = handler_failed
 
 
 class GatewayCall(ServerCall):
-    """A call, with the HTTP reply that it fills.
+    """A call, and the HTTP reply that it writes to.
 
-    What happens to it before it has a place is kept, and happens then.
+    Until the call gets a slot, its events are queued in `_kept`.
     """
 
     def __init__(
@@ -120,7 +120,7 @@ class GatewayCall(ServerCall):
         self.on_drain = None
         self.timer: Timer | None = None
         self.on_over: Callable[[], None] | None = None
-        """Whoever reads its requests lets go."""
+        """Called when the call ends, so that the request reader can release its state."""
 
         self._route = route
         self._method = method
@@ -132,8 +132,8 @@ class GatewayCall(ServerCall):
         self._began = False
         self._started = False
         self._request = b""  # a unary call's
-        self._list: ListWriter | None = None  # of a response that comes in parts
-        self._lines: LineWriter | None = None  # of a stream
+        self._list: ListWriter | None = None  # for a response that is sent in parts
+        self._lines: LineWriter | None = None  # for a stream
         self._then: Callable[[], None] | None = None  # ends the stream when its lines are written
         self._streamed_bytes = 0
         self._start_ns = 0
@@ -143,7 +143,7 @@ class GatewayCall(ServerCall):
         reply.on_half_close = self._half_closed
         reply.on_drain = self._drained
 
-    # What the service asks and says
+    # Called by the service
 
     def metadata(self, name: bytes) -> bytes | None:
         return self._metadata.get(name)
@@ -158,7 +158,7 @@ class GatewayCall(ServerCall):
         return self._reply.backpressured()
 
     def complete(self, response: bytes) -> None:
-        """Answer a unary call, or send the last message of a stream and end it."""
+        """Respond to a unary call, or send the last message of a stream and end it."""
         if self.ended:
             return
         if self._route.writes_stream:
@@ -178,11 +178,11 @@ class GatewayCall(ServerCall):
         self._reply.respond(200, [*self._extra, JSON, FROM_GRPC], body)
 
     def portion(self) -> int:
-        """Return how much of a response with a list is taken at once."""
+        """Return the preferred size of a part, if the response has a list."""
         return PORTION_BYTES if self._route.response in LISTS else 0
 
     def wants_length(self) -> bool:
-        """JSON does not begin with its length."""
+        """Return False, because JSON has no length prefix."""
         return False
 
     def start_response(self, length: int) -> None:  # noqa: ARG002
@@ -227,7 +227,7 @@ class GatewayCall(ServerCall):
         self._lines.add(head, rest)
 
     def _write_line(self, line: list[Piece], delayed: bool) -> None:
-        """Write a message. After the last `delayed` one, do what has waited for it."""
+        """Write a line. After the last `delayed` line, end the stream if that is pending, or report the drain."""
         self._begin()
         self._reply.write_pieces(line)
         if delayed and self._lines is not None and not self._lines.waiting_bytes:
@@ -237,7 +237,7 @@ class GatewayCall(ServerCall):
                 self._drained()
 
     def _must_wait(self, then: Callable[[], None]) -> bool:
-        """Tell whether messages are still to be written before a stream may end; `then` is called behind them."""
+        """Return whether the stream has unwritten messages. If so, `then` is called after they are written."""
         if self._lines is None or not self._lines.waiting_bytes:
             return False
         if self._then is None:
@@ -264,7 +264,7 @@ class GatewayCall(ServerCall):
             self._reply.write(f'{{"error":{without_html(_status(error))}}}\n'.encode())
             self._reply.end()
         elif self._began:
-            self._reply.abort()  # within a response
+            self._reply.abort()  # the response is partly sent
         else:
             refuse(self._reply, self._extra, error)
 
@@ -278,7 +278,7 @@ class GatewayCall(ServerCall):
         self._shared.stats.sent_bytes += size
 
     def over(self, code: int, response: bytes | None = None) -> None:
-        """Note the end, whatever of the reply is still to be written."""
+        """Record the end of the call and release its resources. The caller finishes the reply."""
         self.ended = True
         if self._started:
             self._method.note_end(self, code, self._request, response, self._shared.clock() - self._start_ns)
@@ -294,20 +294,20 @@ class GatewayCall(ServerCall):
             self._lines.discard()
             self._lines = None
         self._kept = []
-        self._shared.places.leave(self)
+        self._shared.slots.release(self)
 
-    # What happens to the call
+    # Called by the transport and the request reader
 
     def begin(self, message: bytes | None) -> None:
-        """Call the method as soon as there is a place: a unary one with its message, a stream without."""
+        """Call the method once a slot is free. `message` is a unary method's request, or None for a stream."""
         self._kept.append(lambda: self._begin_method(message))
-        self._shared.places.ask(self)
+        self._shared.slots.acquire(self)
 
     def enter(self) -> None:
-        """There is a place: go on."""
+        """Replay the queued events, now that the call has a slot."""
         kept, self._kept = self._kept, []
-        for happen in kept:
-            happen()
+        for event in kept:
+            event()
 
     def _begin_method(self, message: bytes | None) -> None:
         method = self._method
@@ -327,7 +327,7 @@ class GatewayCall(ServerCall):
             self._guarded(lambda: stream(self))
 
     def take(self, message: bytes) -> None:
-        """Give a streaming service a message."""
+        """Deliver a message to a streaming service."""
         if self._kept:
             self._kept_bytes += QUEUED_CALL_BYTES + len(message)
             if self._kept_bytes > CONTROL_BACKLOG_BYTES:
@@ -352,7 +352,7 @@ class GatewayCall(ServerCall):
         self._lose(errors.CANCELED)
 
     def _half_closed(self) -> None:
-        """The client is taken for gone, as by etcd, if the service waits for more than this call's own work."""
+        """Treat a half-close as a disconnect, like etcd, if the service has set `on_end` because it may wait long."""
         if self.on_end is not None:
             self.abort(grpc.CANCELED)
 
@@ -377,7 +377,7 @@ class GatewayCall(ServerCall):
         self._shared.stats.received_bytes += len(message)
 
     def _guarded(self, call: Callable[[], None]) -> None:
-        """Let a service work; one that raises ends its call. Only an RpcError is meant for the client."""
+        """Run service code, and end the call if it raises. Only an RpcError is passed on to the client."""
         try:
             call()
         except Exception as error:
@@ -394,7 +394,7 @@ class GatewayCall(ServerCall):
 
 
 class _Writing(Job):
-    """A long response on its way into JSON and to the client."""
+    """A job that converts a large response to JSON and writes it, in steps."""
 
     def __init__(
         self, call: GatewayCall, scheduler: Scheduler, reply: HttpReply, written: Iterator[bytes], response: bytes

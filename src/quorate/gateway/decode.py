@@ -1,8 +1,8 @@
-"""JSON to messages, by the rules of protojson, which etcd's gateway reads requests with.
+"""Convert JSON to protobuf messages by the rules of protojson, which etcd's gateway uses for requests.
 
-Fields go by their proto or their JSON name; unknown ones are passed over, as are unknown names of enums, and null is as
-good as absent. Integers may stand in quotes and have an exponent, enums go by name or number, bytes are base64. Errors
-have Go's texts. Source: google.golang.org/protobuf 1.36, encoding/protojson/decode.go.
+Fields are matched by their proto or JSON name. Unknown fields and unknown enum names are ignored, and null is the same
+as absent. Integers may be quoted and have an exponent, enums are names or numbers, and bytes are base64. Errors have
+Go's texts. Source: google.golang.org/protobuf 1.36, encoding/protojson/decode.go.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from quorate.gateway.gojson import NOTHING, JsonError, Value
 from quorate.proto.fields import is_repeated
 
 MAX_DEPTH: Final = 100
-"""How deep messages may nest; what parses them further in goes no deeper."""
+"""The maximum nesting of messages. The protobuf parser that reads them next allows no more."""
 
 _KINDS: Final = {
     FieldDescriptor.TYPE_BOOL: ("bool", 0, 1),
@@ -35,21 +35,21 @@ _KINDS: Final = {
     FieldDescriptor.TYPE_UINT32: ("uint32", 0, 2**32 - 1),
     FieldDescriptor.TYPE_UINT64: ("uint64", 0, 2**64 - 1),
 }
-"""What Go calls each type, and the range of those that are numbers."""
+"""Go's name for each type, and the range of the numeric ones."""
 
 _NULL: Final = b"null"
 _BOOLS: Final = {b"true": True, b"false": False}
 _INTEGER: Final = re.compile(rb"-?(?:0|[1-9][0-9]{0,19})")
 _NUMBER: Final = re.compile(rb"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?+(?:[eE][+-]?[0-9]{1,10})?+")
 _WORD: Final = re.compile(r"[-+.\w]*+", re.ASCII)
-"""What a number in quotes is taken from; the rest does not count."""
+"""The part of a quoted number that is parsed. The rest is ignored."""
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
-_HALF: Final = re.compile(r"\\u[dD](?:[89abAB]..(?!\\u[dD][c-fC-F])|(?<!\\u[dD][89abAB]..\\u[dD])[c-fC-F]..)")
-"""The escape of half a pair that stands alone, where no backslash is escaped."""
+_LONE_SURROGATE: Final = re.compile(r"\\u[dD](?:[89abAB]..(?!\\u[dD][c-fC-F])|(?<!\\u[dD][89abAB]..\\u[dD])[c-fC-F]..)")
+"""An unpaired surrogate escape, in text whose escaped backslashes have been replaced."""
 
 
 class WrongValueError(Exception):
-    """A value that its field does not take: which one, and what is said before and behind its place."""
+    """A value that is invalid for its field. The error message has `before`, the value's position, then `text`."""
 
     def __init__(self, value: Value, text: str, before: str = "") -> None:
         super().__init__(text)
@@ -59,7 +59,7 @@ class WrongValueError(Exception):
 
 
 class _Field:
-    """What is asked of a field again and again."""
+    """Cached properties of a field descriptor."""
 
     def __init__(self, field: FieldDescriptor) -> None:
         self.name: str = field.name
@@ -73,14 +73,14 @@ class _Field:
 
 
 _FIELDS: Final[dict[str, dict[bytes, _Field]]] = {}
-"""By the message's name, and their own two in quotes."""
+"""Fields by message name, then by quoted proto or JSON name."""
 
 
 def fill(message: Message, value: Value, depth: int = 0) -> Iterator[None]:
-    """Set the fields of an empty message; yields with each value, for there may be many.
+    """Set the fields of an empty message. Yields after each value, so that the work can be sliced.
 
-    What has been read is let go of at once, since to let go of a long list takes long, too.
-    Raises WrongValueError, and JsonError when it is too deep.
+    List elements are freed as they are read, because freeing a long list at once would block the event loop too. Raises
+    WrongValueError, or JsonError if the nesting is too deep.
     """
     if value.raw != b"{":
         raise _unexpected(value)
@@ -96,8 +96,8 @@ def fill(message: Message, value: Value, depth: int = 0) -> Iterator[None]:
         if field is None and b"\\" in name.raw:
             field = fields.get(b'"%b"' % _text(name).encode())
         if field is None:
-            yield from _pass_over(name)
-            yield from _pass_over(given)
+            yield from _skip(name)
+            yield from _skip(given)
             continue
         if field.name in seen:
             raise WrongValueError(name, f"duplicate field {_shown(name)}")
@@ -111,8 +111,8 @@ def fill(message: Message, value: Value, depth: int = 0) -> Iterator[None]:
         yield from _set_field(message, field, given, depth)
 
 
-def _pass_over(value: Value) -> Iterator[None]:
-    """Look whether all strings are good."""
+def _skip(value: Value) -> Iterator[None]:
+    """Skip an unknown field's name or value, but still validate its strings."""
     waiting = [value]
     while waiting:
         yield
@@ -160,7 +160,7 @@ def _set_field(message: Message, field: _Field, given: Value, depth: int) -> Ite
 
 
 def _scalar(field: _Field, value: Value) -> Any:
-    """Return what a field is to be set to, None for the unknown name of an enum."""
+    """Convert a scalar for a field. Return None for an unknown enum name."""
     kind, raw = field.kind, value.raw
     found: Any = None
     if kind == "bool":
@@ -184,7 +184,7 @@ def _scalar(field: _Field, value: Value) -> Any:
 
 
 def _integer(field: _Field, text: bytes) -> int | None:
-    """Return the integer that a number is, as `1e3` is one, None when it is none or out of the field's range."""
+    """Parse an integer, which may be written like `1e3`. Return None if it is not an integer or out of range."""
     if _INTEGER.fullmatch(text):
         number = int(text)
     elif _NUMBER.fullmatch(text):
@@ -207,8 +207,8 @@ def _text(value: Value) -> str:
         return text[1:-1]
     read = cast(str, json.loads(text))
     if _SURROGATE.search(read):
-        behind = _HALF.search(text.replace(r"\\", "--")).end()  # type: ignore[union-attr]
-        wrong = quote(text[behind : behind + 6])  # Go names what follows
+        after = _LONE_SURROGATE.search(text.replace(r"\\", "--")).end()  # type: ignore[union-attr]
+        wrong = quote(text[after : after + 6])  # Go quotes the text after the escape
         raise WrongValueError(value, f"invalid escape code {wrong} in string", "syntax error ")
     return read
 
@@ -219,5 +219,5 @@ def _unexpected(value: Value) -> WrongValueError:
 
 def _shown(value: Value) -> str:
     if value.raw.startswith(b'"'):
-        _text(value)  # which may raise: a bad string is worse than a wrong one
+        _text(value)  # may raise: an invalid string takes precedence over a wrong value
     return value.raw.decode()

@@ -1,8 +1,8 @@
-"""Messages to JSON, as protojson writes them with UseProtoNames, which is what etcd's gateway answers.
+"""Convert protobuf messages to JSON as etcd's gateway does: like protojson with UseProtoNames.
 
-Fields by their proto names, without those that are not set; 64-bit integers in quotes, enums by name, bytes as base64.
-Source: google.golang.org/protobuf 1.36, encoding/protojson/encode.go, which puts spaces behind the commas in some
-builds of a program and not in others.
+Fields have their proto names, and unset fields are omitted. 64-bit integers are quoted, enums are names, and bytes are
+base64. Source: google.golang.org/protobuf 1.36, encoding/protojson/encode.go, which adds spaces after commas in some
+builds of a program but not in others.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ def text(value: str) -> str:
 
 
 def without_html(written: str) -> str:
-    """Return JSON as the lines of a stream have it: what HTML treats as special is escaped."""
+    """Escape the characters that are special in HTML, as etcd does in the lines of a stream."""
     for special, escaped in _HTML:
-        if special in written:  # which is found out sooner than `replace` does
+        if special in written:  # faster than a `replace` that finds nothing
             written = written.replace(special, escaped)
     return written
 
@@ -45,9 +45,10 @@ def to_json(message: Message) -> str:
 
 
 def pieces(kind: type[Message], data: bytes, start: int = 0, end: int | None = None) -> Iterator[str]:
-    """Yield an encoded message, or that in a part of the data, as JSON in pieces.
+    """Yield the JSON of the encoded message data[start:end], in pieces.
 
-    Lists and transactions of them, which may be long, are decoded piece by piece, too. Their fields come in order.
+    Responses with lists, and transactions that contain them, can be large, so they are also decoded piece by piece.
+    Their fields must be encoded in order.
     """
     end = len(data) if end is None else end
     if kind is pb.TxnResponse:
@@ -59,16 +60,16 @@ def pieces(kind: type[Message], data: bytes, start: int = 0, end: int | None = N
 
 def _txn_pieces(data: bytes, start: int, end: int) -> Iterator[str]:
     fields = FieldScanner(data, start, end)
-    before, behind = "{", "}"
+    before, closing = "{", "}"
     while fields.next():
         if fields.number != pb.TxnResponse.RESPONSES_FIELD_NUMBER:
             yield before + to_json(pb.TxnResponse.FromString(data[fields.tag_at : fields.end]))[1:-1]
         else:
-            yield before if behind == "]}" else before + '"responses":['
+            yield before if closing == "]}" else before + '"responses":['
             yield from _op_pieces(data, fields.start, fields.end)
-            behind = "]}"
+            closing = "]}"
         before = ","
-    yield behind if before == "," else "{}"
+    yield closing if before == "," else "{}"
 
 
 def _op_pieces(data: bytes, start: int, end: int) -> Iterator[str]:
@@ -100,7 +101,7 @@ def _list_pieces(kind: type[Message], data: bytes, start: int, end: int) -> Iter
 
 
 class ListWriter:
-    """A response with a list, a RangeResponse say, that comes in parts, each of some whole fields in their order."""
+    """Converts a response with a list, such as a RangeResponse, in parts. A part is complete fields, in order."""
 
     def __init__(self, kind: type[Message]) -> None:
         self._kind = kind
@@ -137,12 +138,12 @@ class ListWriter:
         return begin + ",".join(elements)
 
     def end(self) -> str:
-        """Return what closes it."""
+        """Return the closing brackets."""
         return ("]" if self._listing else "") + ("{}" if self._before == "{" else "}")
 
 
 def _key_value(data: bytes) -> str:
-    """Return a KeyValue as `to_json` would, at a fraction of the time: long answers consist of these."""
+    """Convert a KeyValue like `to_json`, but much faster, because large responses consist mostly of these."""
     key, create, mod, version, value, lease = key_value_fields(data)
     parts: list[str] = []
     if key:
@@ -168,7 +169,7 @@ def _lease_status(data: bytes) -> str:
     return to_json(pb.LeaseStatus.FromString(data))
 
 
-# The responses that may be long: the number of the list among their fields, and how its elements are written.
+# The responses that can be large, with the field number of their list and the converter for its elements.
 LISTS: Final[dict[type[Message], tuple[int, Callable[[bytes], str]]]] = {
     pb.RangeResponse: (pb.RangeResponse.KVS_FIELD_NUMBER, _key_value),
     pb.DeleteRangeResponse: (pb.DeleteRangeResponse.PREV_KVS_FIELD_NUMBER, _key_value),

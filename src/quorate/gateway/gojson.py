@@ -1,8 +1,8 @@
-"""A JSON reader that takes and refuses what Go's encoding/json does, in its words, in whatever pieces the data come.
+"""An incremental JSON parser that accepts and rejects the same input as Go's encoding/json, with the same errors.
 
-What a string or a number means depends on the field that it is for, so that it is kept as it was sent. Time is linear
-in the data, however they are cut: no byte is looked at more than a few times, and no pattern can match a text in two
-ways (`*+` and `++` never go back). Source: Go 1.26, encoding/json/{scanner,decode,stream}.go.
+Strings and numbers are kept as raw bytes, because their meaning depends on the target field. Time is linear however the
+input is split: no byte is examined more than a few times, and no pattern is ambiguous (`*+` and `++` never backtrack).
+Source: Go 1.26, encoding/json/{scanner,decode,stream}.go.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ from quorate.base.gotext import quote
 
 MAX_DEPTH: Final = 10_000
 MAX_VALUES: Final = 250_000
-"""How many names and values there may be in one: more than the largest transaction has."""
+"""The limit on names and values in one top-level value. The largest transaction has fewer."""
 
 MAX_SCALARS: Final = 10_000
-"""How many elements or members one of them may have that are no objects or lists: to let go of more takes long."""
+"""The limit on scalar entries in one list or object, because freeing more at once would block the event loop."""
 
 SPACE: Final = b" \t\r\n"
 
 
 @dataclass(eq=False)
 class Value:
-    """A value, and where it begins in the data.
+    """A JSON value and its offset in the input.
 
-    `raw` is a scalar as it was sent, with the quotes of a string; of an object or a list it is the opening bracket, and
-    `inside` are the elements, or names and values in turn.
+    For a scalar, `raw` is its source text, including a string's quotes. For a list or object, `raw` is the opening
+    bracket, and `inside` has the elements, or alternating names and values.
     """
 
     raw: bytes
@@ -38,11 +38,11 @@ class Value:
 
 
 NOTHING: Final[list[Value]] = []
-"""What is inside a scalar."""
+"""The `inside` of a scalar."""
 
 
 class JsonError(Exception):
-    """What is not JSON; the text is Go's."""
+    """Invalid JSON. The message is Go's."""
 
 
 class NeedMoreError(Exception):
@@ -50,13 +50,13 @@ class NeedMoreError(Exception):
 
 
 class Decoder:
-    """Takes data as they come, and gives the values in them, one after another."""
+    """Accepts input in chunks, and returns its top-level values one by one."""
 
     def __init__(self, data: bytes = b"", ended: bool = False) -> None:
         self._data = bytearray(data)
-        self._taken = 0  # bytes at its beginning that the last value was made of
+        self._taken = 0  # bytes at the start of `_data` that belong to the last value
         self._ended = ended
-        self._reading: Generator[None, None, Value] | None = None  # the value that the data broke off in
+        self._reading: Generator[None, None, Value] | None = None  # the suspended parse of an incomplete value
 
     def feed(self, data: bytes | bytearray) -> None:
         self._data += data
@@ -71,13 +71,13 @@ class Decoder:
         self._taken = 0
 
     def waiting_bytes(self) -> int:
-        """Return the size of the data that no value was made of yet."""
+        """Return the number of bytes that are not yet part of a returned value."""
         return len(self._data) - self._taken
 
     def value(self) -> Value | None:
-        """Return the next value, None when the data ended before it; what follows it is not looked at.
+        """Return the next value, or None at the end of the input. Input after the value is not examined.
 
-        Raises NeedMoreError when it is not complete yet, and JsonError.
+        Raises NeedMoreError if the value is incomplete, and JsonError if it is invalid.
         """
         reading = self._reading
         if reading is None:
@@ -97,7 +97,7 @@ class Decoder:
         return None
 
     def place(self, value: Value) -> str:
-        """Return the line and column, from 1, of what is in the last value; space before that does not count."""
+        """Return the 1-based line and column of a part of the last value, ignoring leading white space."""
         before = self._data[: value.at].lstrip(SPACE)
         line = before.count(b"\n") + 1
         column = len(before[before.rfind(b"\n") + 1 :].decode(errors="replace")) + 1
@@ -107,7 +107,7 @@ class Decoder:
         """Read a value; yields when it needs more data."""
         data = self._data
         at = start = count = 0
-        around: list[Value] = []  # what we are in
+        around: list[Value] = []  # the enclosing lists and objects
         state = _VALUE
         while True:
             passed, follow, wrong = _STATES[state]
@@ -140,10 +140,12 @@ class Decoder:
                     end = _read_run(around[-1], data, at)
                     count += len(inside)
                     if count > MAX_VALUES:
-                        raise JsonError(f"more than {MAX_VALUES} names and values")
+                        raise JsonError(f"request is too large: more than {MAX_VALUES} JSON names and values")
                     if end > at:
                         if len(inside) > MAX_SCALARS:
-                            raise JsonError(f"more than {MAX_SCALARS} elements or members")
+                            raise JsonError(
+                                f"request is too large: more than {MAX_SCALARS} entries in a JSON array or object"
+                            )
                         at = end
                         state = _RUNS[state]
                 continue
@@ -159,9 +161,9 @@ class Decoder:
 
 
 def _read_run(container: Value, data: bytearray, at: int) -> int:
-    """Take the elements or members that begin at `at`, as long as each is a scalar with a comma; return where they end.
+    """Read consecutive scalar entries that end in a comma, starting at `at`, and return the offset after them.
 
-    This is for speed alone: Python's steps are slow, its patterns are not.
+    This is only an optimization: regular expressions are much faster than the state machine in Python.
     """
     inside = container.inside
     if container.raw == _LIST:
@@ -194,7 +196,7 @@ _Matcher: TypeAlias = Callable[[bytearray, int], re.Match[bytes]]
 
 
 def _matcher(pattern: bytes) -> _Matcher:
-    """Return what matches a pattern that matches everywhere, nothing if need be."""
+    """Return the `match` method of a pattern that always matches, if only the empty string."""
     return cast(_Matcher, re.compile(pattern).match)
 
 
@@ -217,14 +219,14 @@ _COLON: Final = ":"
 _MEMBER_END: Final = "member end"
 _BETWEEN: Final = frozenset((_VALUE, _NEW_LIST, _ELEMENT_NEXT, _NEW_OBJECT, _KEY))
 _RUNS: Final = {_NEW_LIST: _ELEMENT_NEXT, _ELEMENT_NEXT: _ELEMENT_NEXT, _NEW_OBJECT: _KEY, _KEY: _KEY}
-"""Where a run of simple elements or members may begin, and the state behind it."""
+"""The states in which a run of scalar entries can begin, and the state after the run."""
 _SCALAR_END: Final = "scalar end"
 _CLOSE: Final = "close"
 
 _STATES: Final[dict[str, tuple[_Matcher, dict[int, str], str]]] = {}
-"""What is passed over, where each character leads that may follow, and what is said of others.
+"""For each state: the pattern to skip, the next state by character, and the error text for other characters.
 
-Where nothing is said, the other character stands behind a number.
+If the error text is empty, any other character ends a number.
 """
 
 

@@ -1,8 +1,9 @@
-"""The gateway: a POST to a path of `routes` becomes a call of that method, within this process.
+"""The gateway's HTTP handler: a POST to a path in `routes` becomes an in-process call of that method.
 
-The body is the request as JSON; behind it anything may follow, and nothing at all is an empty request. A method that
-takes a stream of messages gets them from the body one after another, as they come in, up to what is none.
-Every path is also served over a WebSocket (see `websocket`).
+The body is the request as JSON. Anything after it is ignored, and an empty body is an empty request. A client-streaming
+method gets the body's messages as they arrive, up to the first invalid one. Every path is also served over a WebSocket
+(see `websocket`).
+
 Source: grpc-gateway 2.29, runtime/mux.go, and the generated api/etcdserverpb/gw/rpc.pb.gw.go.
 """
 
@@ -15,7 +16,7 @@ from urllib.parse import unquote
 from quorate import errors
 from quorate.errors import RpcError
 from quorate.gateway import decode
-from quorate.gateway.call import GatewayCall, Places, Shared, refuse
+from quorate.gateway.call import CallSlots, GatewayCall, Shared, refuse
 from quorate.gateway.decode import WrongValueError
 from quorate.gateway.gojson import Decoder, JsonError, NeedMoreError
 from quorate.gateway.head import is_websocket, metadata_of, timeout_of
@@ -31,10 +32,10 @@ from quorate.wire.web import STREAMED, Field, HttpReply, HttpRequest
 
 PREFIX: Final = "/v3/"
 BODY_FACTOR: Final = 8
-"""How much longer than a gRPC message its JSON may be: base64 takes a third, and some clients indent."""
+"""The body limit as a multiple of the gRPC message limit: base64 adds a third, and some clients indent."""
 
 PIECE_BYTES: Final = 4 << 10
-"""How much of a body is read at once."""
+"""Bytes of a body that are parsed in one step."""
 
 _FORM: Final = b"application/x-www-form-urlencoded"
 _NO_PATH: Final = RpcError(errors.NOT_FOUND, "Not Found")
@@ -42,7 +43,7 @@ _NO_METHOD: Final = RpcError(errors.UNIMPLEMENTED, "Method Not Allowed")
 
 
 class Gateway:
-    """Serves what `is_mine` says is below /v3/; to be asked as `wire.web` says."""
+    """Serves the requests under /v3/, for which `is_mine` is true. It is called like an HttpHandler."""
 
     def __init__(
         self,
@@ -53,7 +54,7 @@ class Gateway:
         max_calls: int,
         handler_failed: Callable[[bytes, Exception], None] | None = None,
     ) -> None:
-        self._shared = Shared(loop, budgets, Places(max_calls), handler_failed)
+        self._shared = Shared(loop, budgets, CallSlots(max_calls), handler_failed)
         self.stats = self._shared.stats
         self.clock = loop.monotonic_ns
         self._router = router
@@ -64,12 +65,12 @@ class Gateway:
         self.reserve_bytes = max_message_bytes + RESERVE_BYTES  # a call may hold this much of an exhausted budget
 
     def is_mine(self, request: HttpRequest) -> bool:
-        """Tell whether the path, once it is cleaned, is the gateway's."""
+        """Return whether the normalized path belongs to the gateway."""
         path = clean(path_of(request))
         return path.startswith(PREFIX) or path == "/v3"
 
     def body_limit(self, request: HttpRequest) -> int:
-        """Return how much body to collect: some for a single message, any for a stream of them."""
+        """Return the body limit for a single message, or STREAMED for a client-streaming method."""
         route = ROUTES.get(unquote(path_of(request)))
         if route is not None and route.reads_stream and request.method == b"POST":
             return STREAMED
@@ -92,7 +93,7 @@ class Gateway:
         override = request.header(b"x-http-method-override") or b""
         if override and request.method == b"POST" and request.header(b"content-type") == _FORM:
             request.method = override.upper()
-            request.body = b""  # it has been read as a form
+            request.body = b""  # Go has consumed the body as a form
         route = ROUTES.get(unquote(path))
         if route is None:
             refuse(reply, extra, _NO_PATH)
@@ -120,9 +121,9 @@ class Gateway:
         _Reading(self, route, call, request, streamed)
 
     def read_message(self, route: Route, decoder: Decoder) -> Generator[int, None, bytes | None]:
-        """Return the next request, encoded, None when there is none; yields MORE after each small part of the work.
+        """Return the next request as protobuf, or None if there is none. Yields MORE after each small unit of work.
 
-        Raises as `Decoder.value` does, and RpcError.
+        Raises RpcError, and the exceptions of `Decoder.value`.
         """
         value = decoder.value()
         if value is None:
@@ -140,9 +141,9 @@ class Gateway:
 
 
 class _Reading(Job):
-    """Takes the requests out of a body and gives them to the call, for a moment at a time.
+    """A job that parses requests from a body and passes them to the call, in time slices.
 
-    While something of it is left to read, the client has to wait with the rest.
+    While it has a backlog of input, the body is paused.
     """
 
     def __init__(self, gateway: Gateway, route: Route, call: GatewayCall, request: HttpRequest, streamed: bool) -> None:
@@ -151,16 +152,16 @@ class _Reading(Job):
         self._route = route
         self._call = call
         self._request = request
-        self._rest = bytearray(request.body)  # of what has come
+        self._rest = bytearray(request.body)  # input not yet fed to the decoder
         request.body = b""
-        self._whole = not streamed  # nothing more will come
+        self._whole = not streamed  # the body is complete
         self._decoder = Decoder()
         self._charged = 0  # to the budget for requests
         self._begun = False
         self._work = self._read()
-        self._waits = False  # for its turn
+        self._waits = False  # queued in the scheduler
         self._paused = False
-        call.on_over = self._let_go
+        call.on_over = self._release
         if streamed:
             request.on_body = self._more
             request.on_body_end = self._end
@@ -175,8 +176,8 @@ class _Reading(Job):
         self._whole = True
         self._resume()
 
-    def _let_go(self) -> None:
-        """Read nothing more, and let go of what refers to us in turn."""
+    def _release(self) -> None:
+        """Stop reading, release the buffers and break the reference cycles."""
         self._request.on_body = None
         self._request.on_body_end = None
         self._rest = bytearray()
@@ -206,7 +207,7 @@ class _Reading(Job):
             self._gateway.scheduler.add(self)
 
     def step(self) -> int:
-        """Read on for about STEP_NS."""
+        """Continue reading for about STEP_NS."""
         clock = self._gateway.clock
         end_ns = clock() + STEP_NS
         for state in self._work:
@@ -219,7 +220,7 @@ class _Reading(Job):
         return DONE
 
     def _read(self) -> Iterator[int]:
-        """Do the work; yields MORE after each small part of it, and DONE when more of the body must come first."""
+        """Read the requests. Yields MORE after each small unit of work, and DONE when it needs more input."""
         call = self._call
         while not call.ended:
             try:
@@ -238,7 +239,7 @@ class _Reading(Job):
                 break
             call.take(message)
             yield MORE
-        self._let_go()
+        self._release()
 
     def _next(self) -> Generator[int, None, bytes | None]:
         """Return the next request, None when there is none. Raises RpcError."""
@@ -253,7 +254,7 @@ class _Reading(Job):
                 raise RpcError(errors.INVALID_ARGUMENT, str(error)) from None
 
     def _feed(self) -> int:
-        """Give the decoder the next piece of what has come; return DONE when that is all. Raises RpcError."""
+        """Feed the decoder the next chunk of input. Return DONE if it must wait for more. Raises RpcError."""
         decoder, budget = self._decoder, self._gateway.stats.requests
         self._charge()
         if budget.exhausted() and self._charged > self._gateway.reserve_bytes:

@@ -1,7 +1,7 @@
-"""What a gateway's request says besides its body: metadata and timeout, by grpc-gateway's rules.
+"""Read a call's metadata and timeout from the HTTP headers, by grpc-gateway's rules.
 
-`Authorization` passes as it is, the headers that IANA calls permanent with the prefix `grpcgateway-`, and
-`Grpc-Metadata-X` as `x`. Source: grpc-gateway 2.29, runtime/{context,mux}.go.
+`Authorization` is passed unchanged, IANA's permanent headers get the prefix `grpcgateway-`, and `Grpc-Metadata-X`
+becomes `x`. Source: grpc-gateway 2.29, runtime/{context,mux}.go.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ def tokens_of(request: HttpRequest, name: bytes) -> list[bytes]:
 
 
 def is_websocket(request: HttpRequest) -> bool:
-    """Tell whether a request asks for an upgrade to a WebSocket."""
+    """Return whether a request asks for an upgrade to a WebSocket."""
     if request.version == b"2" or request.header(b"upgrade") is None:
         return False
     return b"websocket" in tokens_of(request, b"upgrade") and b"upgrade" in tokens_of(request, b"connection")
 
 
 def metadata_of(request: HttpRequest) -> dict[bytes, bytes]:
-    """Return the call's metadata. Raises RpcError for a binary header that is none, and an unprintable token."""
+    """Return the call's metadata. Raises RpcError for invalid base64 in a -bin header, or an unprintable token."""
     found: dict[bytes, bytes] = {}
     for name, value in request.headers:
         if name == b"authorization":
@@ -75,7 +75,7 @@ def _binary(name: bytes, value: bytes) -> bytes:
 
 
 def timeout_of(request: HttpRequest) -> int | None:
-    """Return the time that the call may take, in nanoseconds, None when it has all the time. Raises RpcError."""
+    """Return the call's timeout in nanoseconds, or None if it has none. Raises RpcError."""
     given = (request.header(b"grpc-timeout") or b"").decode("latin-1")
     if not given:
         return None

@@ -24,9 +24,9 @@ from quorate.sched.scheduler import DONE, MORE, Scheduler
 from quorate.wire.pieces import Piece
 from quorate.wire.rpc import CallJob, ServerCall
 
-STEP_BYTES: Final = 16 << 10  # are translated in one step, or one event if that is longer
+STEP_BYTES: Final = 16 << 10  # bytes translated in one step, or one event if that is larger
 
-# The field from which on many clients get the same bytes.
+# The first field of the part of a message that is the same for many clients.
 _SHARED: Final[dict[type[Message], int]] = {
     WatchResponse: WatchResponse.EVENTS_FIELD_NUMBER,
     LeaderResponse: LeaderResponse.KV_FIELD_NUMBER,
@@ -139,7 +139,7 @@ def _translation(kind: type[Message], data: bytes, allocation: Allocation) -> It
 
 
 def split(kind: type[Message], message: bytes) -> tuple[bytes, bytes]:
-    """Return the two parts of an encoded message: its own, and the one that other clients get, too."""
+    """Split an encoded message into its per-client part and the part that other clients share."""
     number = _SHARED.get(kind)
     fields = FieldScanner(message)
     while number is not None and fields.next():

@@ -1,4 +1,4 @@
-"""Paths as Go's ServeMux wants them: whoever asks for another form is sent to the clean one."""
+"""Path normalization as in Go's ServeMux, which redirects a request to the canonical form of its path."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from quorate.wire.web import Field, HttpReply, HttpRequest
 
 
 def path_of(request: HttpRequest) -> str:
-    """Return the path as it was sent, with etcd's old name of the gateway replaced."""
+    """Return the request's path, with the legacy prefix /v3beta/ replaced by /v3/."""
     path = request.path().decode("latin-1")
     return "/v3/" + path[len("/v3beta/") :] if path.startswith("/v3beta/") else path
 
 
 def clean(path: str) -> str:
-    """Return the path as Go's mux wants it: without empty and dotted parts."""
+    """Return the canonical path, without empty, `.` or `..` segments."""
     cleaned = posixpath.normpath("/" + path.lstrip("/"))
     return cleaned + "/" if path.endswith("/") and cleaned != "/" else cleaned
 
 
 def redirect(request: HttpRequest, reply: HttpReply, extra: list[Field], path: str) -> None:
-    """Answer with the path to go to; `extra` headers come first."""
+    """Redirect to `path`. The `extra` headers come first."""
     target = url_quote(path) + (f"?{request.query().decode('latin-1')}" if request.query() else "")
     headers = [*extra, (b"Location", target.encode("latin-1"))]
     body = b""

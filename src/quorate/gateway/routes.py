@@ -1,7 +1,7 @@
-"""The gateway's paths: which method each stands for, and what that method takes and gives.
+"""The gateway's routes: the gRPC method for each path, and its request and response types.
 
-Types and kinds are those of our .proto files; the paths are the google.api.http options of etcd's rpc.proto,
-v3lock.proto and v3election.proto. Every method has at least one.
+Types and streaming modes come from Quorate's .proto files. The paths are the google.api.http options in etcd's
+rpc.proto, v3lock.proto and v3election.proto. Every method is listed, but RangeStream has no path.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ PATHS: Final = {
 
 
 class Route:
-    """One method behind a path."""
+    """The gRPC method that a path calls."""
 
     def __init__(self, method: MethodDescriptor) -> None:
         self.rpc_path = f"/{method.containing_service.full_name}/{method.name}".encode()

@@ -48,7 +48,7 @@ def _authorization(request: HttpRequest) -> bytes | None:
 
 
 class _TunneledRequest(HttpRequest):
-    """The POST that a WebSocket stands for."""
+    """The POST request that a WebSocket represents."""
 
     def __init__(self, outer: HttpRequest) -> None:
         token = _authorization(outer)
@@ -74,8 +74,8 @@ class Tunnel(HttpReply):
         self._outer_request = request
         self._outer = reply
         self._frames = Connection(ConnectionType.SERVER)
-        self._within = False  # a message is begun and not finished
-        self._ping: Ping | None = None  # the last one, if it came while the client was not reading
+        self._within = False  # a message is partly sent
+        self._ping: Ping | None = None  # the latest ping, if its pong is delayed because the client is not reading
         request.on_body = self._receive
         reply.on_end = self._disconnect
         reply.on_shutdown = self._shut_down

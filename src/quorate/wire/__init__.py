@@ -1,12 +1,12 @@
-"""Bytes to events, without sockets: HTTP/2 made for gRPC, and HTTP/1.1.
+"""Sans-IO protocol implementations: HTTP/2 specialized for gRPC, and HTTP/1.1. Nothing here touches a socket.
 
 Reading order:
 
-- `rpc`, `web` and `endpoint`: the seams to services, to HTTP handlers and to the runtime
-- `frames`, `headers` (HPACK) over `hpack_tables`, `pieces` (queues of unsent bytes)
-- the layers of a connection: `flow` (streams, windows, output), `defence` (what a peer may cost us), `http2` (frames)
-- `grpc` (status, timeouts), `deframe` (messages out of DATA)
-- the server's role: `request` (what a header list asks for), `http2rpc` and `http2web` (who answers it), `server`
-- the client's role: `client`
-- `http1` over `chunks`
+- `rpc`, `web` and `endpoint`: the interfaces to gRPC services, HTTP handlers and the runtime
+- `frames`, `headers` (HPACK, with `hpack_tables`), `pieces` (queues of unsent bytes)
+- the layers of a connection: `flow` (streams, windows, output), `abuse_limits`, `http2` (frames; lists all layers)
+- `grpc` (status, timeouts), `deframe` (DATA frames to messages)
+- the server: `request` (classifies requests), `http2rpc`, `gzip_call` and `http2web` (serve them), `server`
+- the client: `client`
+- HTTP/1.1: `http1reply` (output), `chunks` (chunked request bodies), `http1`
 """

@@ -19,35 +19,35 @@ IDLE_PING_NS: Final = 2 * 3600 * SECOND  # grpc-go: defaultPingTimeout, without 
 
 
 class AbuseLimits(FlowControl):
-    """An HTTP/2 connection that holds its peer to the limits."""
+    """The layer of an HTTP/2 connection that enforces limits on its peer."""
 
     def __init__(self, limits: Limits, clock: Callable[[], int], stats: TransportStats) -> None:
         super().__init__(limits, stats)
         self.clock = clock
-        self.held_bytes = 0  # what all streams hold, see Stream.held
-        self.opened = 0  # calls that the peer has begun
-        self._excused = 0  # control frames that were free, because of calls and responses
+        self.held_bytes = 0  # the sum of Stream.held over all streams
+        self.opened = 0  # calls that the peer has started
+        self._excused = 0  # control frames that were not charged, because calls and responses account for them
         self._controls = Bucket(limits.control_burst, limits.controls_per_second, clock)
         self._resets = Bucket(limits.reset_burst, limits.resets_per_second, clock)
-        self._settled = False  # the peer's first SETTINGS have come
-        self._active = True  # something has come since the last tick
+        self._settled = False  # the peer's first SETTINGS frame has arrived
+        self._active = True  # bytes have arrived since the last tick
         self._active_ns = clock()
         self._began_ns = self._active_ns
-        self._ping_ns = 0  # when our unanswered keepalive ping left; 0 = none
-        self._partial_ns = 0  # since when a frame or header block is not complete
+        self._ping_ns = 0  # when the unacknowledged keepalive ping was sent; 0 = none
+        self._partial_ns = 0  # since when a frame or header block has been incomplete
 
     def fail(self, code: int, text: str) -> None:
         """End the connection with a GOAWAY."""
         raise NotImplementedError
 
     def shut(self, text: str) -> None:
-        """Close: every open stream is aborted, once."""
+        """Close the connection, and abort every open stream exactly once."""
         raise NotImplementedError
 
     # Memory
 
     def hold(self, stream: Stream, size: int) -> bool:
-        """Count bytes that a stream keeps; False when the connection's budget is spent."""
+        """Charge bytes that a stream buffers. Return False if the connection is over its budget."""
         stream.held += size
         self.held_bytes += size
         self.stats.requests.used += size
@@ -57,7 +57,7 @@ class AbuseLimits(FlowControl):
         return self.held_bytes <= limits.max_assembly_bytes
 
     def release(self, stream: Stream) -> None:
-        """The stream keeps nothing any more."""
+        """Release all bytes that were charged for a stream."""
         self.held_bytes -= stream.held
         self.stats.requests.used -= stream.held
         stream.held = 0
@@ -72,7 +72,7 @@ class AbuseLimits(FlowControl):
             raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many control frames")
 
     def charge_reset(self) -> None:
-        """Charge a stream that the peer resets before anything has come of it. Raises Http2Error."""
+        """Charge a stream that the peer reset before any response was sent. Raises Http2Error."""
         if not self._resets.take():
             raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many reset streams")
 
@@ -85,14 +85,14 @@ class AbuseLimits(FlowControl):
             self.deadline_ns = deadline_ns
 
     def tick(self, now_ns: int) -> None:
-        """Do what is due: deadlines, keepalive, time limits. Every second; sooner while `deadline_ns` is set."""
+        """Enforce deadlines, keepalive and timeouts. Called every second, or sooner while `deadline_ns` is set."""
         if self.closed:
             return
         if self.deadline_ns and now_ns >= self.deadline_ns:
             self._expire(now_ns)
         if not self._settled:
             if now_ns - self._began_ns > self.limits.handshake_ns:
-                self.shut("no preface in time")
+                self.shut("timed out waiting for the connection preface")
             return
         if self.is_partial():
             if self._partial_ns == 0:
@@ -108,7 +108,7 @@ class AbuseLimits(FlowControl):
         self._keep_alive(now_ns)
 
     def is_partial(self) -> bool:
-        """Tell whether the peer has begun a frame or header block and not completed it."""
+        """Return whether the peer has sent an incomplete frame or header block."""
         raise NotImplementedError
 
     def _expire(self, now_ns: int) -> None:
@@ -137,7 +137,7 @@ class AbuseLimits(FlowControl):
             self.put(frames.PING_HEAD + KEEPALIVE_PING)
 
     def keepalive_wanted(self) -> bool:
-        """Tell whether an idle connection is worth a ping."""
+        """Return whether to send a keepalive ping when the connection is idle."""
         return True
 
 
@@ -152,7 +152,7 @@ class Bucket:
         self.filled_ns = clock()
 
     def take(self, count: int = 1) -> bool:
-        """Take tokens; False when the peer has overdrawn."""
+        """Take `count` tokens. Return False if there are not enough."""
         if self.tokens >= count:
             self.tokens -= count
             return True
@@ -166,7 +166,7 @@ class Bucket:
 
 
 class PingPolicy:
-    """Which pings of a client are too many (grpc-go: handlePing)."""
+    """Enforces the minimum interval between a client's pings (grpc-go: handlePing)."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -175,11 +175,11 @@ class PingPolicy:
         self._sent_frames = 0
 
     def pinged(self, now_ns: int, sent_frames: int, calls: bool) -> None:
-        """Judge a ping; `sent_frames`: HEADERS and DATA that the client has got. Raises Http2Error."""
+        """Check a ping. `sent_frames` counts the HEADERS and DATA frames sent so far. Raises Http2Error."""
         last_ns = self._last_ns
         self._last_ns = now_ns
         if sent_frames != self._sent_frames:
-            # Some left since the last ping: bandwidth probes and the like are excused.
+            # Frames were sent since the last ping, so this one is allowed: it may be a bandwidth probe.
             self._sent_frames = sent_frames
             self._strikes = 0
             return

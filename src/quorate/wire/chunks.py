@@ -1,9 +1,9 @@
-"""The body of an HTTP/1.1 request that comes in chunks (RFC 9112, 7.1):
+"""Decode the chunked body of an HTTP/1.1 request (RFC 9112, 7.1).
 
     | size in hex, extensions, CRLF | data, CRLF | ... | 0, CRLF | trailer fields | CRLF |
 
-h11 reads them as well, but each chunk at the price of a request, and all trailer fields in one go. Here these are
-dropped unread.
+h11 can do this too, but there each chunk costs as much as a request, and all trailer fields are parsed in one step.
+Here the trailer fields are dropped without being parsed.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from typing import Final
 
 import h11
 
-TINY_CHUNKS: Final = 1000  # so many of a body may be small: each costs as much as a large one
+TINY_CHUNKS: Final = 1000  # small chunks allowed per body, because each costs as much as a large one
 TINY_CHUNK_BYTES: Final = 64
-LINES_A_STEP: Final = 500
-LINE_BYTES: Final = 4096  # of a size with its extensions, and of the whole trailer: Go takes no more either
+LINES_PER_STEP: Final = 500
+LINE_BYTES: Final = 4096  # limit of a chunk-size line with its extensions, and of the whole trailer, as in Go
 _SIZE_DIGITS: Final = 15
 _HEX: Final = frozenset(b"0123456789abcdefABCDEF")
 
@@ -25,20 +25,20 @@ class ChunkReader:
 
     def __init__(self) -> None:
         self.ended = False
-        self._left = 0  # of the chunk under way, with the line end behind it
+        self._left = 0  # bytes left of the current chunk, including its CRLF
         self._chunks = 0
         self._bytes = 0
-        self._trailer_bytes = 0  # 0 = we are not there yet
+        self._trailer_bytes = 0  # 0 until the trailer starts
 
     def read(self, buffer: bytearray) -> bytes:
-        """Take a part of the body off the buffer, and return its data. Raises h11.RemoteProtocolError.
+        """Consume part of the body from `buffer`, and return its data. Raises h11.RemoteProtocolError.
 
-        The buffer gets no shorter when more must come first.
+        If nothing is consumed, more input is needed.
         """
         parts: list[bytearray] = []
         size = len(buffer)
         at = 0
-        for _ in range(LINES_A_STEP):
+        for _ in range(LINES_PER_STEP):
             if self._left > 2:
                 part = buffer[at : at + self._left - 2]
                 parts.append(part)

@@ -1,13 +1,14 @@
-"""The client's role: calls out over one HTTP/2 connection.
+"""The client side of an HTTP/2 connection, which makes gRPC calls.
 
     call = conn.call(b"/etcdserverpb.KV/Put", [], on_headers, on_message, on_end, timeout_ns)
     call.send_last(request)         # or send, any number of times, and half_close
 
-The callbacks come from `receive`, `tick` or `cancel`, on the loop: `on_headers(fields)` at most once,
-`on_message(bytes)` any number of times, and `on_end(error, trailers)` exactly once; `error` is None for status OK.
-Calls beyond what the server permits at once wait their turn, unsent. A call that the server certainly did not process
-(refused, or above the GOAWAY's last stream) ends with `unprocessed` set: it is safe to send it again on another
-connection.
+The callbacks run on the event loop, from `receive`, `tick` or `cancel`: `on_headers(fields)` at most once,
+`on_message(bytes)` any number of times, and `on_end(error, trailers)` exactly once. `error` is None for status OK.
+
+Calls beyond the server's limit on concurrent streams are queued. If the server certainly did not process a call (it was
+refused, or its ID is above the GOAWAY's last stream), the call ends with `unprocessed` set, and it is safe to retry on
+another connection.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ OnEnd = Callable[[RpcError | None, list[Field]], None]
 
 
 class ResponseHead:
-    """Response HEADERS or trailers: the fields, and the first value of each name. Kept, so nobody may change them."""
+    """Response headers or trailers, and the first value of each name. Instances are cached: do not modify them."""
 
     def __init__(self, fields: list[Field]) -> None:
         self.fields = fields
@@ -53,12 +54,12 @@ class ClientCall(GrpcStream):
         self._on_headers: OnHeaders | None = on_headers
         self._on_message: OnMessage | None = on_message
         self._on_end: OnEnd | None = on_end
-        self._early: list[bytes] = []  # messages given before the stream could open
+        self._early: list[bytes] = []  # messages queued before the stream was opened
         self._closing = False
         self._headers_seen = False
         self._http_status = 200
 
-    # What the caller uses
+    # Called by the user of the call
 
     def send(self, message: bytes) -> None:
         """Queue one request message."""
@@ -71,7 +72,7 @@ class ClientCall(GrpcStream):
             self.send_message(message)
 
     def send_last(self, message: bytes) -> None:
-        """Queue one request message and send no more: in one frame, when it may leave now."""
+        """Queue the last request message and half-close, in a single frame if flow control permits."""
         size = PREFIX_BYTES + len(message)
         conn = self.conn
         if self.ended or self._closing or not self.id or not conn.can_send(self, size):
@@ -96,17 +97,17 @@ class ClientCall(GrpcStream):
             self.conn.send_end(self, frames.frame(frames.DATA, frames.FLAG_END_STREAM, self.id, b""))
 
     def cancel(self) -> None:
-        """Give the call up; on_end gets Canceled."""
-        self.give_up(grpc.CANCELED)
+        """Cancel the call. `on_end` gets the status Canceled."""
+        self.abort_with(grpc.CANCELED)
 
     def queued_bytes(self) -> int:
         """Return how many bytes wait for the server."""
         return self.queued + sum([len(message) for message in self._early])
 
-    # What the connection calls
+    # Called by the connection
 
     def opened(self) -> None:
-        """The stream has its id and its HEADERS are queued: send what has waited."""
+        """Send the queued messages, now that the stream has an ID and its HEADERS are queued."""
         early = self._early
         self._early = []
         closing = self._closing
@@ -119,8 +120,8 @@ class ClientCall(GrpcStream):
         elif closing:
             self.half_close()
 
-    def give_up(self, error: RpcError) -> None:
-        """End the call from our side."""
+    def abort_with(self, error: RpcError) -> None:
+        """End the call locally with an error, and reset its stream."""
         if self.ended:
             return
         if self.id and not self.done:
@@ -129,7 +130,7 @@ class ClientCall(GrpcStream):
         self.finish(error, [])
 
     def finish(self, error: RpcError | None, trailers: list[Field]) -> None:
-        """Tell the caller the outcome, once."""
+        """Report the outcome to the caller, once."""
         if self.ended:
             return
         self.ended = True
@@ -143,13 +144,13 @@ class ClientCall(GrpcStream):
             on_end(error, trailers)
 
     def message(self, message: bytes) -> None:
-        """Hand a message to the caller."""
+        """Deliver a message to the caller."""
         self.client.stats.received_bytes += len(message)
         if self._on_message is not None:
             self._on_message(message)
 
     def half_closed(self) -> None:
-        """DATA with END_STREAM: an answer without trailers."""
+        """Handle DATA with END_STREAM, which is a response without trailers."""
         self._close()
         if self._http_status != 200:
             self.finish(self._http_error(), [])
@@ -158,10 +159,10 @@ class ClientCall(GrpcStream):
 
     def broken(self, error: RpcError) -> None:
         """The server's messages cannot be read."""
-        self.give_up(error)
+        self.abort_with(error)
 
     def received(self, data: bytes, start: int, end: int, ended: bool) -> None:
-        """Take DATA; the body of an answer that is not gRPC is dropped."""
+        """Process DATA. The body of a response whose HTTP status is not 200 is dropped."""
         if not self._headers_seen:
             self.conn.reset_stream(self, frames.PROTOCOL_ERROR)
         elif self._http_status == 200:
@@ -182,16 +183,16 @@ class ClientCall(GrpcStream):
         self.finish(RpcError(grpc.code_of_reset(code), text), [])
 
     def expired(self) -> None:
-        """Our deadline has passed."""
-        self.give_up(grpc.DEADLINE)
+        """The call's deadline has passed."""
+        self.abort_with(grpc.DEADLINE)
 
     def drained(self) -> None:
-        """Tell the caller that it may send more."""
+        """Notify the caller that it may send more."""
         if self.on_drain is not None:
             self.on_drain()
 
     def headers(self, head: ResponseHead, ended: bool) -> None:
-        """Take response HEADERS or trailers."""
+        """Process response headers or trailers."""
         fields, found = head.fields, head.found
         status = found.get(b":status", b"")
         if (
@@ -226,7 +227,7 @@ class ClientCall(GrpcStream):
         return RpcError(grpc.code_of_http_status(status), f"unexpected HTTP status code received from server: {status}")
 
     def _close(self) -> None:
-        """The server has ended the stream; whatever we still wanted to send is moot."""
+        """Close the stream after the server has ended it, discarding any unsent request data."""
         if not self.done:
             if self.send_open:
                 self.conn.reset(self.id, frames.NO_ERROR)
@@ -242,19 +243,19 @@ class ClientConnection(Connection):
         super().__init__(limits, clock, stats, False)
         self.user_agent = b"grpc-python-quorate/0.1"
         self.ready: Callable[[], None] | None = None
-        """Called once, when the server's SETTINGS have come."""
+        """Called once, when the server's SETTINGS frame has arrived."""
         self.went_away: Callable[[int, bytes], None] | None = None
-        """Called when the server sends GOAWAY with its code and debug data: new calls belong elsewhere."""
+        """Called with the code and debug data of a GOAWAY. New calls need another connection."""
         self.deadline_set: Callable[[], None] | None = None
-        """Called when a call with a deadline begins: `tick` is wanted soon."""
+        """Called when a call with a deadline starts, so that the owner schedules `tick` in time."""
         self._authority = authority
         self._scheme = scheme
         self.max_streams = frames.MAX_STREAM_ID
-        """How many calls the server permits at once."""
+        """The server's limit on concurrent streams."""
         self._next_id = 1
         self._waiting: deque[ClientCall] = deque()
         self._blocks: dict[bytes, bytes] = {}
-        self._heads: dict[bytes, ResponseHead] = {}  # what equal blocks have meant since the table changed last
+        self._heads: dict[bytes, ResponseHead] = {}  # decoded blocks, valid until the dynamic table changes
 
     def call(
         self,
@@ -323,7 +324,7 @@ class ClientConnection(Connection):
                 self._open(call)
 
     def received_headers(self, stream_id: int, block: bytes, ended: bool) -> None:
-        """Take response HEADERS or trailers."""
+        """Process response headers or trailers."""
         head = self._heads.get(block)
         if head is None:
             head = self._read_head(block)
@@ -349,33 +350,33 @@ class ClientConnection(Connection):
         return head
 
     def is_idle(self, stream_id: int) -> bool:
-        """Tell whether we have never opened a stream."""
+        """Return whether this client has never opened the stream with this ID."""
         return stream_id >= self._next_id or stream_id & 1 == 0
 
     def sent_end(self, stream: Stream) -> None:
-        """Our messages are out; the answer is still to come."""
+        """Mark the request as fully sent. The stream stays open for the response."""
         stream.send_open = False
 
     def forget(self, stream: Stream) -> None:
-        """Remove a stream, and open one that has waited for its place."""
+        """Remove a stream, and open a queued call in its place."""
         super().forget(stream)
         if self._waiting:
             self._open_waiting()
 
     def peer_max_streams(self, count: int) -> None:
-        """Hold to the server's limit."""
+        """Apply the server's limit on concurrent streams."""
         self.max_streams = count
         if self._settled:
             self._open_waiting()
 
     def settled(self) -> None:
-        """The server's SETTINGS have come."""
+        """The server's SETTINGS frame has arrived."""
         self._open_waiting()
         if self.ready is not None:
             self.ready()
 
     def going_away(self, last_id: int, code: int, debug: bytes) -> None:
-        """Fail the calls that the server will not answer, and take no new ones."""
+        """Fail the calls that the server will not process, and refuse new ones."""
         self.draining = True
         lost = [call for call in self.streams.values() if call.id > last_id]
         for call in lost:
@@ -390,7 +391,7 @@ class ClientConnection(Connection):
             self.shut("")
 
     def retire(self) -> None:
-        """Take no new calls, give back those that wait for their turn, and close behind the last one."""
+        """Refuse new calls, fail the queued ones as unprocessed, and close after the last open one."""
         self.draining = True
         self._fail_waiting()
         if not self.streams:
@@ -407,30 +408,30 @@ class ClientConnection(Connection):
         self.shut("")
 
     def shut(self, text: str) -> None:
-        """Close; calls that wait to be opened end as well."""
+        """Close the connection, and fail the queued calls too."""
         super().shut(text)
         self._fail_waiting()
 
     def part(self) -> None:
-        """Let go of the owner."""
+        """Drop the owner's callbacks."""
         super().part()
         self.ready = None
         self.went_away = None
         self.deadline_set = None
 
     def tick(self, now_ns: int) -> None:
-        """Do what is due, for calls that wait to be opened too."""
+        """Run the timers, including the deadlines of queued calls."""
         super().tick(now_ns)
         for call in list(self._waiting):
             if call.deadline_ns and call.deadline_ns <= now_ns:
                 call.finish(grpc.DEADLINE, [])
 
     def keepalive_wanted(self) -> bool:
-        """Servers dislike pings without calls."""
+        """Ping only while calls are open, because servers penalize other pings."""
         return bool(self.streams)
 
     def close(self) -> None:
-        """Say goodbye; open calls end with Unavailable."""
+        """Send GOAWAY and close. Open calls end with Unavailable."""
         if not self.closed:
             self.put(frames.goaway(0, frames.NO_ERROR, b""))
             self.shut("")

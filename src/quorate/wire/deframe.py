@@ -1,4 +1,4 @@
-"""A stream that carries gRPC messages: DATA in, whole messages out. Both roles build on it."""
+"""Reassemble gRPC messages from a stream's DATA frames. Used by both the server and the client."""
 
 from __future__ import annotations
 
@@ -11,29 +11,29 @@ from quorate.wire.http2 import Connection
 from quorate.wire.pieces import Piece
 
 NEVER: Final = 1 << 62
-LONG_BYTES: Final = 64 << 10  # a message of so many is not copied to stand behind its prefix
+LONG_BYTES: Final = 64 << 10  # a message of at least this size is sent separately from its prefix, to avoid a copy
 
 
 class GrpcStream(Stream):
-    """Cuts the DATA of a stream into messages.
+    """A stream that splits its DATA into messages.
 
-    A message that arrives as one frame is cut out of the received bytes in place. Otherwise the pieces gather in a
-    buffer until the prefix, and then the whole message, is there: linear in time and memory however the bytes come.
+    A message that fills exactly one frame is sliced directly from the received bytes. Otherwise the bytes are buffered
+    until the prefix, and then the whole message, has arrived. Time and memory are linear however the input is split.
 
-    While the stream is paused, what comes gathers there too, at most a window of it. What has gathered is delivered in
-    slices: when a turn's time is up, the stream is `behind` until its turn comes again (`Connection.when_free`).
+    A paused stream buffers its input too, up to one window. Buffered messages are delivered in time slices: when a
+    slice is used up, the stream is `deferred` until `Connection.when_free` serves it again.
     """
 
     def __init__(self, conn: Connection, stream_id: int, max_message_bytes: int) -> None:
         super().__init__(stream_id, conn.limits.stream_window, conn.peer_window)
         self.conn = conn
-        self.gzip = False  # messages with the compressed flag are gzip; else they are an error
+        self.gzip = False  # whether compressed messages are gzip; if not, they are an error
         self._max_message_bytes = max_message_bytes
         self._buffer: bytearray | None = None
         self._need = PREFIX_BYTES
 
     def message(self, message: bytes) -> None:
-        """Take one whole message."""
+        """Process one complete message."""
         raise NotImplementedError
 
     def half_closed(self) -> None:
@@ -45,7 +45,7 @@ class GrpcStream(Stream):
         raise NotImplementedError
 
     def received(self, data: bytes, start: int, end: int, ended: bool) -> None:
-        """Take DATA."""
+        """Process DATA."""
         if self._buffer is None and end - start >= PREFIX_BYTES and data[start] == 0:
             size = data[start + 1] << 24 | data[start + 2] << 16 | data[start + 3] << 8 | data[start + 4]
             body = start + PREFIX_BYTES
@@ -60,11 +60,11 @@ class GrpcStream(Stream):
             self._complete()
 
     def _complete(self) -> None:
-        """The peer has sent all: tell so, once the messages are delivered."""
-        if self.done or self.paused or self.behind:
+        """Handle END_STREAM, unless messages still wait to be delivered."""
+        if self.done or self.paused or self.deferred:
             return
         if self._buffer is not None:
-            # To grpc-go, a message whose prefix is cut has not begun.
+            # grpc-go treats a truncated prefix as no message at all.
             self.broken(grpc.TRUNCATED if len(self._buffer) >= PREFIX_BYTES else grpc.NO_UNARY_MESSAGE)
         else:
             self.half_closed()
@@ -77,18 +77,18 @@ class GrpcStream(Stream):
             self._buffer = bytearray()
 
     def resume(self) -> None:
-        """Deliver messages again, at once those that have gathered."""
+        """Resume delivery, starting immediately with the buffered messages."""
         if self.paused:
             self.paused = False
             self._deliver()
 
     def on_next_iteration(self) -> None:
-        """A new turn has begun: deliver more of what has gathered."""
-        self.behind = False
+        """Deliver more buffered messages in a new time slice."""
+        self.deferred = False
         self._deliver()
 
     def _deliver(self) -> None:
-        if self.done or self.paused or self.behind:
+        if self.done or self.paused or self.deferred:
             return
         self._need = PREFIX_BYTES
         if self._buffer:
@@ -117,7 +117,7 @@ class GrpcStream(Stream):
         self._buffer = None
         self.conn.release(self)
         at = self._cut(data)
-        if not self.done and (0 <= at < len(data) or self.paused or self.behind):
+        if not self.done and (0 <= at < len(data) or self.paused or self.deferred):
             self._buffer = bytearray(data[at:])
             self.conn.hold(self, len(data) - at)
 
@@ -128,7 +128,7 @@ class GrpcStream(Stream):
         self._need = PREFIX_BYTES
         while size - at >= PREFIX_BYTES and not self.paused:
             if at and self.conn.is_late():
-                self.behind = True
+                self.deferred = True
                 self._need = NEVER
                 self.conn.when_free(self, b"")
                 break
@@ -152,7 +152,7 @@ class GrpcStream(Stream):
                     return -1
             self.message(message)
             if flag:
-                self.conn.unpacked(len(message))
+                self.conn.count_decompressed(len(message))
             if self.done:
                 return -1
         return at
@@ -177,7 +177,7 @@ class GrpcStream(Stream):
             self.conn.send_data(self, message)
 
     def send_pieces(self, head: bytes, rest: list[Piece], size: int) -> None:
-        """Send one long message of `size` bytes, whose rest goes to others, too."""
+        """Send one message of `size` bytes, without copying `rest`, which other clients share."""
         self.conn.send_data(self, size.to_bytes(PREFIX_BYTES, "big") + head)
         for piece in rest:
             self.conn.send_piece(self, piece)

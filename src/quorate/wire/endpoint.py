@@ -1,4 +1,4 @@
-"""What the runtime holds for a socket: the sans-IO side of one connection, whatever it speaks."""
+"""The interface between a socket in the runtime and the sans-IO state of its connection, for any protocol."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from quorate.sched.budget import Budgets
 from quorate.sched.limits import Limits
 from quorate.wire.pieces import PieceQueue
 
-UNUSED: Final = 0  # nothing was ever asked for
+UNUSED: Final = 0  # no request has been received
 IDLE: Final = 1
-BUSY: Final = 2  # something is under way
+BUSY: Final = 2  # a request is in flight
 
 
 class TransportStats:
-    """What the connections of a listener share. Byte counts are of message payloads, as in etcd's metrics."""
+    """Counters and budgets shared by a listener's connections. As in etcd's metrics, bytes are message payloads."""
 
     def __init__(self, budgets: Budgets | None = None) -> None:
-        """Without a member's `budgets`, these connections have their own."""
+        """Use the member's `budgets`, or create separate ones."""
         budgets = budgets or Budgets()
         self.requests = budgets.requests
         self.unsent = budgets.unsent
@@ -30,43 +30,44 @@ class TransportStats:
 
 
 class Endpoint:
-    """Bytes in by `receive`, bytes out by `take_output`, time by `tick`. Nothing blocks, and no peer can make it raise.
+    """One connection: bytes enter through `receive`, leave through `take_output`, and time passes through `tick`.
 
-    When `closed` is set, the owner writes what `take_output` still gives and closes the socket.
+    No method blocks, and no input from the peer makes one raise. When `closed` is set, the owner writes the remaining
+    output and closes the socket.
     """
 
     def __init__(self) -> None:
-        self.peer = ""  # "host:port" of whoever has connected to us
-        self.common_name: str | None = None  # of the verified certificate that came with it
+        self.peer = ""  # the client's "host:port"
+        self.common_name: str | None = None  # from the client's verified certificate
         self.closed = False
-        self.close_text = ""  # why, for logs; empty after a clean end
+        self.close_text = ""  # why the connection was closed; empty after a clean close
         self.reading_paused = False  # the endpoint wants no more bytes for now
-        # No later than the first thing that is due by the millisecond; 0 = a tick a second will do.
+        # No later than the earliest deadline that needs millisecond precision; 0 if one tick per second is enough.
         self.deadline_ns = 0
         self.wants_write: Callable[[Endpoint], None] | None = None
         """Called once when output first appears after `take_output`, and when the endpoint has closed."""
         self.reading_changed: Callable[[Endpoint], None] | None = None
         """Called when `reading_paused` has changed."""
         self.handler_failed: Callable[[bytes, Exception], None] | None = None
-        """Told when a service or handler raised: its path and the exception. The peer got an error already."""
+        """Called with the path and exception when a service or handler raises. The peer is sent an error."""
         self._signalled = False
 
     def signal(self) -> None:
-        """Ask to be written or closed; nothing happens when that has been asked already."""
+        """Ask the owner to write the output or close the socket, unless that request is already pending."""
         if not self._signalled:
             self._signalled = True
             if self.wants_write is not None:
                 self.wants_write(self)
 
     def pause_reading(self, paused: bool) -> None:
-        """Say whether more bytes are wanted."""
+        """Pause or resume reading from the socket."""
         if self.reading_paused != paused:
             self.reading_paused = paused
             if self.reading_changed is not None:
                 self.reading_changed(self)
 
     def receive(self, data: bytes) -> None:
-        """Take bytes from the peer, in pieces of any size."""
+        """Process bytes from the peer, in chunks of any size."""
         raise NotImplementedError
 
     def receive_eof(self) -> None:
@@ -74,11 +75,11 @@ class Endpoint:
         raise NotImplementedError
 
     def lost(self) -> None:
-        """The socket is gone: everything open ends, and nothing is kept of the owner nor of what it was to write."""
+        """Handle the loss of the socket: end everything that is open, drop the output and release the owner."""
         raise NotImplementedError
 
     def part(self) -> None:
-        """Let go of the owner, who refers to us in turn: the collector may not come by for long."""
+        """Break the reference cycle with the owner, because the garbage collector may not run for a long time."""
         self.wants_write = None
         self.reading_changed = None
 
@@ -87,42 +88,42 @@ class Endpoint:
         raise NotImplementedError
 
     def has_output(self) -> bool:
-        """Tell whether `take_output` would give anything."""
+        """Return whether `take_output` would return any bytes."""
         raise NotImplementedError
 
     def backlog(self) -> int:
-        """Return how many bytes wait to be sent, where that is counted."""
+        """Return the number of unsent bytes, or 0 if this endpoint does not count them."""
         return 0
 
     def tick(self, now_ns: int) -> None:
-        """Do what is due. Called every second, and every few milliseconds while `deadline_ns` is set."""
+        """Run the timers. Called every second, and every few milliseconds while `deadline_ns` is set."""
         raise NotImplementedError
 
     def eviction_priority(self) -> int:
-        """Return what closing would cost the peer: UNUSED, IDLE or BUSY."""
+        """Return UNUSED, IDLE or BUSY. The higher the value, the more it would cost the peer to be disconnected."""
         return BUSY
 
     def drain(self) -> None:
-        """Take nothing new, finish what is open, then close."""
+        """Refuse new requests, finish the open ones, then close."""
         raise NotImplementedError
 
 
 class Sender(Endpoint):
-    """An endpoint that counts what its peer has not read."""
+    """An endpoint that accounts for the responses that its peer has not read."""
 
     def __init__(self, limits: Limits, stats: TransportStats) -> None:
         super().__init__()
         self.limits = limits
         self.stats = stats
         self.queued_bytes = 0
-        self.unread_bytes = 0  # of the pieces that these belong to: one unread byte keeps its whole piece in memory
+        self.unread_bytes = 0  # total size of the queued pieces; one unread byte keeps its whole piece in memory
 
     def backlog(self) -> int:
-        """Return how many bytes wait to be sent."""
+        """Return the number of unsent bytes."""
         return self.queued_bytes
 
     def over_budget(self) -> bool:
-        """Tell whether the budget for unsent responses is exhausted, and this peer holds more than its reserve."""
+        """Return whether the budget for unsent responses is exhausted and this peer holds more than its reserve."""
         return self.stats.unsent.exhausted() and self.unread_bytes > self._reserve()
 
     def _reserve(self) -> int:
@@ -135,5 +136,5 @@ class Sender(Endpoint):
             for queue in stalled:
                 budget = queue.exhausted_budget()
                 if budget is not None:
-                    return f"responses are not read: {budget.reject().text}"
+                    return f"client is not reading its responses: {budget.reject().text}"
         return ""

@@ -1,16 +1,19 @@
-"""Flow control: streams, the windows of both directions, and what waits for the peer to open them.
+"""HTTP/2 flow control: streams, send and receive windows, and the data that waits for window.
 
-DATA goes straight to the output when the stream's window, the connection's window and the output buffer have room and
-nobody waits; else it queues with its stream, and `pump` takes one frame a stream in turn. HEADERS and control frames
-never wait. So the output is bounded by `Limits.output_high_bytes` plus small frames, and what a slow peer costs shows
-in `queued` of its streams.
+DATA goes straight to the output if the stream window, the connection window and the output buffer have capacity and no
+other stream is waiting. Otherwise it is queued on its stream, and `pump` sends one frame per stream, round-robin.
+HEADERS and control frames never wait. The output is therefore bounded by `Limits.output_high_bytes` plus small frames,
+and the backlog of a slow peer shows in its streams' `queued`.
 
 Streams that send the same bytes refer to the same `Piece`, which is copied frame by frame and charged once.
 
-Invariants: `queued` is the sum of the bytes in `queue` not yet sent; a stream is in `ring` once when `in_ring` is set;
-a stream with bytes to send and an open window is in `ring`.
+Invariants:
 
-The windows that we grant are opened again when half of them is used, unless the receiver of a stream has enough.
+- `queued` is the number of unsent bytes in `queue`.
+- A stream is in `_ring` exactly once if `in_ring` is set.
+- A stream that has bytes to send and an open window is in `_ring`.
+
+A receive window is replenished when half of it is used, unless the stream is paused or `window_withheld` is set.
 """
 
 from __future__ import annotations
@@ -23,26 +26,26 @@ from quorate.wire.frames import Http2Error
 from quorate.wire.headers import EMPTY_TABLE
 from quorate.wire.pieces import Piece, PieceQueue
 
-LEFT_MAX: Final = 100  # streams in the ring that have nothing to send any more
+RING_EMPTY_MAX: Final = 100  # streams with nothing to send that may stay in the ring before it is pruned
 
 
 class Stream:
-    """One stream of an HTTP/2 connection. The roles subclass it; the connection calls the methods below."""
+    """One HTTP/2 stream. The server and client subclass it, and the connection calls the methods below."""
 
     def __init__(self, stream_id: int, recv_window: int, send_window: int) -> None:
         self.id = 0
-        self.id_bytes = b""  # as in a frame's head
+        self.id_bytes = b""  # the ID as encoded in a frame header
         self.set_id(stream_id)
         self.recv_open = True  # the peer may send more DATA or trailers
-        self.send_open = True  # we have not yet sent END_STREAM
-        self.began = False  # the peer has been sent something on it
-        self.done = False  # no longer among the connection's streams
+        self.send_open = True  # END_STREAM has not been sent yet
+        self.began = False  # something has been sent on this stream
+        self.done = False  # removed from the connection's streams
         self.recv_window = recv_window
         self.send_window = send_window  # may become negative (RFC 9113, 6.9.2)
-        self.paused = False  # the receiver wants no more window granted, and no messages
-        self.window_withheld = False  # it wants no more window granted, and takes what still comes
+        self.paused = False  # grant no more window, and deliver no messages
+        self.window_withheld = False  # grant no more window, but deliver what still arrives
         self.bidi = 0  # 1 for a bidirectional call, such as a watch
-        self.behind = False  # it has received messages that wait for the next iteration
+        self.deferred = False  # it has received messages that wait for the next iteration
         self.held = 0  # received bytes that the stream keeps; counted against Limits.max_assembly_bytes
         self.deadline_ns = 0  # 0 = none
         self.queue: PieceQueue | None = None
@@ -52,16 +55,16 @@ class Stream:
         self.ending = False
 
     def set_id(self, stream_id: int) -> None:
-        """Take the number that the stream has on its connection."""
+        """Set the stream ID."""
         self.id = stream_id
         self.id_bytes = stream_id.to_bytes(4, "big")
 
     def received(self, data: bytes, start: int, end: int, ended: bool) -> None:
-        """Take DATA: data[start:end], and whether it was the last of the stream."""
+        """Process the DATA payload data[start:end]. `ended` is the END_STREAM flag."""
         raise NotImplementedError
 
     def aborted(self, code: int) -> None:
-        """The stream is gone: reset by the peer with `code`, or lost with the connection (code -1)."""
+        """The stream was reset with `code`, or the connection was lost (code -1)."""
         raise NotImplementedError
 
     def expired(self) -> None:
@@ -69,44 +72,44 @@ class Stream:
         raise NotImplementedError
 
     def drained(self) -> None:
-        """Nothing is queued any more."""
+        """The send queue has become empty."""
 
     def serve(self, message: bytes) -> None:
-        """Serve a whole request; see Connection.when_free."""
+        """Serve a complete request; see Connection.when_free."""
         raise NotImplementedError
 
     def reject_over_budget(self) -> None:
-        """End it: a whole request cannot be served now, and cannot wait either."""
+        """Reject a complete request that cannot be served now and does not fit in the budget for waiting."""
         raise NotImplementedError
 
 
 class FlowControl(Sender):
-    """An HTTP/2 connection's output and windows. `queued_bytes` are those of all streams."""
+    """The output and windows of an HTTP/2 connection. `queued_bytes` is the total over all streams."""
 
     def __init__(self, limits: Limits, stats: TransportStats) -> None:
         super().__init__(limits, stats)
         self.streams: dict[int, Stream] = {}
-        # What the peer may send
+        # Receive side
         self.recv_window = limits.connection_window
         self._recv_low = limits.connection_window // 2
         self._stream_low = limits.stream_window // 2
-        # What we may send, by the peer's settings and updates
+        # Send side, as set by the peer's SETTINGS and WINDOW_UPDATE frames
         self.send_window = frames.DEFAULT_WINDOW
-        self.peer_window = frames.DEFAULT_WINDOW  # of a new stream
+        self.peer_window = frames.DEFAULT_WINDOW  # initial window of a new stream
         self.peer_frame_bytes = frames.DEFAULT_FRAME_SIZE
-        self.small_table = False  # the peer wants a smaller header table than the usual one
-        # What leaves now, and what waits
+        self.small_table = False  # the peer has set its HPACK table size below the default
+        # Output and queues
         self.out_bytes = 0
         self.sent_frames = 0  # HEADERS and DATA frames of replies
         self._high = limits.output_high_bytes
         self._out: list[bytes] = []
         self._control_bytes = 0
         self._ring: deque[Stream] = deque()
-        self._left = 0  # how many in the ring have nothing to send
+        self._ring_empty = 0  # streams in the ring that have nothing to send
         self._backlogged = [0, 0]  # streams with queued bytes: those of other calls, and `bidi` ones
 
     def backpressured(self, stream: Stream) -> bool:
-        """Tell whether a stream should wait before it produces more.
+        """Return whether a stream should wait before it produces more.
 
         A stream without a backlog of its own waits only if several others of its kind have one, and then only if it
         could not send right away or the member's budget is exhausted. So watches never delay a get.
@@ -118,7 +121,7 @@ class FlowControl(Sender):
         return self.over_budget() or (self.queued_bytes > self.limits.max_queued_bytes and not self.can_send(stream, 1))
 
     def take_output(self) -> bytes:
-        """Return everything queued; the caller must write it. What waited for room in the output moves up."""
+        """Return the output, which the caller must write, and refill it from the streams' queues."""
         out = self._out
         self._out = []
         self.out_bytes = 0
@@ -129,18 +132,18 @@ class FlowControl(Sender):
         return b"".join(out)
 
     def discard_output(self) -> None:
-        """Drop everything queued; what the streams have queued goes with them."""
+        """Drop the output, and stop sending from the streams' queues."""
         self._out = []
         self.out_bytes = 0
         self._ring.clear()
-        self._left = 0
+        self._ring_empty = 0
 
     def has_output(self) -> bool:
-        """Tell whether `take_output` would give anything."""
+        """Return whether `take_output` would return any bytes."""
         return self.out_bytes > 0
 
     def backlog(self) -> int:
-        """Return how many bytes wait to be sent, in the output and in all streams."""
+        """Return the number of unsent bytes, in the output and in all streams."""
         return self.out_bytes + self.queued_bytes
 
     def put(self, frame: bytes) -> None:
@@ -151,14 +154,14 @@ class FlowControl(Sender):
             self.signal()
 
     def put_control(self, frame: bytes) -> None:
-        """Queue a frame that the peer provoked. Raises Http2Error when it provokes many and reads none."""
+        """Queue a frame that responds to the peer. Raises Http2Error if too many such frames are unread."""
         self._control_bytes += len(frame)
         if self._control_bytes > self.limits.max_control_bytes:
             raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many unread control frames")
         self.put(frame)
 
     def can_send(self, stream: Stream, size: int) -> bool:
-        """Tell whether so many bytes may leave now as one DATA frame."""
+        """Return whether `size` bytes can be sent immediately as one DATA frame."""
         return (
             size <= stream.send_window
             and size <= self.send_window
@@ -182,7 +185,7 @@ class FlowControl(Sender):
         self.send_piece(stream, Piece(piece))
 
     def send_piece(self, stream: Stream, piece: Piece) -> None:
-        """Send bytes on a stream, not none, from a queue that refers to them."""
+        """Queue a non-empty piece on a stream without copying it, and send what the windows permit."""
         queue = stream.queue
         if queue is None:
             queue = PieceQueue()
@@ -197,7 +200,7 @@ class FlowControl(Sender):
         self.pump()
 
     def send_end(self, stream: Stream, tail: bytes) -> None:
-        """Send the frame that carries END_STREAM, behind whatever the stream has queued."""
+        """Send the frame that carries END_STREAM, after the stream's queued data."""
         stream.ending = True
         if stream.queued:
             stream.tail = tail
@@ -206,23 +209,23 @@ class FlowControl(Sender):
             self.sent_end(stream)
 
     def sent_end(self, stream: Stream) -> None:
-        """Our side of the stream is closed; the roles decide what follows."""
+        """END_STREAM has been sent. The server and client decide what follows."""
         raise NotImplementedError
 
     def enroll(self, stream: Stream) -> None:
-        """Put a stream that can send into the ring."""
+        """Add a stream to the ring if it has data and an open window."""
         if stream.queued and not stream.in_ring and stream.send_window > 0:
             stream.in_ring = True
             self._ring.append(stream)
 
     def pump(self) -> None:
-        """Move queued DATA to the output, one frame a stream in turn, while windows and the output have room."""
+        """Move queued DATA to the output, round-robin by frame, while the windows and the output have capacity."""
         ring = self._ring
         while ring and self.send_window > 0 and self.out_bytes < self._high:
             stream = ring.popleft()
             stream.in_ring = False
             if stream.queued == 0:
-                self._left -= 1
+                self._ring_empty -= 1
             if stream.done or stream.send_window <= 0:
                 continue
             self._emit(stream)
@@ -261,13 +264,13 @@ class FlowControl(Sender):
             stream.queued = 0
             self._backlogged[stream.bidi] -= 1
             if stream.in_ring:
-                self._left += 1
-                if self._left > LEFT_MAX and self._left > len(self._ring) // 2:
-                    self._tidy()
+                self._ring_empty += 1
+                if self._ring_empty > RING_EMPTY_MAX and self._ring_empty > len(self._ring) // 2:
+                    self._prune_ring()
         stream.queue = None
 
-    def _tidy(self) -> None:
-        """Let go of those in the ring that have nothing to send: a closed window would keep them for ever."""
+    def _prune_ring(self) -> None:
+        """Remove streams with nothing to send from the ring. A closed window would otherwise keep them forever."""
         ring = self._ring
         for _ in range(len(ring)):
             stream = ring.popleft()
@@ -275,22 +278,22 @@ class FlowControl(Sender):
                 ring.append(stream)
             else:
                 stream.in_ring = False
-        self._left = 0
+        self._ring_empty = 0
 
     # Headers
 
     def head(self, flags: int, stream_id: int, block: bytes) -> bytes:
         """Return the frames of a header block.
 
-        What we send uses no table. But a peer that makes its table smaller waits for us to say that we know: the next
-        block must begin with a size update (RFC 7541, 4.2), and for such peers every one does.
+        Outgoing blocks never use the dynamic table. But if the peer shrinks its table, the next block must begin with a
+        size update (RFC 7541, 4.2). For such a peer, every block does.
         """
         if self.small_table:
             block = EMPTY_TABLE + block
         return frames.header_frames(flags, stream_id, block)
 
     def shrink_table(self) -> None:
-        """The peer has made its header table smaller: this holds for trailers that wait, too."""
+        """Handle a smaller HPACK table size from the peer. Queued trailers get the size update too."""
         if self.small_table:
             return
         self.small_table = True
@@ -301,8 +304,8 @@ class FlowControl(Sender):
 
     # Windows
 
-    def widen(self, increment: int) -> None:
-        """The peer takes so much more on the connection. Raises Http2Error."""
+    def add_window(self, increment: int) -> None:
+        """Apply a WINDOW_UPDATE to the connection. Raises Http2Error."""
         self.send_window += increment
         if increment == 0:
             raise Http2Error(frames.PROTOCOL_ERROR, "window increment of 0")
@@ -310,8 +313,8 @@ class FlowControl(Sender):
             raise Http2Error(frames.FLOW_CONTROL_ERROR, "connection window overflows")
         self.pump()
 
-    def widen_stream(self, stream: Stream, increment: int) -> int:
-        """The peer takes so much more on a stream. Returns the code to reset it with, NO_ERROR when all is well."""
+    def add_stream_window(self, stream: Stream, increment: int) -> int:
+        """Apply a WINDOW_UPDATE to a stream. Return the code to reset the stream with, or NO_ERROR."""
         stream.send_window += increment
         if increment == 0:
             return frames.PROTOCOL_ERROR
@@ -322,7 +325,7 @@ class FlowControl(Sender):
         return frames.NO_ERROR
 
     def resize_windows(self, size: int) -> None:
-        """The peer has another initial window, which changes those of open streams as well."""
+        """Apply a new initial window size, which also changes the windows of open streams."""
         change = size - self.peer_window
         self.peer_window = size
         for stream in list(self.streams.values()):
@@ -332,7 +335,7 @@ class FlowControl(Sender):
             self.enroll(stream)
 
     def grant(self, stream: Stream) -> None:
-        """Open a stream's receive window again, unless its receiver has enough."""
+        """Replenish a stream's receive window, unless the stream is paused or its window is withheld."""
         if stream.paused or stream.window_withheld:
             return
         if stream.recv_open and not stream.done and stream.recv_window < self._stream_low:
@@ -340,7 +343,7 @@ class FlowControl(Sender):
             stream.recv_window = self.limits.stream_window
 
     def grant_connection(self) -> None:
-        """Open the connection's receive window again. Raises Http2Error when the peer has exceeded it."""
+        """Replenish the connection's receive window. Raises Http2Error if the peer has exceeded it."""
         if self.recv_window < 0:
             raise Http2Error(frames.FLOW_CONTROL_ERROR, "connection window exceeded")
         self.put(frames.window_update(0, self.limits.connection_window - self.recv_window))

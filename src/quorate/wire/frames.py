@@ -1,9 +1,9 @@
-"""HTTP/2 frames: constants and builders.
+"""HTTP/2 frame constants and builders.
 
     | length u24 BE | type u8 | flags u8 | R, stream id u31 BE | payload |
 
-A SETTINGS acknowledgement is 00 00 00 | 04 | 01 | 00 00 00 00. Numbers and names: RFC 9113, sections 4 to 7.
-Parsing stands in `http2`, where it is done in place.
+A SETTINGS acknowledgment is 00 00 00 | 04 | 01 | 00 00 00 00. Numbers and names are from RFC 9113, sections 4 to 7.
+Frames are parsed in place in `http2`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ FLAG_ACK: Final = 0x1
 FLAG_END_HEADERS: Final = 0x4
 FLAG_PADDED: Final = 0x8
 FLAG_PRIORITY: Final = 0x20
-END_BOTH: Final = FLAG_END_HEADERS | FLAG_END_STREAM  # the headers are whole, and nothing follows them
+END_BOTH: Final = FLAG_END_HEADERS | FLAG_END_STREAM  # a complete header block that ends the stream
 
 NO_ERROR: Final = 0
 PROTOCOL_ERROR: Final = 1
@@ -66,7 +66,7 @@ RST_STREAM_HEAD: Final = b"\x00\x00\x04\x03\x00"
 
 
 class Http2Error(Exception):
-    """A violation that ends the whole connection: `code` goes into GOAWAY, with `text` for people."""
+    """A protocol violation that closes the connection. `code` and `text` are sent in the GOAWAY frame."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -80,12 +80,12 @@ def frame(kind: int, flags: int, stream_id: int, payload: bytes) -> bytes:
 
 
 def read_u31(data: bytes, at: int) -> int:
-    """Return a number of 31 bits; the bit before it is reserved."""
+    """Read a 31-bit integer, ignoring the reserved bit before it."""
     return int.from_bytes(data[at : at + 4], "big") & MAX_WINDOW
 
 
 def header_frames(flags: int, stream_id: int, block: bytes) -> bytes:
-    """Return HEADERS, and CONTINUATION frames when the block is longer than any peer must take in one frame."""
+    """Return a HEADERS frame, plus CONTINUATION frames if the block exceeds the default frame size."""
     if len(block) <= DEFAULT_FRAME_SIZE:
         return frame(HEADERS, flags | FLAG_END_HEADERS, stream_id, block)
     out = [frame(HEADERS, flags & ~FLAG_END_HEADERS, stream_id, block[:DEFAULT_FRAME_SIZE])]

@@ -1,9 +1,9 @@
-"""gRPC over HTTP/2: message prefix, status and trailers, timeouts, percent-encoded texts, gzip.
+"""gRPC over HTTP/2: the message prefix, status and trailers, timeouts, percent-encoding and gzip.
 
     | compressed u8 (0 or 1) | length u32 BE | message |
 
-The message 0a 01 6b leaves as 00 00 00 00 03 0a 01 6b. Format: grpc doc/PROTOCOL-HTTP2.md; texts: grpc-go 1.82, which
-etcd 3.7.4 uses.
+The message 0a 01 6b is sent as 00 00 00 00 03 0a 01 6b. The format is from grpc's doc/PROTOCOL-HTTP2.md. The error
+texts are those of grpc-go 1.82, which etcd 3.7.4 uses.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def frame_message(message: bytes) -> bytes:
 
 
 def check_binary(value: bytes) -> None:
-    """Raise ValueError, with Go's text, when the value of a -bin field is no base64, with or without padding."""
+    """Raise ValueError with Go's text unless the value of a -bin field is base64, with or without padding."""
     text = value.rstrip(b"=") if len(value) % 4 == 0 else value
     for at, byte in enumerate(text):
         if byte not in _BASE64:
@@ -74,7 +74,7 @@ def parse_timeout(value: bytes) -> int:
 
 
 def format_timeout(timeout_ns: int) -> bytes:
-    """Return a grpc-timeout of at most eight digits, rounded up to the first unit that holds it."""
+    """Return a grpc-timeout of at most eight digits, rounded up in the smallest unit that fits."""
     timeout_ns = max(timeout_ns, 0)
     for unit, letter in ((1, b"n"), (MICROSECOND, b"u"), (MILLISECOND, b"m"), (SECOND, b"S"), (MINUTE, b"M")):
         count = -(-timeout_ns // unit)
@@ -92,7 +92,7 @@ def encode_text(text: str) -> bytes:
 
 
 def decode_text(value: bytes) -> str:
-    """Return the status text of a grpc-message header; what is not valid encoding is kept as it stands."""
+    """Decode a grpc-message header. Invalid escapes are kept unchanged."""
     out = bytearray()
     at = 0
     while at < len(value):
@@ -114,7 +114,7 @@ def status_fields(error: RpcError) -> list[Field]:
     return fields
 
 
-# Blocks, and frames up to the stream id, which a reply is joined from.
+# Precomputed parts of a response: a header block, and its frame header up to the stream ID.
 OK_TRAILERS: Final = encode_fields([(b"grpc-status", b"0")])
 OK_TRAILERS_PREFIX: Final = frames.frame_prefix(frames.HEADERS, frames.END_BOTH, len(OK_TRAILERS))
 
@@ -123,7 +123,7 @@ _trailers_memo: dict[tuple[int, str], bytes] = {}
 
 
 def trailers_block(error: RpcError) -> bytes:
-    """Return the header block of trailers; blocks of recurring statuses are made once."""
+    """Return the header block for a status. Recent blocks are cached."""
     key = (error.code, error.text)
     block = _trailers_memo.get(key)
     if block is None:
@@ -145,7 +145,7 @@ def too_large(size: int, limit: int) -> RpcError:
 
 
 def unknown_encoding(name: bytes) -> RpcError:
-    """Return the error for a grpc-encoding that we cannot decompress."""
+    """Return the error for an unsupported grpc-encoding."""
     return RpcError(errors.UNIMPLEMENTED, f"grpc: Decompressor is not installed for grpc-encoding {quote(name)}")
 
 
@@ -173,7 +173,7 @@ def gunzip(data: bytes, limit: int) -> bytes:
     return out
 
 
-# What a client makes of an answer that carries no grpc-status (grpc doc/http-grpc-status-mapping.md).
+# The gRPC code for a response without grpc-status (grpc doc/http-grpc-status-mapping.md).
 _HTTP_CODES: Final = {
     400: errors.INTERNAL,
     401: errors.UNAUTHENTICATED,

@@ -14,7 +14,7 @@ from quorate.wire.http2rpc import Http2Call, RpcStream
 from quorate.wire.pieces import Piece, PieceQueue
 
 LEVEL: Final = 1
-_MESSAGE_COST: Final = 1024  # starting a compressor takes as long as compressing so many bytes
+_MESSAGE_COST: Final = 1024  # starting a compressor takes as long as compressing this many bytes
 _HEADER: Final = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"  # RFC 1952: deflate, no name, no time
 _LAST_BLOCK: Final = b"\x03\x00"  # RFC 1951: final and empty
 
@@ -30,7 +30,7 @@ def _blocks(data: bytes, level: int) -> bytes:
 
 
 class GzipStream(RpcStream):
-    """The stream of such a call."""
+    """The stream of a call with gzip encoding."""
 
     def new_call(self) -> Http2Call:
         """Return a call that compresses long responses."""
@@ -69,7 +69,7 @@ class GzipCall(Http2Call):
         return COMPRESSED_PART_BYTES
 
     def start_response(self, length: int) -> None:
-        """Begin a message of so many uncompressed bytes."""
+        """Begin a message of `length` uncompressed bytes."""
         if self.ended or not 0 < length <= COMPRESSED_RESPONSE_BYTES or self._stream.conn.stats.unsent.exhausted():
             super().start_response(length)
             return
@@ -80,14 +80,14 @@ class GzipCall(Http2Call):
         self._keep(_HEADER)
 
     def send_part(self, fields: bytes) -> None:
-        """Compress more of it, and send it after the last part."""
+        """Compress the next part. After the last part, send the message."""
         if self.ended or self._left == 0:
             super().send_part(fields)
             return
         self._left -= len(fields)
         self._crc = zlib.crc32(fields, self._crc)
         self._keep(_blocks(fields[:COMPRESSED_BYTES], LEVEL))
-        if len(fields) > COMPRESSED_BYTES:  # one large value: its rest is stored as it is
+        if len(fields) > COMPRESSED_BYTES:  # a single large value: the remainder is stored uncompressed
             self._keep(_blocks(fields[COMPRESSED_BYTES:], 0))
         if self._left == 0:
             self._keep(_LAST_BLOCK + self._crc.to_bytes(4, "little") + self._streamed_bytes.to_bytes(4, "little"))

@@ -1,4 +1,4 @@
-"""HPACK (RFC 7541): a decoder for the hot path, and blocks encoded so that they can be kept and sent again.
+"""HPACK (RFC 7541): a fast decoder, and an encoder whose blocks can be cached and reused.
 
     | 1 index u7+                      |  indexed field
     | 01 name index u6+ | [name] value |  literal, added to the dynamic table
@@ -9,12 +9,11 @@
 Example: 83 86 44 02 2f 61 is `:method: POST`, `:scheme: http`, `:path: /a` (added to the table).
 
 Why not `hpack.Decoder`: a Go client with deadlines adds a new `grpc-timeout` to the table with every request, so its
-blocks never repeat and each costs a whole decode. That takes 12 microseconds in `hpack`, as much as all the rest of a
-put, and 2 here when compiled (5 when not). A test holds the two decoders against each other.
+blocks never repeat and each must be decoded in full. That takes 12 microseconds in `hpack`, as much as all the rest of
+a put, and 2 here when compiled (5 when not). A differential test compares the two decoders.
 
-What we send never touches a dynamic table: static indexes and literals without indexing. So a block depends on nothing
-but its fields, and constant blocks are made once. Strings go uncoded: they are short, and Huffman would cost more than
-it saves.
+The encoder uses only static indexes and literals without indexing. A block therefore depends only on its fields, and
+constant blocks are built once. Strings are not Huffman-coded: they are short, so it would cost more than it saves.
 """
 
 from __future__ import annotations
@@ -33,25 +32,25 @@ STATIC: Final[list[Field]] = [(b"", b""), *STATIC_TABLE]
 STATIC_COUNT: Final = 61
 ENTRY_OVERHEAD: Final = 32
 
-MAX_RESIZES: Final = 8  # of the table in one block; two have a use (RFC 7541, 4.2)
+MAX_RESIZES: Final = 8  # table size updates per block; a legitimate peer needs at most two (RFC 7541, 4.2)
 HEADS_KEPT: Final = 256
 HEAD_BLOCK_BYTES: Final = 1024
 HUFFMAN_MEMO_COUNT: Final = 512
 HUFFMAN_MEMO_BYTES: Final = 64
 
-OPEN: Final = frozenset((
+PUBLIC_FIELDS: Final = frozenset((
     b":authority", b":method", b":path", b":scheme", b"accept", b"accept-encoding", b"content-type",
     b"grpc-accept-encoding", b"grpc-encoding", b"te", b"user-agent",
 ))  # fmt: skip
-"""Fields whose values are nobody's secret: what one connection has decoded of them is kept for the next ones."""
+"""Fields whose values are never secret, so that their Huffman decodings can be cached across connections."""
 
 _shared: Final[dict[bytes, bytes]] = {}
 
-_huffman: Final[list[bytes]] = []  # what huffman_states returns, once somebody has sent such a string
+_huffman: Final[list[bytes]] = []  # the result of huffman_states, built on first use
 
 
 def decode_huffman(raw: bytes) -> bytes:
-    """Return a string decoded. Raises Http2Error."""
+    """Decode a Huffman-coded string. Raises Http2Error."""
     if not _huffman:
         _huffman.extend(huffman_states())
     states, flags, outputs = _huffman[0], _huffman[1], _huffman[2]
@@ -78,11 +77,11 @@ def decode_huffman(raw: bytes) -> bytes:
 
 
 class HeaderBlock:
-    """A header block that comes in several frames: HEADERS, then CONTINUATION."""
+    """A header block that spans several frames: HEADERS, then CONTINUATION."""
 
     def __init__(self, stream_id: int, ended: bool, first: bytes) -> None:
         self.stream_id = stream_id
-        self.ended = ended  # the peer sends nothing behind it
+        self.ended = ended  # the END_STREAM flag
         self.parts = [first]
         self.size = len(first)
 
@@ -90,16 +89,16 @@ class HeaderBlock:
 class HeaderDecoder:
     """Decodes the header blocks of one connection, in order.
 
-    `generation` grows whenever a block adds to or resizes the dynamic table. While it stands still, equal blocks have
-    equal meaning: that is what lets a caller keep decoded blocks by their bytes.
+    `generation` increases whenever a block adds to or resizes the dynamic table. While it is unchanged, equal blocks
+    decode to equal fields, so a caller can cache decoded blocks by their bytes.
 
-    Of a list that is longer than `max_list_bytes` nothing is kept but what it adds to the table, and `too_large` is
-    set: the connection can go on. One that is longer than `max_bytes`, too, is an error.
+    If a header list exceeds `max_list_bytes`, its fields are dropped and `too_large` is set. The table is still
+    updated, so the connection remains usable. A list that also exceeds `max_bytes` is a connection error.
     """
 
     def __init__(self, max_list_bytes: int, max_bytes: int = 0) -> None:
         self.generation = 0
-        self.too_large = False  # the last list
+        self.too_large = False  # whether the last header list was too large
         self._max_list_bytes = max_list_bytes
         self._max_bytes = max_bytes
         self._entries: list[Field] = []  # oldest first; those before _first have been evicted
@@ -111,9 +110,9 @@ class HeaderDecoder:
         self._memo: dict[bytes, bytes] = {}
 
     def decode(self, block: bytes) -> list[Field]:
-        """Return the fields of a block, none if they are too large.
+        """Return the fields of a block, or none if they are too large.
 
-        Raises Http2Error; the connection must then end, as the table is lost.
+        Raises Http2Error. The connection must then close, because the dynamic table is out of sync.
         """
         self._block = block
         self.too_large = False
@@ -147,9 +146,9 @@ class HeaderDecoder:
         return [] if self.too_large else fields
 
     def keep(self, heads: dict[bytes, Head], block: bytes, head: Head, generation: int) -> None:
-        """Keep what a block was read as, for equal ones; `generation` is that from before it was decoded."""
+        """Cache `head` as the meaning of `block`. `generation` is the value from before the block was decoded."""
         if generation != self.generation:
-            heads.clear()  # what the kept blocks refer to may have moved in the table
+            heads.clear()  # the indexes in cached blocks may now refer to other entries
         elif len(block) <= HEAD_BLOCK_BYTES:
             if len(heads) >= HEADS_KEPT:
                 heads.clear()
@@ -202,7 +201,7 @@ class HeaderDecoder:
     def _literal(self, mask: int) -> Field:
         index = self._integer(mask)
         name = self._entry(index)[0] if index else self._string(_shared)
-        return name, self._string(_shared if name in OPEN else self._memo)
+        return name, self._string(_shared if name in PUBLIC_FIELDS else self._memo)
 
     def _entry(self, index: int) -> Field:
         if 0 < index <= STATIC_COUNT:
@@ -227,9 +226,9 @@ class HeaderDecoder:
         self._capacity = capacity
         self._evict(capacity)
 
-    def _evict(self, room: int) -> None:
-        """Drop the oldest entries until at most `room` bytes are left (none when it is negative)."""
-        while self._bytes > room and self._first < len(self._entries):
+    def _evict(self, max_bytes: int) -> None:
+        """Drop the oldest entries until at most `max_bytes` are left. A negative value empties the table."""
+        while self._bytes > max_bytes and self._first < len(self._entries):
             name, value = self._entries[self._first]
             self._bytes -= len(name) + len(value) + ENTRY_OVERHEAD
             self._first += 1
@@ -278,13 +277,13 @@ _TOKEN: Final = frozenset(b"!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyz"
 
 
 def valid_name(name: bytes) -> bool:
-    """Tell whether a field name is a lower-case token (RFC 9113, 8.2.1); pseudo-fields are checked by name."""
+    """Return whether a field name is a lower-case token (RFC 9113, 8.2.1). Pseudo-headers are checked elsewhere."""
     return bool(name) and _TOKEN.issuperset(name)
 
 
 def valid_value(value: bytes) -> bool:
-    """Tell whether a field value is free of NUL, CR and LF (RFC 9113, 8.2.1).
+    """Return whether a field value is free of NUL, CR and LF (RFC 9113, 8.2.1).
 
-    White space at its ends is let pass, as by Go: gRPC's clients send metadata as they are given it.
+    As in Go, leading and trailing white space is accepted, because gRPC clients send metadata unchanged.
     """
     return b"\0" not in value and b"\r" not in value and b"\n" not in value

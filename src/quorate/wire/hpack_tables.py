@@ -20,7 +20,7 @@ STATIC_TABLE: Final[list[tuple[bytes, bytes]]] = [
     (b"transfer-encoding", b""), (b"user-agent", b""), (b"vary", b""), (b"via", b""), (b"www-authenticate", b""),
 ]  # fmt: skip
 
-# How many bits the code of each byte has, and of the end of a string. Codes ascend: shorter ones first, then by byte.
+# The length in bits of the code for each byte, and for EOS. Codes are assigned in order of length, then of byte.
 _LENGTHS: Final = (
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28, 28, 28, 28, 28,
     28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 7, 8, 15, 6, 12,
@@ -36,13 +36,13 @@ _END: Final = 256
 
 
 def huffman_states() -> tuple[bytes, bytes, bytes]:
-    """Return the states that a string's half bytes lead through, 16 entries a state.
+    """Return the Huffman decoder's transition tables, with 16 entries per state: one for each 4-bit input.
 
-    An entry's parts: the next state; whether the string may end here (1), a byte is complete (2), this is no code (4);
-    that byte. States are the inner nodes of the code's tree; the first is its root.
+    The three tables hold the next state, flags, and the decoded byte. The flags are: the string may end here (1), a
+    byte is complete (2), the code is invalid (4). States are the inner nodes of the code tree, and state 0 is the root.
     """
-    children = [[0, 0]]  # of each node, for the next bit: an inner node, -1 - byte for a leaf, 0 for none yet
-    padding = [True]  # whether what leads to a node from the root is a string's end: up to seven ones
+    children = [[0, 0]]  # per node and next bit: an inner node, -1 - byte for a leaf, or 0 if not set yet
+    padding = [True]  # whether the path from the root to a node is valid padding: up to seven 1 bits
     code = 0
     length = 0
     for bits, symbol in sorted([(bits, symbol) for symbol, bits in enumerate(_LENGTHS)]):

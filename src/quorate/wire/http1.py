@@ -1,11 +1,13 @@
-"""HTTP/1.1 on the server's side, on top of h11: requests to a handler, one at a time, over a kept-alive connection.
+"""The HTTP/1.1 server, built on h11. It passes requests to a handler, one at a time per keep-alive connection.
 
-h11 parses heads and frames replies; this adds limits of header and body, time limits, streamed bodies both ways and
-`drain`. Bytes of a pipelined next request are kept back, and the socket is left unread, until the reply before it is
-complete and taken: so a client gets one reply a turn, and none while it does not read. What takes longer than
-`slice_ns` to parse goes on in the next turn.
+h11 parses request headers and frames responses. This module adds size limits, timeouts, streamed bodies in both
+directions, and `drain`.
 
-A handler can `upgrade` the connection; everything that follows is then a streamed body in each direction.
+A pipelined request stays buffered, and the socket unread, until the previous response is complete and has been taken
+for writing. A client therefore gets one response per event-loop iteration, and none while it does not read. Parsing
+that takes longer than `slice_ns` continues in the next iteration.
+
+A handler can `upgrade` the connection. Everything after that is a streamed body in each direction.
 """
 
 from __future__ import annotations
@@ -26,12 +28,12 @@ from quorate.wire.web import DEFAULT_LIMIT, STATUS_TEXTS, STREAMED, Field, HttpH
 
 BLANK_LINE: Final = re.compile(rb"\n\r?\n")
 LAST_CHUNK: Final = b"0\r\n\r\n"
-UPGRADED_STEP_BYTES: Final = 2048  # between two looks at the clock; this can be 300 WebSocket frames
+UPGRADED_STEP_BYTES: Final = 2048  # processed between two clock reads; this can be 300 WebSocket frames
 
 IDLE: Final = 0  # between requests
 HEADER: Final = 1  # a request has begun
 BODY: Final = 2
-ANSWERING: Final = 3  # the request is complete, its reply is not
+RESPONDING: Final = 3  # the request is complete, its reply is not
 
 
 class Http1Connection(Http1Output):
@@ -45,28 +47,30 @@ class Http1Connection(Http1Output):
         self._handler = handler
         self._clock = clock
         self._state = IDLE
-        self._since_ns = clock()  # when the state began, or its last progress
+        self._since_ns = clock()  # when the state was entered, or last made progress
         self._served = 0
         self._eof = False
         self._parsing = False
-        self._behind = False  # a reply is not yet taken, or this turn's time is up: what has come waits
-        self._in = bytearray()  # what has come and is not parsed
-        self._searched = 0  # how much of it has no end of a head
+        self._input_deferred = (
+            False  # input waits, because a response has not been taken yet or the time slice is used up
+        )
+        self._in = bytearray()  # unparsed input
+        self._searched = 0  # bytes of it that were already searched for the end of the headers
         self._request: HttpRequest | None = None
         self._reply: Http1Reply | None = None
         self._limit = 0
         self._body = bytearray()
         self._body_bytes = 0
-        self._body_left = 0  # that is to come, if the request says how long it is
-        self._body_paused = False  # by its receiver
+        self._body_left = 0  # bytes still expected, if the request has a content-length
+        self._body_paused = False  # paused by the handler
         self._chunks: ChunkReader | None = None
 
     def receive(self, data: bytes) -> None:
-        """Take bytes from the client."""
+        """Process bytes from the client."""
         if self.closed:
             return
         self._in += data
-        if self._state == ANSWERING or self._behind:
+        if self._state == RESPONDING or self._input_deferred:
             self.pause_reading(True)
             return
         self._since_ns = self._clock()
@@ -78,13 +82,13 @@ class Http1Connection(Http1Output):
     def receive_eof(self) -> None:
         """The client sends no more."""
         self._eof = True
-        if not self.closed and not self._behind:
+        if not self.closed and not self._input_deferred:
             self._half_closed()
 
     def _half_closed(self) -> None:
-        """Complete a plain reply, and tell whoever makes it; a streamed one has lost its reader."""
+        """Handle EOF. If a response has not started yet, notify its handler and let it finish; otherwise close."""
         reply = self._reply
-        if self._state != ANSWERING or (reply is not None and reply.started):
+        if self._state != RESPONDING or (reply is not None and reply.started):
             self.shut("")
         elif reply is not None and reply.on_half_close is not None:
             reply.on_half_close()
@@ -96,7 +100,7 @@ class Http1Connection(Http1Output):
         self.drop_output()
 
     def take_output(self) -> bytes:
-        """Return what is queued, `output_high_bytes` at most; when that is all, let a streamed reply continue."""
+        """Return up to `output_high_bytes` of output. If that empties the queue, let a streamed response continue."""
         data = self.take()
         self._signalled = False
         if self.queued_bytes > 0:
@@ -105,16 +109,16 @@ class Http1Connection(Http1Output):
         reply = self._reply
         if data and reply is not None and reply.on_drain is not None:
             reply.on_drain()
-        if self._behind and not self.closed:
+        if self._input_deferred and not self.closed:
             if self.stats.late:
                 self.signal()
             else:
-                self._behind = False
+                self._input_deferred = False
                 self._resume()
         return data
 
     def tick(self, now_ns: int) -> None:
-        """Close what has idled or dawdled too long."""
+        """Close the connection if it is idle for too long, or the client sends or reads too slowly."""
         if self.closed:
             return
         reason = self.eviction([self._out], now_ns)
@@ -122,7 +126,7 @@ class Http1Connection(Http1Output):
             self.drop_output()
             self.shut(reason)
             return
-        if self._state == ANSWERING:
+        if self._state == RESPONDING:
             if self._eof:
                 self._half_closed()
             return
@@ -133,34 +137,34 @@ class Http1Connection(Http1Output):
                 self.shut("")
         elif self._state == HEADER:
             if waited_ns > limits.handshake_ns:
-                self._refuse(408, "header not complete in time")
+                self._refuse(408, "timed out reading the request headers")
         elif self._reply is not None and self._reply.started:
-            return  # a stream of requests, such as a watch's, that is answered as they come
+            return  # a bidirectional stream, such as a watch, may be silent indefinitely
         elif waited_ns > limits.partial_ns and not self.reading_paused:
-            self._refuse(408, "body not complete in time")
+            self._refuse(408, "timed out reading the request body")
 
     def eviction_priority(self) -> int:
-        """Return what closing would cost the client."""
-        if self._state == ANSWERING or self._behind or (self._reply is not None and self._reply.started):
+        """Return UNUSED, IDLE or BUSY."""
+        if self._state == RESPONDING or self._input_deferred or (self._reply is not None and self._reply.started):
             return endpoint.BUSY
         return endpoint.IDLE if self._served else endpoint.UNUSED
 
     def drain(self) -> None:
-        """Close when the reply under way is complete, or now."""
+        """Close after the current response, or immediately if there is none."""
         self.draining = True
         if self._state in (IDLE, HEADER):
             self.shut("")
         elif self._reply is not None and self._reply.on_shutdown is not None:
             self._reply.on_shutdown()
 
-    # In
+    # Input
 
     def _parse(self) -> None:
-        """Take up what has come, as far as a slice of time allows."""
+        """Parse the buffered input for up to one time slice."""
         began_ns = self._clock()
         self._parsing = True
         try:
-            while self._in and self._state != ANSWERING and not self._behind and not self.closed:
+            while self._in and self._state != RESPONDING and not self._input_deferred and not self.closed:
                 if self._clock() - began_ns > self.limits.slice_ns:
                     self._postpone()
                 elif not (self._read_body() if self._state == BODY else self._read_head()):
@@ -171,11 +175,11 @@ class Http1Connection(Http1Output):
             self._parsing = False
 
     def _postpone(self) -> None:
-        self._behind = True
+        self._input_deferred = True
         self.signal()
 
     def _read_head(self) -> bool:
-        """Let h11 parse a head, if that is complete. It does so in one go: hence the size is looked at before."""
+        """Pass complete headers to h11. Their size is checked first, because h11 parses them in one step."""
         self._state = HEADER
         blank = BLANK_LINE.search(self._in, self._searched)
         size = len(self._in) if blank is None else blank.end()
@@ -186,11 +190,11 @@ class Http1Connection(Http1Output):
             self._searched = max(size - 2, 0)
         else:
             self._searched = 0
-            self._give(size)
+            self._feed_h11(size)
         return blank is not None
 
     def _read_body(self) -> bool:
-        """Take a part of the body; False when more must come first."""
+        """Consume part of the body. Return False if more input is needed."""
         size = len(self._in)
         if self.upgraded:
             data = bytes(self._in[:UPGRADED_STEP_BYTES])
@@ -201,7 +205,7 @@ class Http1Connection(Http1Output):
         if chunks is None:
             size = min(size, self._body_left)
             self._body_left -= size
-            self._give(size)
+            self._feed_h11(size)
             return True
         data = chunks.read(self._in)
         if data:
@@ -211,8 +215,8 @@ class Http1Connection(Http1Output):
             self._events()
         return len(self._in) < size
 
-    def _give(self, size: int) -> None:
-        """Have h11 parse so much of what has come."""
+    def _feed_h11(self, size: int) -> None:
+        """Pass the first `size` bytes of the input to h11."""
         self.h11.receive_data(bytes(self._in[:size]))
         del self._in[:size]
         self._events()
@@ -226,8 +230,8 @@ class Http1Connection(Http1Output):
                 self._take_body(_data_of(event))
             elif isinstance(event, h11.EndOfMessage):
                 self._complete()
-                # Replies made at once are followed up here and not in `send_end`, where each would nest one deeper.
-                if self._state == ANSWERING and self._request is None and not self.closed:
+                # After a synchronous response, continue here. Doing it in `send_end` would recurse per request.
+                if self._state == RESPONDING and self._request is None and not self.closed:
                     self._next()
             elif isinstance(event, h11.ConnectionClosed):
                 self.shut("")
@@ -239,8 +243,8 @@ class Http1Connection(Http1Output):
         self._request = request
         self._reply = Http1Reply(self, request)
         self._state = BODY
-        if request.method == b"CONNECT":  # which is for proxies: in h11 a reply to it has no body
-            self._refuse(405, "this is no proxy")
+        if request.method == b"CONNECT":  # only for proxies; h11 allows no body in the response
+            self._refuse(405, "CONNECT is not supported")
             return
         self._body = bytearray()
         self._body_bytes = 0
@@ -281,7 +285,7 @@ class Http1Connection(Http1Output):
     def _take_body(self, data: bytes) -> None:
         request = self._request
         if request is None:
-            return  # the reply is out; the rest of the body is read past
+            return  # the response has been sent, so the rest of the body is discarded
         self._body_bytes += len(data)
         if self._limit == STREAMED:
             if request.on_body is not None:
@@ -303,9 +307,9 @@ class Http1Connection(Http1Output):
         self._body = bytearray()
 
     def _complete(self) -> None:
-        self._state = ANSWERING
+        self._state = RESPONDING
         self._body_paused = False
-        self.pause_reading(False)  # whoever wanted a pause of the body has it all
+        self.pause_reading(False)  # the body is complete, so any pause of it ends
         request = self._request
         if request is None:
             return
@@ -321,7 +325,7 @@ class Http1Connection(Http1Output):
         self._handle()
 
     def _refuse(self, status: int, text: str) -> None:
-        """Answer in place of the handler if nothing has been sent, and close."""
+        """Send an error response unless a response has started, and close."""
         if self.h11.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             body = text.encode() if status == 503 else STATUS_TEXTS.get(status, b"Bad Request")
             headers = [(b"content-type", b"text/plain; charset=utf-8"), (b"connection", b"close")]
@@ -335,10 +339,10 @@ class Http1Connection(Http1Output):
                 if self._request is None or self._request.method != b"HEAD":
                     self.write(self.h11.send(h11.Data(data=body)))
             except h11.LocalProtocolError:
-                pass  # h11 has given the connection up already
+                pass  # h11 has already put the connection into its error state
         self.shut(text)
 
-    # Out
+    # Output
 
     def upgrade(self, headers: list[Field]) -> None:
         """Switch to another protocol, from within the handler."""
@@ -347,23 +351,23 @@ class Http1Connection(Http1Output):
         self._limit = STREAMED
 
     def send_end(self) -> None:
-        """Complete the reply, and go on with what the client sent meanwhile."""
+        """Complete the response, and continue with any pipelined input."""
         if self.upgraded:
             self.shut("")
             return
         self._send(h11.EndOfMessage())
         self._request = None
         self._reply = None
-        if self._state == ANSWERING and not self._parsing and not self.closed:
+        if self._state == RESPONDING and not self._parsing and not self.closed:
             self._next()
-            if not self._behind and not self.closed:
+            if not self._input_deferred and not self.closed:
                 self._resume()
 
     def _resume(self) -> None:
-        """Take up what was kept back: it may be the next request already."""
+        """Parse the buffered input, which may contain the next request."""
         self._parse()
-        self.pause_reading(self._body_paused or (self._behind and len(self._in) > 0))
-        if self._eof and not self._behind and self._state != ANSWERING:
+        self.pause_reading(self._body_paused or (self._input_deferred and len(self._in) > 0))
+        if self._eof and not self._input_deferred and self._state != RESPONDING:
             self.shut("")
 
     def _next(self) -> None:
@@ -377,17 +381,17 @@ class Http1Connection(Http1Output):
         self.h11.start_next_cycle()
         self._state = HEADER if self._in else IDLE
         self._since_ns = self._clock()
-        self._behind = self.queued_bytes > 0
+        self._input_deferred = self.queued_bytes > 0
 
     def pause_body(self, paused: bool) -> None:
-        """Stop or resume reading on the wish of a streamed body's receiver."""
+        """Pause or resume reading a streamed body, at the handler's request."""
         if self._state == BODY:
             self._since_ns = self._clock()
             self._body_paused = paused
-            self.pause_reading(paused or (self._behind and len(self._in) > 0))
+            self.pause_reading(paused or (self._input_deferred and len(self._in) > 0))
 
     def shut(self, text: str) -> None:
-        """Close; whoever makes a reply is told."""
+        """Close the connection, and notify the handler of an unfinished response."""
         if self.closed:
             return
         self.closed = True
@@ -407,7 +411,7 @@ class Http1Connection(Http1Output):
 
 
 class Http1Request(HttpRequest):
-    """A request that came over HTTP/1.x."""
+    """A request received over HTTP/1.x."""
 
     def __init__(self, conn: Http1Connection, event: h11.Request) -> None:
         headers = [(bytes(name), bytes(value)) for name, value in event.headers]
@@ -425,5 +429,5 @@ class Http1Request(HttpRequest):
 
 
 def _data_of(event: Any) -> bytes:
-    """Return the data of an h11.Data, which is a bytearray at times, whatever its annotation says."""
+    """Return the data of an h11.Data as bytes. Despite its annotation, it is sometimes a bytearray."""
     return bytes(event.data)

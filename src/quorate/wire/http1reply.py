@@ -1,4 +1,4 @@
-"""The replies of an HTTP/1.x connection: h11 frames them, and they wait here until the socket takes them."""
+"""The output side of an HTTP/1.x connection. h11 frames the responses, which are queued here for the socket."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from quorate.wire.web import STATUS_TEXTS, Field, HttpReply, HttpRequest
 
 
 class Http1Output(Sender):
-    """What a connection sends."""
+    """The sending half of `Http1Connection`."""
 
     def __init__(self, limits: Limits, stats: TransportStats) -> None:
         super().__init__(limits, stats)
@@ -22,11 +22,11 @@ class Http1Output(Sender):
         self.draining = False
         self.upgraded = False  # the connection carries another protocol
         self.date: Callable[[], bytes] | None = None
-        """Gives the value of the Date header."""
+        """Returns the value of the Date header."""
         self._out = PieceQueue()
 
     def take(self) -> bytes:
-        """Return what is queued, `output_high_bytes` at most."""
+        """Return up to `output_high_bytes` of queued output."""
         data = b"".join(self._out.take(self.limits.output_high_bytes))
         self.queued_bytes -= len(data)
         self.unread_bytes = self._out.size
@@ -38,7 +38,7 @@ class Http1Output(Sender):
         self.queued_bytes = self.unread_bytes = 0
 
     def has_output(self) -> bool:
-        """Tell whether `take_output` would give anything."""
+        """Return whether `take_output` would return any bytes."""
         return self.queued_bytes > 0
 
     def write(self, data: bytes | None) -> None:
@@ -100,7 +100,7 @@ class Http1Output(Sender):
 
 
 class Http1Reply(HttpReply):
-    """The answer to a request that came over HTTP/1.x."""
+    """The response to a request received over HTTP/1.x."""
 
     def __init__(self, conn: Http1Output, request: HttpRequest) -> None:
         super().__init__()
@@ -140,12 +140,12 @@ class Http1Reply(HttpReply):
         if not self.ended:
             self.ended = True
             self.clear()
-            self._conn.shut("reply broken off")
+            self._conn.shut("response aborted")
 
     def queued_bytes(self) -> int:
         """Return how many bytes wait for the client."""
         return self._conn.queued_bytes
 
     def backpressured(self) -> bool:
-        """Tell whether the client should be sent nothing more until it reads."""
+        """Return whether to stop sending until the client reads."""
         return self._conn.over_budget()

@@ -1,21 +1,26 @@
-"""The HTTP/2 connection that both roles share: frames in, streams, settings, pings.
+"""The HTTP/2 connection shared by the server and client: frame parsing, streams, settings and pings.
 
-Contract: `receive` takes what a socket gave, in pieces of any size, and calls the streams' methods before it returns;
-`take_output` gives what must be written. Nothing else happens by itself: time comes in through `tick`. After a
-violation a GOAWAY with the code of RFC 9113 is queued, all streams are aborted and `closed` is set; the owner writes
-what is left and closes the socket. No input raises.
+Contract: `receive` accepts bytes from the socket in chunks of any size and calls the streams' methods before it
+returns. (A server postpones the input that exceeds its time slice.) `take_output` returns the bytes to write, and
+`tick` runs the timers. After a protocol violation, a GOAWAY with the code from RFC 9113 is queued, all streams are
+aborted and `closed` is set. The owner then writes the remaining output and closes the socket. No input raises.
 
-A connection is one object made of four layers, for each hop from object to object would cost every request:
+A connection is one object built by inheritance, because delegation between objects would slow down every request. Each
+layer subclasses the one before it:
 
-    Endpoint      what the runtime sees
-    FlowControl   windows, output, and what waits for either
-    Defence       what the peer may cost us
-    Connection    frames, and the life of streams
+    Endpoint          endpoint.py       the interface to the runtime
+    Sender            endpoint.py       accounting of unread responses
+    FlowControl       flow.py           windows, output and send queues
+    AbuseLimits       abuse_limits.py   limits on the peer's use of memory, control frames and time
+    Connection        http2.py          frame parsing and the stream lifecycle
+    ServerConnection  server.py         request dispatch, scheduling and draining
 
-The two roles, `server` and `client`, stand on it. The largest things that it keeps of a peer's are one partial frame
-and one header block (`max_header_block_bytes`); the rest is counted by `AbuseLimits` and bounded by `FlowControl`.
+`ClientConnection` in client.py is the client's counterpart of the last layer.
 
-Left out: priorities (read and ignored), server push (refused), a dynamic table for what we send.
+`Connection` itself buffers one partial frame and one header block (`max_header_block_bytes`). Everything else is
+charged by `AbuseLimits` and bounded by `FlowControl`.
+
+Not implemented: priorities (parsed and ignored), server push (refused), and a dynamic table for outgoing headers.
 """
 
 from __future__ import annotations
@@ -42,35 +47,35 @@ from quorate.wire.frames import (
 )
 from quorate.wire.headers import TABLE_SIZE, HeaderBlock, HeaderDecoder
 
-LOOK_FRAMES: Final = 8  # so many, or so many KiB of them, are handled between two looks at the clock
-MUCH_BYTES: Final = 8 << 10  # in one read
+FRAMES_PER_CLOCK_CHECK: Final = 8  # frames, or KiB of frames, handled between two clock reads
+LARGE_READ_BYTES: Final = 8 << 10  # a read of at least this size is timed from its first frame
 RESET_IDS_KEPT: Final = 1024
 MAX_SETTINGS: Final = 64
 DRAIN_PING: Final = b"draining"
 
 
 class Connection(AbuseLimits):
-    """One HTTP/2 connection, of either role."""
+    """One HTTP/2 connection, on a server or a client."""
 
     def __init__(self, limits: Limits, clock: Callable[[], int], stats: TransportStats, is_server: bool) -> None:
         super().__init__(limits, clock, stats)
         self.draining = False
-        self.peer_last_id = 0  # the highest stream that the peer has opened
-        self._reset_ids: dict[int, None] = {}  # streams that we have reset: the peer may not know yet
+        self.peer_last_id = 0  # the highest stream ID that the peer has opened
+        self._reset_ids: dict[int, None] = {}  # streams reset by this side; the peer may not know yet
         self._is_server = is_server
-        # What has come of the next frame
+        # The incomplete next frame
         self._preface_left = len(PREFACE) if is_server else 0
         self._chunks: list[bytes] = []
         self._have = 0
         self._need = HEAD_BYTES
         self._max_frame = limits.max_frame_bytes
-        self._behind = False  # this turn's time is up: what has come waits for the next one
+        self._input_deferred = False  # the time slice is used up, so input waits for the next iteration
         # Headers
         self._decoder = HeaderDecoder(limits.max_header_list_bytes, limits.max_header_block_bytes)
-        self._block: HeaderBlock | None = None  # under way
-        self._greet()
+        self._block: HeaderBlock | None = None  # an incomplete header block
+        self._send_preface()
 
-    def _greet(self) -> None:
+    def _send_preface(self) -> None:
         limits = self.limits
         values = [
             (frames.SET_INITIAL_WINDOW_SIZE, limits.stream_window),
@@ -85,21 +90,21 @@ class Connection(AbuseLimits):
         self.put(frames.settings_frame(values))
         self.put(frames.window_update(0, limits.connection_window - frames.DEFAULT_WINDOW))
 
-    # What the owner calls
+    # Called by the owner
 
     def receive(self, data: bytes) -> None:
-        """Take bytes from the peer."""
+        """Process bytes from the peer."""
         if self.closed:
             return
         self._active = True
         if self.stats.late and self._is_server:
-            self._behind = True
+            self._input_deferred = True
             self.pause_reading(True)
             self.signal()
-        if self._have or self._behind:
+        if self._have or self._input_deferred:
             self._chunks.append(data)
             self._have += len(data)
-            if self._have < self._need or self._behind:
+            if self._have < self._need or self._input_deferred:
                 return
             data = b"".join(self._chunks)
             self._chunks = []
@@ -115,20 +120,20 @@ class Connection(AbuseLimits):
         if at < len(data) and not self.closed:
             self._chunks = [data[at:] if at else data]
             self._have = len(data) - at
-            if self._behind:
+            if self._input_deferred:
                 self.pause_reading(True)
                 self.signal()
 
     def on_next_iteration(self) -> None:
-        """A new turn has begun: parse what has waited for it."""
-        if self._behind:
-            self._behind = False
+        """Parse the input that was postponed to this iteration."""
+        if self._input_deferred:
+            self._input_deferred = False
             self.receive(b"")
-            if not self._behind:
+            if not self._input_deferred:
                 self.pause_reading(False)
 
     def receive_eof(self) -> None:
-        """The peer has closed its side: no gRPC client does that with calls it still wants answered."""
+        """Close the connection. No gRPC client half-closes it while it still expects responses."""
         self.shut("")
 
     def lost(self) -> None:
@@ -146,13 +151,13 @@ class Connection(AbuseLimits):
         self.shut(text)
 
     def is_partial(self) -> bool:
-        """Tell whether the peer has begun a frame or header block and not completed it."""
-        return (self._have > 0 and not self._behind) or self._block is not None
+        """Return whether the peer has sent an incomplete frame or header block."""
+        return (self._have > 0 and not self._input_deferred) or self._block is not None
 
-    # The life of streams
+    # Stream lifecycle
 
     def shut(self, text: str) -> None:
-        """Close: every open stream is aborted, once."""
+        """Close the connection, and abort every open stream exactly once."""
         if self.closed:
             return
         self.closed = True
@@ -174,7 +179,7 @@ class Connection(AbuseLimits):
             self.release(stream)
 
     def forget(self, stream: Stream) -> None:
-        """Remove a stream that is over. The last one of a draining connection closes it."""
+        """Remove a finished stream. A draining connection closes after its last stream."""
         if not stream.done:
             del self.streams[stream.id]
             self._drop(stream)
@@ -185,33 +190,33 @@ class Connection(AbuseLimits):
         raise NotImplementedError
 
     def reset(self, stream_id: int, code: int) -> None:
-        """Send RST_STREAM, and remember that frames of the stream may still be under way."""
+        """Send RST_STREAM, and remember that frames for the stream may still be in flight."""
         if len(self._reset_ids) >= RESET_IDS_KEPT:
             del self._reset_ids[next(iter(self._reset_ids))]
         self._reset_ids[stream_id] = None
         self.put_control(frames.rst_stream(stream_id, code))
 
     def reset_stream(self, stream: Stream, code: int) -> None:
-        """Reset an open stream for a violation of the peer: it is aborted on our side too."""
+        """Reset an open stream because of a protocol violation, and abort it locally."""
         self.reset(stream.id, code)
         self.forget(stream)
         stream.aborted(code)
 
     def is_late(self) -> bool:
-        """Tell whether what this turn has delivered took so long that the rest should wait. For the server's role."""
+        """Return whether the time slice is used up, so that further messages should wait. Server only."""
         return False
 
-    def unpacked(self, size: int) -> None:
-        """A compressed message has been delivered, of so many bytes. For the server's role."""
+    def count_decompressed(self, size: int) -> None:
+        """Count the decompressed size of a delivered message. Server only."""
 
     def when_free(self, stream: Stream, message: bytes) -> None:
-        """Call `stream.serve` with a whole request, now or when its turn has come. For the server's role."""
+        """Call `stream.serve` with a complete request, now or in a later iteration. Server only."""
         raise NotImplementedError
 
     # Frames
 
     def _take_preface(self, data: bytes) -> int:
-        """Return how much of the data was preface."""
+        """Check the connection preface, and return how many bytes of `data` belong to it."""
         done = len(PREFACE) - self._preface_left
         size = min(self._preface_left, len(data))
         if data[:size] != PREFACE[done : done + size]:
@@ -220,13 +225,13 @@ class Connection(AbuseLimits):
         return size
 
     def _parse(self, data: bytes, at: int) -> int:
-        """Handle whole frames from an offset on, and return the offset of what is left.
+        """Handle the complete frames from offset `at`, and return the offset of the remainder.
 
-        These are all that have come, unless they take a server longer than `slice_ns`.
+        A server stops early when it has spent `slice_ns`.
         """
         size = len(data)
-        look = LOOK_FRAMES
-        began_ns = 0 if size < MUCH_BYTES else self.clock()
+        until_check = FRAMES_PER_CLOCK_CHECK
+        began_ns = 0 if size < LARGE_READ_BYTES else self.clock()
         while size - at >= HEAD_BYTES:
             length = data[at] << 16 | data[at + 1] << 8 | data[at + 2]
             start = at + HEAD_BYTES
@@ -250,16 +255,16 @@ class Connection(AbuseLimits):
             at = end
             if self.closed:
                 return at
-            if self._behind:
+            if self._input_deferred:
                 break
-            look -= 1 + (length >> 10)
-            if look <= 0 and self._is_server:
-                look = LOOK_FRAMES
+            until_check -= 1 + (length >> 10)
+            if until_check <= 0 and self._is_server:
+                until_check = FRAMES_PER_CLOCK_CHECK
                 now_ns = self.clock()
                 if began_ns == 0:
                     began_ns = now_ns
                 elif now_ns - began_ns > self.limits.slice_ns and at < size:
-                    self._behind = True
+                    self._input_deferred = True
                     break
         self._need = HEAD_BYTES
         return at
@@ -308,10 +313,10 @@ class Connection(AbuseLimits):
             self.charge()
             self.reset(stream_id, frames.STREAM_CLOSED)
         elif length < self.limits.small_data_bytes:
-            self.charge()  # larger ones were under way when we reset the stream, or cost the peer as much as us
+            self.charge()  # larger frames were in flight at the reset, or are as costly to send as to discard
 
     def is_idle(self, stream_id: int) -> bool:
-        """Tell whether a stream has never been opened."""
+        """Return whether the stream with this ID has never been opened."""
         raise NotImplementedError
 
     def _headers(self, data: bytes, start: int, end: int, flags: int, stream_id: int) -> None:
@@ -337,7 +342,7 @@ class Connection(AbuseLimits):
         self.stats.requests.used += len(block)
 
     def received_headers(self, stream_id: int, block: bytes, ended: bool) -> None:
-        """Take a whole header block."""
+        """Process a complete header block."""
         raise NotImplementedError
 
     def _continuation(self, flags: int, payload: bytes) -> None:
@@ -391,11 +396,11 @@ class Connection(AbuseLimits):
             raise Http2Error(frames.FRAME_SIZE_ERROR, "WINDOW_UPDATE is not 4 bytes")
         increment = frames.read_u31(payload, 0)
         if stream_id == 0:
-            self.widen(increment)
+            self.add_window(increment)
             return
         stream = self.streams.get(stream_id)
         if stream is not None:
-            bad = self.widen_stream(stream, increment)
+            bad = self.add_stream_window(stream, increment)
             if bad:
                 self.reset_stream(stream, bad)
         elif self.is_idle(stream_id):
@@ -439,7 +444,8 @@ class Connection(AbuseLimits):
             raise Http2Error(frames.FRAME_SIZE_ERROR, "SETTINGS is not a multiple of 6 bytes")
         if size > 6 * MAX_SETTINGS:
             raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many settings")
-        # Before what the settings let go, for the peer holds us to the old ones until it has read this.
+        # Acknowledge before sending data that the new settings allow, because the peer enforces the old settings until
+        # it reads the acknowledgment.
         self.put_control(frames.SETTINGS_ACK)
         for at in range(0, size, 6):
             self._setting(int.from_bytes(payload[at : at + 2], "big"), int.from_bytes(payload[at + 2 : at + 6], "big"))
@@ -469,10 +475,10 @@ class Connection(AbuseLimits):
             self.peer_max_streams(value)
 
     def settled(self) -> None:
-        """The peer's first SETTINGS have come."""
+        """The peer's first SETTINGS frame has arrived."""
 
     def peer_max_streams(self, count: int) -> None:
-        """The peer takes at most so many streams of ours."""
+        """The peer has set its limit on concurrent streams."""
 
     def going_away(self, last_id: int, code: int, debug: bytes) -> None:
         """The peer has sent GOAWAY."""
@@ -482,13 +488,13 @@ class Connection(AbuseLimits):
             raise Http2Error(frames.FRAME_SIZE_ERROR, "PING is not 8 bytes")
         if flags & FLAG_ACK:
             if payload == DRAIN_PING:
-                self.drain_answered()
+                self.drain_acknowledged()
             return
         self.put_control(frames.PING_ACK + payload)
         self.pinged()
 
     def pinged(self) -> None:
-        """The peer has sent a PING, which has been answered."""
+        """The peer has sent a PING, and its acknowledgment is queued."""
 
-    def drain_answered(self) -> None:
-        """The peer has seen our first GOAWAY."""
+    def drain_acknowledged(self) -> None:
+        """The peer has acknowledged the ping that followed the first GOAWAY."""

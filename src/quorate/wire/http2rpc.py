@@ -1,7 +1,7 @@
-"""RPCs on the server's side: the stream that carries one, and the call that its service sees.
+"""Server-side RPCs over HTTP/2: `RpcStream` faces the transport, and `Http2Call` faces the service.
 
-A unary call is dispatched when its message is complete, as grpc-go does, and its reply leaves as one join of constant
-blocks and the message: HEADERS, DATA, trailers.
+As in grpc-go, a unary call is dispatched as soon as its message is complete. Its response (HEADERS, DATA, trailers) is
+built with a single join of constant blocks and the message.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ class RpcStream(GrpcStream):
         self.gzip = head.gzip
         self.call: Http2Call | None = None  # None before a unary method's message, and after the end
         self.body_bytes = 0
-        self.asked = False  # a message of a streaming method has come
+        self.got_message = False  # a streaming method has received a message
 
     def received(self, data: bytes, start: int, end: int, ended: bool) -> None:
-        """Take DATA, and hold it against the content-length if there is one."""
+        """Process DATA, checking it against the content-length if there is one."""
         if self.call is not None and self.method.unary is not None:
             return  # the service has its message; grpc-go reads no further either
         expected = self.head.content_length
@@ -49,7 +49,7 @@ class RpcStream(GrpcStream):
         return Http2Call(self)
 
     def open(self, serve: StreamHandler) -> None:
-        """Call a streaming method, once the stream is among the connection's."""
+        """Call a streaming method. The stream must already be registered with the connection."""
         method = self.method
         call = self.new_call()
         self.call = call
@@ -63,7 +63,7 @@ class RpcStream(GrpcStream):
             self.failed(error)
 
     def message(self, message: bytes) -> None:
-        """Dispatch a unary call, or hand on a message of a stream."""
+        """Dispatch a unary call, or deliver a message of a stream."""
         self.conn.stats.received_bytes += len(message)
         method = self.method
         call = self.call
@@ -73,12 +73,12 @@ class RpcStream(GrpcStream):
             if self.deadline_ns and self.conn.clock() >= self.deadline_ns:
                 self.expired()
                 return
-            if self.asked and method.kind == "server_stream":
+            if self.got_message and method.kind == "server_stream":
                 self.broken(grpc.SECOND_MESSAGE)
                 return
-            self.asked = True
+            self.got_message = True
             counted = len(message) >= COUNTED_REQUEST_BYTES and method.kind == "server_stream"
-            if counted and not self._afford(len(message)):
+            if counted and not self._charge_request(len(message)):
                 return
             method.received += 1
             if call.on_message is not None:
@@ -100,41 +100,41 @@ class RpcStream(GrpcStream):
                 self.conn.when_free(self, message)
 
     def serve(self, message: bytes) -> None:
-        """Call the unary method, or deliver more of what has gathered for a streaming one."""
-        if self.behind:
+        """Call the unary method, or deliver more of a stream's buffered messages."""
+        if self.deferred:
             self.on_next_iteration()
             return
         unary = self.method.unary
         call = self.call
         if unary is None or call is None:
             return
-        if len(message) >= COUNTED_REQUEST_BYTES and not self._afford(len(message)):
+        if len(message) >= COUNTED_REQUEST_BYTES and not self._charge_request(len(message)):
             return
         try:
             unary(call, message)
         except Exception as error:
             self.failed(error)
 
-    def _afford(self, size: int) -> bool:
-        """Count the one request of a call until the stream is over; end the call when that is too much."""
+    def _charge_request(self, size: int) -> bool:
+        """Charge the call's only request until the stream closes. If it exceeds the budget, end the call."""
         if self.conn.hold(self, size):
             return True
         self.reject_over_budget()
         return False
 
     def reject_over_budget(self) -> None:
-        """End the call, for too much waits already."""
+        """End the call because the budget for requests is exhausted."""
         self.broken(self.conn.stats.requests.reject())
 
     def half_closed(self) -> None:
-        """Tell a streaming service; where a method takes one message, it must have come."""
+        """Notify a streaming service. If the method takes exactly one message and none arrived, end the call."""
         call = self.call
         if self.method.unary is not None:
             if call is None:
                 self.end(grpc.NO_UNARY_MESSAGE)
         elif call is None:
             return
-        elif not self.asked and self.method.kind == "server_stream":
+        elif not self.got_message and self.method.kind == "server_stream":
             self.broken(grpc.NO_MESSAGE)
         elif call.on_half_close is not None:
             self.notify(call.on_half_close)
@@ -143,25 +143,25 @@ class RpcStream(GrpcStream):
         """End the call with an error that the service did not cause."""
         if self.method.stream is not None and error.code != errors.DEADLINE_EXCEEDED:
             self.method.broken += 1
-        parted = self.call is not None and self.call.missing > 0
+        mid_message = self.call is not None and self.call.missing > 0
         self._lose(error.code)
-        if not parted:
+        if not mid_message:
             self.end(error)
         else:
-            # Clients take a cancellation behind their deadline for its effect, and an end within a message for damage.
+            # Clients report CANCEL after their deadline as a timeout, but trailers inside a message as corruption.
             late = error.code == errors.DEADLINE_EXCEEDED
             self.conn.reset_stream(self, frames.CANCEL if late else frames.INTERNAL_ERROR)
 
     def expired(self) -> None:
-        """End the call for its deadline."""
+        """End the call because its deadline has passed."""
         self.broken(grpc.DEADLINE)
 
     def aborted(self, code: int) -> None:  # noqa: ARG002
-        """The client has reset the stream or is gone."""
+        """The stream was reset, or the connection was lost."""
         self._lose(errors.CANCELED)
 
     def _lose(self, code: int) -> None:
-        """Tell the service that the call is over without its doing."""
+        """Notify the service that the call was ended from outside."""
         call = self.call
         if call is None or call.ended:
             return
@@ -174,14 +174,14 @@ class RpcStream(GrpcStream):
             self.notify(on_end)
 
     def notify(self, callback: Callable[[], None]) -> None:
-        """Tell the service something."""
+        """Run a service's callback, and end the call if it raises."""
         try:
             callback()
         except Exception as error:
             self.failed(error)
 
     def failed(self, error: Exception) -> None:
-        """End the call of a service that raised. Only an RpcError is meant for the client."""
+        """End the call of a service that raised. Only an RpcError is passed on to the client."""
         if not isinstance(error, RpcError):
             conn = self.conn
             conn.stats.handler_errors += 1
@@ -196,7 +196,7 @@ class RpcStream(GrpcStream):
                 self.notify(on_end)  # the service has not ended the call itself
 
     def drained(self) -> None:
-        """Tell the service that it may send more."""
+        """Notify the service that it may send more."""
         call = self.call
         if call is not None and call.on_drain is not None:
             self.notify(call.on_drain)
@@ -248,7 +248,7 @@ class RpcStream(GrpcStream):
         conn.forget(self)
 
     def end(self, error: RpcError | None) -> None:
-        """Send the trailers behind what is queued; a call that has sent nothing fails in one frame."""
+        """Send the trailers after the queued data. If nothing has been sent, this is a trailers-only response."""
         if self.done or self.ending:
             return
         block = OK_TRAILERS if error is None else grpc.trailers_block(error)
@@ -270,13 +270,13 @@ class Http2Call(ServerCall):
         self.on_end = None
         self.on_drain = None
         self._stream = stream
-        self.missing = 0  # bytes of a message that leaves while it is made
+        self.missing = 0  # bytes still to come of a message that is being sent in parts
         self._streamed_bytes = 0
         self.request = b""  # of a unary call
         self.start_ns = stream.conn.clock()
 
     def note_end(self, code: int, response: bytes | None) -> None:
-        """Count how the call ended and how long it took, and tell whoever wants to know."""
+        """Record the call's status and duration, and notify the observer."""
         stream = self._stream
         stream.method.note_end(self, code, self.request, response, stream.conn.clock() - self.start_ns)
 
@@ -293,7 +293,7 @@ class Http2Call(ServerCall):
         return self._stream.conn.common_name
 
     def complete(self, response: bytes) -> None:
-        """Answer a unary call, or send the last message of a stream and end it."""
+        """Respond to a unary call, or send the last message of a stream and end it."""
         if self.ended:
             return
         self.ended = True
@@ -307,7 +307,7 @@ class Http2Call(ServerCall):
             self.clear()
 
     def fail(self, error: RpcError) -> None:
-        """End the call with an error; with a reset if it comes within a response."""
+        """End the call with an error, or with a reset if a message is partly sent."""
         if self.ended:
             return
         self.ended = True
@@ -321,11 +321,11 @@ class Http2Call(ServerCall):
         self.clear()
 
     def portion(self) -> int:
-        """Return how much of a response is sent at once."""
+        """Return the preferred size of a part."""
         return BACKLOG_BYTES
 
     def start_response(self, length: int) -> None:
-        """Begin a message of so many bytes."""
+        """Begin a message of `length` bytes."""
         if self.ended:
             return
         self.missing = length
@@ -341,13 +341,13 @@ class Http2Call(ServerCall):
         return self._streamed_bytes
 
     def send_part(self, fields: bytes) -> None:
-        """Send more of it."""
+        """Send the next part of the message."""
         if not self.ended:
             self.missing -= len(fields)
             self._stream.conn.send_data(self._stream, fields)
 
     def end_response(self) -> None:
-        """End it with status OK."""
+        """End the call with status OK."""
         self.finish()
 
     def send(self, message: bytes) -> None:
@@ -357,7 +357,7 @@ class Http2Call(ServerCall):
             self._stream.send_message(message)
 
     def send_pieces(self, head: bytes, rest: list[Piece]) -> None:
-        """Queue a message of a stream; a long rest is not copied."""
+        """Queue a message of a stream. If `rest` is long, it is not copied."""
         if len(rest) == 1 and len(rest[0].data) < LONG_BYTES:
             self.send(head + rest[0].data)
         elif not self.ended:
@@ -388,12 +388,12 @@ class Http2Call(ServerCall):
         self._stream.failed(error)
 
     def pause(self) -> None:
-        """Have no further messages delivered; the client gets no more window for them."""
+        """Stop delivering messages and granting window."""
         if not self.ended:
             self._stream.pause()
 
     def resume(self) -> None:
-        """Have them delivered again."""
+        """Resume delivering messages."""
         if not self.ended:
             self._stream.resume()
 
@@ -402,5 +402,5 @@ class Http2Call(ServerCall):
         return self._stream.queued
 
     def backpressured(self) -> bool:
-        """Tell whether the client should be sent nothing more until it reads."""
+        """Return whether to stop sending until the client reads."""
         return self._stream.conn.backpressured(self._stream)

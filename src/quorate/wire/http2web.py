@@ -1,6 +1,6 @@
-"""HTTP requests that come over HTTP/2 without being gRPC: the same handler answers them as over HTTP/1.1.
+"""Plain HTTP requests over HTTP/2. They go to the same handler as HTTP/1.1 requests.
 
-Real etcd on a plaintext port cannot answer these; over TLS it can (server.md, section 9).
+Upstream etcd serves these only over TLS, not on a plaintext port.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class WebStream(Stream):
         self._body_bytes = 0
 
     def open(self, ended: bool) -> None:
-        """Ask the handler what it wants, once the stream is among the connection's."""
+        """Ask the handler how it wants the body. The stream must already be registered with the connection."""
         self._limit = self.handler.body_limit(self.request)
         if self._limit == DEFAULT_LIMIT:
             self._limit = self.conn.limits.max_body_bytes
@@ -73,7 +73,7 @@ class WebStream(Stream):
             reply.respond(500, [], b"")
 
     def received(self, data: bytes, start: int, end: int, ended: bool) -> None:
-        """Take body bytes."""
+        """Process body bytes."""
         self._body_bytes += end - start
         expected = self.head.content_length
         if expected >= 0 and (self._body_bytes > expected or (ended and self._body_bytes != expected)):
@@ -108,7 +108,7 @@ class WebStream(Stream):
             self.conn.when_free(self, message)
 
     def aborted(self, code: int) -> None:  # noqa: ARG002
-        """The client has reset the stream or is gone."""
+        """The stream was reset, or the connection was lost."""
         reply = self.reply
         if reply is not None and not reply.ended:
             reply.ended = True
@@ -119,7 +119,7 @@ class WebStream(Stream):
                 on_end()
 
     def over(self) -> None:
-        """Let go of what refers to the stream: nothing more is asked of it."""
+        """Break the reference cycles with the request and reply, once the reply has ended."""
         self.reply = None
         self.request.stream = None
 
@@ -127,14 +127,14 @@ class WebStream(Stream):
         """Web requests have no deadline."""
 
     def drained(self) -> None:
-        """Tell the handler that it may write more."""
+        """Notify the handler that it may write more."""
         reply = self.reply
         if reply is not None and reply.on_drain is not None:
             reply.on_drain()
 
 
 class WebRequest(HttpRequest):
-    """A request that came over HTTP/2."""
+    """A request received over HTTP/2."""
 
     def __init__(self, stream: WebStream, head: RequestHead) -> None:
         fields = [(name, value) for name, value in head.fields if name[:1] != b":" and name != b"host"]
@@ -157,7 +157,7 @@ class WebRequest(HttpRequest):
 
 
 class WebReply(HttpReply):
-    """The answer to a request that came over HTTP/2."""
+    """The response to a request received over HTTP/2."""
 
     def __init__(self, stream: WebStream) -> None:
         super().__init__()
@@ -212,5 +212,5 @@ class WebReply(HttpReply):
         return self._stream.queued
 
     def backpressured(self) -> bool:
-        """Tell whether the client should be sent nothing more until it reads."""
+        """Return whether to stop sending until the client reads."""
         return self._stream.conn.backpressured(self._stream)

@@ -1,4 +1,4 @@
-"""Queues of bytes that wait to be sent. Queues of different clients can refer to the same piece."""
+"""Queues of unsent bytes. The queues of different clients can share a piece."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from quorate.sched.limits import Limits
 
 
 class Piece:
-    """Bytes to be sent, perhaps to many clients. Several pieces can belong to one `allocation`."""
+    """Bytes to be sent, possibly to many clients. Several pieces can belong to one `allocation`."""
 
     def __init__(self, data: bytes, allocation: Allocation | None = None) -> None:
         self.data = data
         self.allocation = allocation or Allocation(0)
         self.allocation.grow(len(data))
-        self.json: object = None  # the JSON gateway's translation, which its clients share, too
+        self.json: object = None  # the gateway's JSON translation, shared by its clients
 
 
 class PieceQueue:
-    """Pieces on their way to one client."""
+    """The pieces that wait to be sent to one client."""
 
     def __init__(self) -> None:
         self._pieces: deque[Piece] = deque()
         self._at = 0  # how much of the first piece has been taken
         self.size = 0  # of all pieces: a piece is kept until its last byte is taken
         self._moved = 0  # bytes taken since `_since_ns`
-        self._since_ns = 0  # 0: the queue has been empty since `stalled` last looked
+        self._since_ns = 0  # 0 if the queue has been empty since the last call of `stalled`
 
     def put(self, piece: Piece, budget: Budget) -> None:
         """Add a piece that is not empty."""
@@ -56,7 +56,7 @@ class PieceQueue:
         return taken
 
     def stalled(self, now_ns: int, limits: Limits) -> bool:
-        """Tell whether the client has taken next to nothing for a long time. To be called every second."""
+        """Return whether the client has read almost nothing for a long time. Call it every second."""
         if self._moved >= limits.stall_bytes or self._since_ns == 0 or not self._pieces:
             self._moved, self._since_ns = 0, now_ns if self._pieces else 0
             return False

@@ -1,7 +1,8 @@
-"""What a request's header list asks for: an RPC, an HTTP request, or a refusal in grpc-go's words.
+"""Classify a request's header list as an RPC, an HTTP request, or an error with grpc-go's text.
 
-A `RequestHead` depends on the fields and the router alone, so the connection keeps it by the bytes of its header block
-and a repeated block costs one lookup. The order of checks is grpc-go's (internal/transport/http2_server.go, server.go).
+A `RequestHead` depends only on the fields and the router. The connection therefore caches it by the bytes of its header
+block, and a repeated block costs one lookup. The order of checks is grpc-go's (internal/transport/http2_server.go,
+server.go).
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from quorate.wire.rpc import Method, Router
 
 RPC: Final = 0
 HTTP: Final = 1
-REFUSED: Final = 2  # answered at once with `refusal`
+REFUSED: Final = 2  # responded to immediately with `refusal`
 MALFORMED: Final = 3  # reset with PROTOCOL_ERROR
 
 _CONNECTION_FIELDS: Final = frozenset(
@@ -32,7 +33,7 @@ KNOWN_BYTES: Final = 2048
 
 
 class RequestHead:
-    """A decoded and judged request header list. `kind` says which of the other fields count."""
+    """A decoded and validated request header list. `kind` determines which of the other attributes apply."""
 
     def __init__(self, fields: list[Field]) -> None:
         self.fields = fields
@@ -42,7 +43,7 @@ class RequestHead:
         self.scheme = b""
         self.authority = b""
         self.method: Method | None = None
-        self.refusal = b""  # the block of the trailers-only answer
+        self.refusal = b""  # the header block of the trailers-only response
         self.timeout_ns = -1  # -1 = none
         self.gzip = False
         self.content_length = -1  # -1 = not given
@@ -57,17 +58,17 @@ class RequestHead:
         return None
 
     def count(self, name: bytes) -> int:
-        """Return how often a field is given."""
+        """Return how many times a field occurs."""
         return len([0 for key, _ in self.fields if key == name])
 
     def set_content_type(self, content_type: bytes) -> None:
-        """Answer with the content type of the request."""
+        """Use the request's content type for the response."""
         if content_type != _GRPC:
             self.reply_block = grpc.response_block(content_type)
             self.reply_prefix = frames.frame_prefix(frames.HEADERS, frames.FLAG_END_HEADERS, len(self.reply_block))
 
     def use_gzip(self) -> None:
-        """Accept compressed messages, and announce that the response has some too."""
+        """Accept compressed messages, and announce gzip in the response headers."""
         self.gzip = True
         self.reply_block += encode_fields([(b"grpc-encoding", b"gzip")])
         self.reply_prefix = frames.frame_prefix(frames.HEADERS, frames.FLAG_END_HEADERS, len(self.reply_block))
@@ -89,17 +90,17 @@ class RequestHead:
         return head
 
     def refuse(self, status: int, content_type: bytes, error: RpcError) -> None:
-        """Make this a request that is answered with a status and nothing else."""
+        """Mark the request as refused, with a trailers-only response."""
         self.kind = REFUSED
         first = [(b":status", b"%d" % status), (b"content-type", content_type)]
         self.refusal = encode_fields(first + grpc.status_fields(error))
 
 
 class RequestReader:
-    """Judges header lists, and remembers the verdicts on those that differ in nothing but their timeout.
+    """Classifies header lists, and caches the result for lists that differ only in their timeout.
 
-    A Go client with deadlines sends a new grpc-timeout with every request, so its blocks never repeat; what is left of
-    them without it does.
+    A Go client with deadlines sends a new grpc-timeout with every request, so its blocks never repeat, but the other
+    fields do.
     """
 
     def __init__(self, router: Router) -> None:
@@ -107,7 +108,7 @@ class RequestReader:
         self._known: dict[tuple[Field, ...], RequestHead] = {}
 
     def read(self, fields: list[Field]) -> RequestHead:
-        """Judge a header list."""
+        """Classify a header list."""
         at = _timeout_at(fields)
         if at < 0:
             return read_request(fields, self._router)
@@ -129,7 +130,7 @@ class RequestReader:
 
 
 def _timeout_at(fields: list[Field]) -> int:
-    """Return the place of a grpc-timeout that stands behind all pseudo-fields, or -1."""
+    """Return the index of a grpc-timeout that follows all pseudo-headers, or -1."""
     at = len(fields) - 1
     while at > 0:
         name = fields[at][0]
@@ -142,14 +143,14 @@ def _timeout_at(fields: list[Field]) -> int:
 
 
 def oversized() -> RequestHead:
-    """Return what stands for a request whose header list is too large."""
+    """Return the refusal for a request whose header list is too large."""
     head = RequestHead([])
     head.refuse(200, _GRPC, RpcError(errors.RESOURCE_EXHAUSTED, "grpc: received metadata larger than max"))
     return head
 
 
 def read_request(fields: list[Field], router: Router) -> RequestHead:
-    """Judge a header list."""
+    """Classify a header list."""
     head = RequestHead(fields)
     if not _well_formed(head):
         return head
@@ -162,7 +163,7 @@ def read_request(fields: list[Field], router: Router) -> RequestHead:
 
 
 def _well_formed(head: RequestHead) -> bool:
-    """Check RFC 9113, 8.2 and 8.3, and take the pseudo-fields."""
+    """Check RFC 9113, 8.2 and 8.3, and store the pseudo-headers in `head`."""
     seen: dict[bytes, bytes] = {}
     regular = False
     for name, value in head.fields:
@@ -204,7 +205,7 @@ def _read_rpc(head: RequestHead, content_type: bytes, router: Router) -> None:
         text = f"invalid gRPC request content-type {quote(content_type)}"
         head.refuse(415, _GRPC, RpcError(errors.INVALID_ARGUMENT, text))
         return
-    # grpc-go answers with the subtype alone, without parameters.
+    # grpc-go responds with the subtype only, without parameters.
     reply_type = _GRPC + b"+" + rest[1:].split(b";")[0] if len(rest) > 1 and rest[:1] == b"+" else _GRPC
     head.set_content_type(reply_type)
     hosts = head.count(b"host")

@@ -1,7 +1,7 @@
-"""The seam between the transport and the services: a call as a service sees it, and the table of methods.
+"""The interface between the transport and the services: `ServerCall` and the table of methods.
 
-`wire.http2` makes one `ServerCall` a stream and finds its method by path in a `Router`. A service never sees frames,
-headers or connections; the transport never sees a service's messages.
+The transport creates one `ServerCall` per stream and looks up its method by path in a `Router`. A service never sees
+frames or connections, and the transport never parses a service's messages.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ NEVER_NS: Final = 1 << 62
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ServerCall(Completion):
-    """One RPC on the server's side. All methods are called on the loop and never block.
+    """One RPC on the server. All methods are called on the event loop and never block.
 
-    A unary method gets the call with its only message and answers once: `complete(response)` or `fail(error)`.
-    A streaming method sets the three callbacks below, may `send` any number of messages, and ends with `finish` or
-    `fail`. After the call has ended, by either side, everything here is a harmless no-op.
+    A unary method gets the call with its only message and responds once, with `complete(response)` or `fail(error)`. A
+    streaming method sets the callbacks below, may `send` any number of messages, and ends with `finish` or `fail`.
+    After either side has ended the call, all methods are no-ops.
     """
 
     path: bytes
@@ -42,10 +42,10 @@ class ServerCall(Completion):
     """The client will send no more messages."""
 
     on_end: Callable[[], None] | None
-    """The call is over without our doing: reset, deadline or lost connection. Not called after `finish` or `fail`."""
+    """The call was ended by a reset, its deadline or a lost connection. Not called after `finish` or `fail`."""
 
     on_drain: Callable[[], None] | None
-    """The bytes waiting for the client fell to zero after `queued_bytes` had been above zero."""
+    """Called when `queued_bytes` falls back to zero."""
 
     def metadata(self, name: bytes) -> bytes | None:
         """Return the first value of a request header by its lower-case name."""
@@ -56,11 +56,11 @@ class ServerCall(Completion):
         raise NotImplementedError
 
     def send(self, message: bytes) -> None:
-        """Queue one response message of a stream; it leaves at the end of the turn, as flow control permits."""
+        """Queue one response message of a stream. It is sent at the end of the iteration, as flow control permits."""
         raise NotImplementedError
 
     def send_pieces(self, head: bytes, rest: list[Piece]) -> None:
-        """Queue one response message of a stream whose `rest` other clients get, too, without copying that."""
+        """Queue one response message of a stream, without copying `rest`, which other clients share."""
         self.send(head + b"".join([piece.data for piece in rest]))
 
     def finish(self) -> None:
@@ -68,50 +68,50 @@ class ServerCall(Completion):
         raise NotImplementedError
 
     def abort(self, error: RpcError) -> None:
-        """End the call with an error that is not the service's doing, and tell the service."""
+        """End the call with an error that the service did not cause, and notify the service."""
         on_end = self.on_end
         self.fail(error)
         if on_end is not None:
             on_end()
 
     def clear(self) -> None:
-        """Let go of the service, so that no cycle outlives the call."""
+        """Drop the service's callbacks, so that no reference cycle outlives the call."""
         self.on_message = None
         self.on_half_close = None
         self.on_end = None
         self.on_drain = None
 
     def pause(self) -> None:
-        """Have no further messages of a stream delivered, if its client can be made to keep them."""
+        """Stop delivering a stream's messages, if the transport can apply backpressure to the client."""
 
     def resume(self) -> None:
-        """Have them delivered again, at once those that have come meanwhile."""
+        """Resume delivery, starting immediately with the messages that arrived during the pause."""
 
     def queued_bytes(self) -> int:
         """Return how many bytes of this call wait for the client's flow-control window or its socket."""
         raise NotImplementedError
 
     def backpressured(self) -> bool:
-        """Tell whether this call should wait with its next message, because its connection has too much unread."""
+        """Return whether this call should delay its next message, because its connection has too much unread data."""
         return False
 
-    # A long response of a unary method may leave while it is made, and so may a long message of a stream, which is over
-    # with its last byte. One that `fail` ends before is seen to be incomplete.
+    # A large unary response, or a large message of a stream, can be sent in parts while it is being built. A message is
+    # complete with its last byte. If `fail` is called before that, the client sees that it is incomplete.
 
     def portion(self) -> int:
-        """Return how many bytes of a response should be given at once; 0: it must be whole, for `complete`."""
+        """Return the preferred size of a part, or 0 if the response must be passed whole to `complete`."""
         return 0
 
     def wants_length(self) -> bool:
-        """Tell whether `start_response` must know the length."""
+        """Return whether `start_response` needs the exact length."""
         return True
 
     def start_response(self, length: int) -> None:
-        """Begin a response of so many bytes, which come by `send_part`."""
+        """Begin a response of `length` bytes, which follow through `send_part`."""
         raise NotImplementedError
 
     def send_part(self, fields: bytes) -> None:
-        """Send more of it: any number of whole fields of the response message."""
+        """Send the next part: any number of complete fields of the response message."""
         raise NotImplementedError
 
     def streamed_bytes(self) -> int:
@@ -119,13 +119,13 @@ class ServerCall(Completion):
         return 0
 
     def end_response(self) -> None:
-        """End it with status OK."""
+        """End a response that was sent in parts, with status OK."""
         raise NotImplementedError
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class CallJob(Job):
-    """Long work for a call, which ends if a step raises."""
+    """Long-running work for a call. If a step raises, the call ends."""
 
     def __init__(self, call: ServerCall) -> None:
         self.client = call.peer()
@@ -138,13 +138,13 @@ class CallJob(Job):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class CallObserver:
-    """Who is told about calls: of all when they begin and end (`Method.traced`), or of slow unary ones at their end."""
+    """Observes the start and end of every call (if `Method.traced` is set), and the end of slow unary calls."""
 
     def began(self, call: ServerCall, method: Method) -> None:
-        """Its first message, or its headers if it is a stream, have come. `call.path` and `metadata` may be asked."""
+        """A unary call's message or a stream's headers have arrived. `call.path` and `metadata` are available."""
 
     def ended(self, call: ServerCall, method: Method, code: int, took_ns: int) -> None:
-        """The service has answered, or the client has gone."""
+        """The service has responded, or the call was aborted."""
 
     def slow(self, call: ServerCall, method: Method, request: bytes, response: bytes | None, took_ns: int) -> None:
         """A unary call took longer than `Method.slow_ns`; `response` is None when it failed."""
@@ -156,11 +156,11 @@ StreamHandler = Callable[[ServerCall], None]
 
 
 class Method:
-    """One method of a service: either `unary` or `stream` is set.
+    """One method of a service. Either `unary` or `stream` is set.
 
-    The four counts are what the metrics grpc_server_{started,handled,msg_received,msg_sent}_total report, where a unary
-    call's error is a message, too; `seconds` is grpc_server_handling_seconds if that is wanted. `broken` counts streams
-    that the client's bytes ended.
+    The four counters back the metrics grpc_server_{started,handled,msg_received,msg_sent}_total, in which a unary
+    call's error counts as a sent message. `seconds` is grpc_server_handling_seconds, if enabled. `broken` counts the
+    streams that failed because of the client's input.
     """
 
     def __init__(self, path: bytes, kind: str, unary: UnaryHandler | None, stream: StreamHandler | None) -> None:
@@ -179,9 +179,9 @@ class Method:
         self.observer: CallObserver | None = None
 
     def note_end(self, call: ServerCall, code: int, request: bytes, response: bytes | None, took_ns: int) -> None:
-        """Count how a call ended and how long it took, and tell whoever wants to know.
+        """Record a call's status and duration, and notify the observer.
 
-        `request` is a unary call's, `response` that of one that went well.
+        `request` is set for a unary call, and `response` if the call succeeded.
         """
         self.handled[code] += 1
         if code and self.unary is not None:
@@ -197,7 +197,7 @@ class Method:
 
 
 class Router:
-    """The methods by path. Services add theirs at start; the transport looks them up."""
+    """The methods by path. Services register theirs at startup, and the transport looks them up."""
 
     def __init__(self) -> None:
         self.methods: dict[bytes, Method] = {}

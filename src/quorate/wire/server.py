@@ -1,7 +1,7 @@
-"""The server's role: opens a stream for each request, decides whose turn it is, and drains.
+"""The server side of an HTTP/2 connection: opens a stream for each request, schedules requests, and drains.
 
-A request is an RPC (`http2rpc`), one for the HTTP handler (`http2web`), or refused at once. When a reply ends before
-the client's side does, RST_STREAM(NO_ERROR) follows it.
+A request is an RPC (`http2rpc`), goes to the HTTP handler (`http2web`), or is refused immediately. If a response ends
+before the client has closed its side, RST_STREAM(NO_ERROR) follows it.
 
 A unary or HTTP request waits in `_waiting` while it is backpressured (see `flow`), when the connection has used its
 time slice, or after the iteration's deadline. Waiting requests are charged to the budget for requests.
@@ -41,17 +41,17 @@ class ServerConnection(Connection):
         super().__init__(limits, clock, stats, True)
         self.peer = peer
         self.http: HttpHandler | None = None
-        """Answers requests that are not gRPC; without it they are refused as grpc-go does."""
+        """Serves requests that are not gRPC. If it is None, they are refused as in grpc-go."""
         self._reader = RequestReader(router)
         self._heads: dict[bytes, RequestHead] = {}
         self._gaps: list[tuple[int, int]] = []  # ranges of ids that the client skipped
         self._pings = PingPolicy(limits)
-        # Whose turn it is
+        # Scheduling
         self._waiting: dict[int, tuple[Stream, bytes]] = {}  # by stream id, in order
-        self._served = 0  # in this turn
-        self._served_ns = 0  # when the first of them was
-        self._late = False  # this turn's time is up
-        self._unpacked = 0  # bytes of compressed messages in this turn
+        self._served = 0  # requests and messages served in this iteration
+        self._served_ns = 0  # when the first of them was served
+        self._late = False  # the connection has used its time slice in this iteration
+        self._decompressed_bytes = 0  # decompressed bytes in this iteration; gzip can expand 1000:1
         # Drain
         self._refuse_after = frames.MAX_STREAM_ID
         self._drain_ns = 0
@@ -59,7 +59,7 @@ class ServerConnection(Connection):
     # Requests
 
     def received_headers(self, stream_id: int, block: bytes, ended: bool) -> None:
-        """Open a stream, or take the trailers of one."""
+        """Open a stream, or process an open stream's trailers."""
         head = self._heads.get(block)
         if head is None:
             head = self._read_head(block)
@@ -91,7 +91,7 @@ class ServerConnection(Connection):
             del self._gaps[0]
 
     def is_idle(self, stream_id: int) -> bool:
-        """Tell whether the client has never opened a stream."""
+        """Return whether the client has never opened the stream with this ID."""
         if stream_id > self.peer_last_id or stream_id & 1 == 0:
             return True
         return any(first <= stream_id <= last for first, last in self._gaps)
@@ -125,7 +125,7 @@ class ServerConnection(Connection):
             stream.received(b"", 0, 0, True)
 
     def _open_other(self, stream_id: int, head: RequestHead, ended: bool) -> None:
-        """Answer or refuse a request that is no RPC of ours."""
+        """Serve or refuse a request that is not a valid call of a registered method."""
         if head.kind == MALFORMED:
             self.charge()
             self.reset(stream_id, frames.PROTOCOL_ERROR)
@@ -147,19 +147,19 @@ class ServerConnection(Connection):
         if not ended:
             self.reset(stream_id, frames.NO_ERROR)
 
-    # Whose turn it is
+    # Scheduling
 
     def when_free(self, stream: Stream, message: bytes) -> None:
-        """Serve a whole request, now or when its turn has come."""
+        """Serve a complete request now, or queue it for a later iteration."""
         if self._late or self._waiting or self.backpressured(stream):
-            self.put_off(stream, message)
+            self.defer(stream, message)
             self.signal()
             return
         self.is_late()
         stream.serve(message)
 
     def is_late(self) -> bool:
-        """Count something that is served, and tell whether this turn's time is up."""
+        """Count a served request or message, and return whether the time slice is used up."""
         self._served += 1
         if self._served == 1:
             self._served_ns = self.clock()
@@ -167,30 +167,30 @@ class ServerConnection(Connection):
             self._late = self.clock() - self._served_ns > self.limits.slice_ns
         return self._late
 
-    def unpacked(self, size: int) -> None:
-        """Count a compressed message: what comes behind much of that waits for the next turn."""
-        self._unpacked += size
-        if self._unpacked > DECOMPRESSED_BYTES:
+    def count_decompressed(self, size: int) -> None:
+        """Count decompressed bytes. Beyond DECOMPRESSED_BYTES, further input waits for the next iteration."""
+        self._decompressed_bytes += size
+        if self._decompressed_bytes > DECOMPRESSED_BYTES:
             self._late = True
-            self._behind = True
+            self._input_deferred = True
             self.signal()
 
-    def put_off(self, stream: Stream, message: bytes) -> None:
-        """Let a request wait."""
+    def defer(self, stream: Stream, message: bytes) -> None:
+        """Queue a request, or reject it if it does not fit in the budget."""
         if self.hold(stream, len(message) + QUEUED_CALL_BYTES):
             self._waiting[stream.id] = (stream, message)
         else:
             stream.reject_over_budget()
 
     def take_output(self) -> bytes:
-        """Return everything queued; then serve what has waited."""
+        """Return the output, then start a new time slice and serve the waiting requests."""
         output = super().take_output()
         self._served = 0
-        self._unpacked = 0
+        self._decompressed_bytes = 0
         self.stats.compressed_bytes = 0
         self._late = False
         if self.stats.late:
-            if self._waiting or self._behind:
+            if self._waiting or self._input_deferred:
                 self.signal()
             return output
         if self._waiting:
@@ -203,7 +203,7 @@ class ServerConnection(Connection):
         self._served_ns = self.clock()
         for stream_id in list(self._waiting):
             waiting = self._waiting.get(stream_id)
-            if waiting is None or (not waiting[0].behind and self.backpressured(waiting[0])):
+            if waiting is None or (not waiting[0].deferred and self.backpressured(waiting[0])):
                 continue  # gone, or waiting until the client reads
             stream, message = self._waiting.pop(stream_id)
             self.release(stream)
@@ -222,14 +222,14 @@ class ServerConnection(Connection):
             self._waiting.pop(stream.id, None)
 
     def sent_end(self, stream: Stream) -> None:
-        """The reply is complete: the stream is over, whatever the client still wanted to send."""
+        """Close the stream once the response is complete, even if the client has more to send."""
         stream.send_open = False
         if stream.recv_open:
             self.reset(stream.id, frames.NO_ERROR)
         self.forget(stream)
 
     def eviction_priority(self) -> int:
-        """Return what closing would cost the client."""
+        """Return UNUSED, IDLE or BUSY."""
         if self.streams:
             return BUSY
         return IDLE if self.peer_last_id else UNUSED
@@ -237,7 +237,7 @@ class ServerConnection(Connection):
     # Drain and pings
 
     def drain(self) -> None:
-        """Take no new streams, finish the open ones, then close (grpc-go: outgoingGoAwayHandler)."""
+        """Refuse new streams, finish the open ones, then close (grpc-go: outgoingGoAwayHandler)."""
         if self.draining or self.closed:
             return
         self.draining = True
@@ -247,8 +247,8 @@ class ServerConnection(Connection):
         if not self._settled:
             self.shut("")
 
-    def drain_answered(self) -> None:
-        """The client knows: name the last stream that it will get an answer for."""
+    def drain_acknowledged(self) -> None:
+        """Send the second GOAWAY, which names the last stream that will be served."""
         if self.draining and self._refuse_after == frames.MAX_STREAM_ID:
             self._refuse_after = self.peer_last_id
             self.put(frames.goaway(self.peer_last_id, frames.NO_ERROR, b""))
@@ -260,13 +260,13 @@ class ServerConnection(Connection):
             self.shut("")
 
     def tick(self, now_ns: int) -> None:
-        """Do what is due."""
+        """Run the timers."""
         super().tick(now_ns)
         if self._waiting and not self.closed:
-            self.signal()  # what waits for other connections to be read
+            self.signal()  # requests may be waiting for budget that other connections have since released
         if self.draining and not self.closed and now_ns - self._drain_ns >= self.limits.drain_ping_ns:
-            self.drain_answered()
+            self.drain_acknowledged()
 
     def pinged(self) -> None:
-        """Hold the client to the keepalive policy (grpc-go: handlePing)."""
+        """Enforce the keepalive policy (grpc-go: handlePing)."""
         self._pings.pinged(self.clock(), self.sent_frames, bool(self.streams))

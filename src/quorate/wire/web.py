@@ -1,8 +1,8 @@
-"""The seam to HTTP handlers: a request, a reply, and the handler between them, over HTTP/1.1 and HTTP/2 alike.
+"""The interface to HTTP handlers, which is the same for HTTP/1.1 and HTTP/2.
 
-A handler first says how it wants the body (`body_limit`), then gets the request and a reply to fill. It answers at once
-or later, with one `respond`, or with `start`, any number of `write`s, and `end`. All calls are on the loop and never
-block. After the reply has ended, by either side, everything on it is a harmless no-op.
+A handler first chooses how to receive the body (`body_limit`), then gets the request and a reply object. It responds
+immediately or later: with one `respond`, or with `start`, any number of `write` calls, and `end`. All calls run on the
+event loop and never block. After either side has ended the reply, all its methods are no-ops.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class HttpRequest:
         self.peer = peer  # "host:port"
         self.version = version  # b"1.0", b"1.1" or b"2"
         self.common_name: str | None = None  # of the client's verified certificate
-        self.body = b""  # whole, unless the handler asked for a streamed body
+        self.body = b""  # the complete body, unless the handler asked for streaming
         self.on_body: Callable[[bytes], None] | None = None  # a streamed body's next bytes
         self.on_body_end: Callable[[], None] | None = None  # a streamed body is complete
 
@@ -73,26 +73,26 @@ class HttpRequest:
         return None
 
     def path(self) -> bytes:
-        """Return the target's path. A client that takes us for a proxy sends the host before it."""
+        """Return the target's path, without the scheme and host that a client sends to a proxy."""
         path = self.target.partition(b"?")[0]
         if path[:1] == b"/" or not path.lower().startswith((b"http://", b"https://")):
             return path
         return b"/" + path.partition(b"://")[2].partition(b"/")[2]
 
     def query(self) -> bytes:
-        """Return what follows the question mark."""
+        """Return the query string."""
         return self.target.partition(b"?")[2]
 
     def pause_body(self) -> None:
-        """Stop the flow of a streamed body; what is under way may still come, and counts as held for the client."""
+        """Pause a streamed body. Bytes in flight may still arrive, and are charged to the client."""
 
     def resume_body(self) -> None:
-        """Let a streamed body flow again."""
+        """Resume a streamed body."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class HttpReply:
-    """The answer to one request."""
+    """The response to one request."""
 
     def __init__(self) -> None:
         self.started = False
@@ -103,19 +103,19 @@ class HttpReply:
         """The client went away before the reply was complete."""
 
         self.on_half_close: Callable[[], None] | None = None
-        """The client has ended its side before the reply began, and has perhaps gone: over HTTP/1.1 nobody can tell.
+        """The client half-closed before the reply started. Over HTTP/1.1 this is indistinguishable from a disconnect.
 
-        Called every second until the reply begins.
+        Called every second until the reply starts.
         """
 
         self.on_shutdown: Callable[[], None] | None = None
         """The member is stopping. Called only after `upgrade`, because such a connection has no natural end."""
 
         self.on_drain: Callable[[], None] | None = None
-        """The bytes waiting for the client fell to zero after `queued_bytes` had been above zero."""
+        """Called when `queued_bytes` falls back to zero."""
 
     def clear(self) -> None:
-        """Let go of the handler."""
+        """Drop the handler's callbacks."""
         self.on_end = None
         self.on_half_close = None
         self.on_shutdown = None
@@ -136,11 +136,11 @@ class HttpReply:
         raise NotImplementedError
 
     def write(self, chunk: bytes) -> None:
-        """Send more of a streamed reply, at the end of the turn."""
+        """Send more of a streamed reply, at the end of the event-loop iteration."""
         raise NotImplementedError
 
     def write_pieces(self, pieces: list[Piece]) -> None:
-        """Send pieces, none of them empty, as one `write`: over HTTP/1.1 they make one chunk. They are not copied."""
+        """Send non-empty pieces as one `write`, without copying them. Over HTTP/1.1 they form one chunk."""
         self.write(b"".join([piece.data for piece in pieces]))
 
     def upgrade(self, headers: list[Field]) -> None:
@@ -152,7 +152,7 @@ class HttpReply:
         raise NotImplementedError
 
     def abort(self) -> None:
-        """Break a streamed reply off, so that the client sees that it is incomplete."""
+        """Abort a streamed reply, so that the client sees that it is incomplete."""
         raise NotImplementedError
 
     def queued_bytes(self) -> int:
@@ -160,30 +160,30 @@ class HttpReply:
         raise NotImplementedError
 
     def backpressured(self) -> bool:
-        """Tell whether so much waits to be read by this client, with other replies, that it should be sent no more."""
+        """Return whether to stop sending, because this client has too much unread data across its replies."""
         return False
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class HttpHandler:
-    """Whoever answers the HTTP requests of a listener."""
+    """Serves the HTTP requests of a listener."""
 
     def body_limit(self, request: HttpRequest) -> int:  # noqa: ARG002
-        """Return how many bytes of body to collect before `handle` (more is a 413), or STREAMED.
+        """Return the maximum body size to buffer before `handle` is called, or STREAMED. A larger body gets a 413.
 
-        With STREAMED, `handle` is called at once and sets on_body and on_body_end of the request. DEFAULT_LIMIT stands
-        for Limits.max_body_bytes.
+        With STREAMED, `handle` is called immediately and sets the request's `on_body` and `on_body_end`. DEFAULT_LIMIT
+        means Limits.max_body_bytes.
         """
         return DEFAULT_LIMIT
 
     def handle(self, request: HttpRequest, reply: HttpReply) -> None:
-        """Answer, now or later."""
+        """Respond to a request, now or later."""
         raise NotImplementedError
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class FunctionHandler(HttpHandler):
-    """A handler made of a function, with whole bodies."""
+    """A handler that passes requests with complete bodies to a function."""
 
     def __init__(self, function: Callable[[HttpRequest, HttpReply], None]) -> None:
         self.function = function

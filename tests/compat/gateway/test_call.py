@@ -12,7 +12,7 @@ from quorate.api.lease import LeaseService
 from quorate.api.watch import WatchService
 from quorate.base.protowire import message_field
 from quorate.gateway import lines as lines_module
-from quorate.gateway.call import GatewayCall, Places, Shared
+from quorate.gateway.call import CallSlots, GatewayCall, Shared
 from quorate.gateway.encode import to_json
 from quorate.gateway.lines import STEP_BYTES
 from quorate.gateway.routes import ROUTES, Route
@@ -80,11 +80,11 @@ LOOP = FakeLoop()
 
 
 def call_of(
-    route: Route, loop: FakeLoop = LOOP, peer: str = "somebody", places: Places | None = None
+    route: Route, loop: FakeLoop = LOOP, peer: str = "somebody", slots: CallSlots | None = None
 ) -> tuple[GatewayCall, Reply, list[Exception]]:
     reply, failures = Reply(), []
     method = Method(route.rpc_path, "unary", None, None)
-    shared = Shared(loop, Budgets(), places or Places(1), lambda path, error: failures.append(error))
+    shared = Shared(loop, Budgets(), slots or CallSlots(1), lambda path, error: failures.append(error))
     return GatewayCall(route, method, reply, [], {}, peer, shared), reply, failures
 
 
@@ -195,8 +195,8 @@ def test_a_transaction_has_its_memory_until_the_client_has_read_it() -> None:
 
 def test_calls_wait_for_their_places() -> None:
     """As on the one connection of etcd's gateway, with --max-concurrent-streams."""
-    places = Places(2)
-    calls = [call_of(ROUTES["/v3/watch"], places=places)[0] for _ in range(5)]
+    slots = CallSlots(2)
+    calls = [call_of(ROUTES["/v3/watch"], slots=slots)[0] for _ in range(5)]
     heard: list[list[bytes]] = []
     for number, call in enumerate(calls):
         told: list[bytes] = []
@@ -222,9 +222,9 @@ def test_calls_wait_for_their_places() -> None:
 
 @pytest.mark.parametrize(("count", "size"), [(5, 1 << 20), (20_000, 0)])
 def test_who_waits_for_a_place_may_not_send_without_end(count: int, size: int) -> None:
-    places = Places(1)
-    call_of(ROUTES["/v3/watch"], places=places)[0].begin(None)
-    call, reply, _ = call_of(ROUTES["/v3/watch"], places=places)
+    slots = CallSlots(1)
+    call_of(ROUTES["/v3/watch"], slots=slots)[0].begin(None)
+    call, reply, _ = call_of(ROUTES["/v3/watch"], slots=slots)
     call.begin(None)
     for _ in range(count):
         call.take(bytes(size))
@@ -233,11 +233,11 @@ def test_who_waits_for_a_place_may_not_send_without_end(count: int, size: int) -
 
 
 def test_calls_that_end_at_once_let_any_number_in() -> None:
-    places = Places(1)
-    first = call_of(ROUTES["/v3/kv/range"], places=places)[0]
+    slots = CallSlots(1)
+    first = call_of(ROUTES["/v3/kv/range"], slots=slots)[0]
     first._method = Method(first.path, "unary", lambda call, message: None, None)
     first.begin(b"")
-    others = [call_of(ROUTES["/v3/kv/range"], places=places)[0] for _ in range(3000)]
+    others = [call_of(ROUTES["/v3/kv/range"], slots=slots)[0] for _ in range(3000)]
     for call in others:
         call._method = Method(call.path, "unary", lambda call, message: call.complete(b""), None)
         call.begin(b"")
@@ -249,7 +249,7 @@ def test_calls_that_end_at_once_let_any_number_in() -> None:
 def watch_through(node: Node, count: int, **fields: object) -> list[tuple[GatewayCall, Reply]]:
     """Start so many watches, each with a call of its own, and read their `created`."""
     method = Method(b"", "", None, WatchService(node.server).watch)
-    shared = Shared(node.loop, node.server.budgets, Places(0))
+    shared = Shared(node.loop, node.server.budgets, CallSlots(0))
     calls = []
     for number in range(count):
         reply = Reply()

@@ -109,7 +109,7 @@ def test_no_more_numbers_are_kept_than_can_be_let_go_of_at_once() -> None:
         with pytest.raises(NeedMoreError):
             decoder.value()
     decoder.feed(b"1," * 1_000)
-    with pytest.raises(JsonError, match="more than 10000 elements"):
+    with pytest.raises(JsonError, match="more than 10000 entries"):
         decoder.value()
 
 

@@ -117,7 +117,7 @@ def test_streams_that_were_given_up_do_not_pile_up_behind_a_closed_window():
     server.conn.receive(frames.window_update(0, 1 << 20))
     while server.conn.has_output():
         server.conn.take_output()
-    assert (len(server.conn.streams), server.conn._left, server.stats.unsent.used) == (0, 0, 0)
+    assert (len(server.conn.streams), server.conn._ring_empty, server.stats.unsent.used) == (0, 0, 0)
 
 
 def test_a_response_leaves_while_it_is_made():

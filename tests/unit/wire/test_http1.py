@@ -406,7 +406,7 @@ def test_what_a_client_sends_is_taken_in_slices():
     chunk = b"40\r\n" + b"x" * 64 + b"\r\n"
     rig.conn.receive(chunk * 4000)
     turns = 0
-    while rig.conn._behind:
+    while rig.conn._input_deferred:
         assert len(parts) <= 2 * (turns + 1)
         rig.conn.receive(chunk)
         assert rig.conn.reading_paused
