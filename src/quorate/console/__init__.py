@@ -1,1 +1,12 @@
-"""The console in the browser, for any etcd: `serve` starts it, `app` says which page and call leads where."""
+"""The web console. It is an ordinary client in its own process, so it works with any etcd cluster.
+
+Reading order:
+
+- `serve` runs the HTTP server; `sidecar` starts it for `etcd --listen-console-url`.
+- `app` has the routes and maps exceptions to responses; `security` has the sessions and the origin checks.
+- `api` has the JSON handlers; `urls` encodes keys for them.
+- `browse` lists and searches keys, `change` writes, deletes and undoes, and `past` detects a restored cluster.
+- `health`, `live`, `space` and `users` supply the Overview and Members, Live, Space and Users pages.
+- `display` renders values and diffs, using `redact` to mask secrets and `escaping` for abusive Unicode.
+- `static/` is the front end, starting at `main.js`. It has no build step.
+"""

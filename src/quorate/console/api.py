@@ -1,89 +1,82 @@
-"""What the pages ask, as JSON. Values are read and compared in threads: a long one holds up nobody else."""
+"""Handlers of the JSON API that the pages call. `app` maps routes to them.
+
+Values are rendered and diffed in worker threads, so that a large value does not delay other requests.
+"""
 
 from __future__ import annotations
 
 import itertools
-import json
-import re
 import time
 from asyncio import to_thread
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
-from itertools import groupby
 from typing import Any, TypeVar
-from unicodedata import category
 from urllib.parse import unquote_to_bytes
 
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from quorate.client import Client, CompactedError, EtcdError, KeyValue, PermissionDeniedError
+from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.ranges import span
 from quorate.console import browse, change
 from quorate.console import users as accounts
 from quorate.console.browse import EVERYTHING, Entry, Ranges
 from quorate.console.change import ConflictError
+from quorate.console.display import difference, is_text, metadata, render_value, shown
+from quorate.console.escaping import escape_for_diff
 from quorate.console.health import Health
 from quorate.console.live import Feeds
 from quorate.console.past import Past
-from quorate.console.redact import masked, redact, with_repeated
 from quorate.console.security import Session
 from quorate.console.space import Reports
 from quorate.console.urls import query, quote_key
 from quorate.errors import OUT_OF_RANGE
 from quorate.ops.keys.history import DELETE, history
-from quorate.ops.keys.kubernetes import ENCRYPTED, read_json
-from quorate.ops.keys.linediff import changes
-from quorate.ops.keys.rendering import HEX, JSON, TEXT, Rendered, hex_lines, in_order, render
 from quorate.ops.keys.times import times_of
 from quorate.proto.kv_pb2 import Event
 
 T = TypeVar("T")
-SHOWN_CHARACTERS = 200_000  # of a value, unless all of it is asked for
-DIFF_LINES, EVENT_LINES = 5000, 200  # that are shown of a change, of one key and as it happens
-CONTEXT_LINES = 2
-CHANGED = "somebody else has changed this key meanwhile; saving would do this to it"
-ANOTHER = "the cluster has another history now"
-_numbers = itertools.count(1)  # of deletions
-PILED = 100  # marks on one letter: a browser takes seconds to draw some ten thousand
-_PERHAPS_PILED = re.compile(rf"[^\w\s\0-\x7f]{{{PILED},}}")
-COMPARING_S = 0.5  # for the changes of one answer: the others are only named
-RIGHTS_S = 10.0  # for which is believed what a user may read
-FUTURE = (1 << 63) - 1  # a revision that no cluster has
+DIFF_LINES, EVENT_LINES = 5000, 200  # maximum lines of a diff: in a key's history or preview, and on the Live page
+CHANGED = "another client has modified this key since you opened it; saving applies the diff below"
+HISTORY_CHANGED = "the cluster has been restored from a backup or replaced"
+_numbers = itertools.count(1)  # deletion IDs
+DIFF_BUDGET_S = 0.5  # time for the diffs of one response; later events are listed without a diff
+PERMISSIONS_TTL_S = 10.0  # how long a user's readable ranges are cached
+FUTURE = (1 << 63) - 1  # a revision that no cluster has reached
 
 
 def client_of(request: Request) -> Client:
-    """Return the client by which this browser asks."""
+    """Return the etcd client of the request's session."""
     session: Session = request.state.session
     return session.client
 
 
 def number(text: bytes | None) -> int:
-    """Return a revision that was asked for; 0 for none. Raises HTTPException."""
+    """Parse an integer query parameter; return 0 if it is absent. Raises HTTPException."""
     if text and not text.isdigit():
-        raise HTTPException(400, "a number is missing")
+        raise HTTPException(400, f"invalid query parameter: expected a number, got {quote_key(text)}")
     return int(text or b"0")
 
 
-async def manner_for(session: Session) -> browse.Manner:
-    """Return how to ask for many keys: by transactions only as long as no downgrade has begun."""
-    if session.manner is None:
-        session.manner = await browse.manner_for(session.client)
-    elif session.manner.together:
-        together = browse.are_new(await session.client.status())
-        session.manner = replace(session.manner, together=together)
-    return session.manner
+async def strategy_for(session: Session) -> browse.QueryStrategy:
+    """Return the session's query strategy. It stops using transactions once a downgrade has begun."""
+    if session.strategy is None:
+        session.strategy = await browse.strategy_for(session.client)
+    elif session.strategy.use_txn:
+        use_txn = browse.supports_read_txn(await session.client.status())
+        session.strategy = replace(session.strategy, use_txn=use_txn)
+    return session.strategy
 
 
 # -- Reading
 
 
 async def _permitted(session: Session, start: bytes, end: bytes, read: Callable[[Ranges], Awaitable[T]]) -> T:
-    """Return what is read of a range, or of as much of it as this user may read. Raises EtcdError.
+    """Call `read` on a range or, if that is denied, on the parts that the user may read. Raises EtcdError.
 
-    How much that is is kept for some seconds, for real etcd writes such questions into its log.
+    The readable ranges are cached briefly, because upstream etcd writes user and role lookups to its Raft log.
     """
     try:
         return await read([(start, end)])
@@ -91,18 +84,18 @@ async def _permitted(session: Session, start: bytes, end: bytes, read: Callable[
         until_s, readable = session.readable
         known = browse.cut(readable, start, end)
         if known and time.monotonic() < until_s:
-            with suppress(PermissionDeniedError):  # some of it was taken since
+            with suppress(PermissionDeniedError):  # a permission was revoked after it was cached
                 return await read(known)
         readable = await accounts.readable(session.client, session.access)
-        session.readable = time.monotonic() + RIGHTS_S, readable
+        session.readable = time.monotonic() + PERMISSIONS_TTL_S, readable
         known = browse.cut(readable, start, end)
         if not known:
             raise
     return await read(known)
 
 
-async def _check_rights(client: Client, prefix: bytes) -> None:
-    """Raise PermissionDeniedError unless all that begins so may be read; no key is looked at for that."""
+async def _check_permission(client: Client, prefix: bytes) -> None:
+    """Raise PermissionDeniedError unless the user may read the whole prefix. No key is read."""
     try:
         await client.range(prefix, prefix=True, revision=FUTURE, serializable=True)
     except EtcdError as error:
@@ -111,95 +104,97 @@ async def _check_rights(client: Client, prefix: bytes) -> None:
 
 
 async def _read_level(session: Session, prefix: bytes, start: bytes) -> browse.Page:
-    """Return what is directly below a prefix, of all that this user may read. Raises EtcdError."""
-    client, manner = session.client, await manner_for(session)
+    """Return the direct children of a prefix that the user may read. Raises EtcdError."""
+    client, strategy = session.client, await strategy_for(session)
     return await _permitted(
         session,
         *span(prefix, None, prefix=True),
-        lambda ranges: browse.read_level(client, manner, prefix, start, permitted=ranges),
+        lambda ranges: browse.read_level(client, strategy, prefix, start, permitted=ranges),
     )
 
 
-def _named(key: bytes) -> str:
-    """Return a name that is only read: a long one need not be whole."""
+def _display_key(key: bytes) -> str:
+    """Encode a key for display only, truncating it if it is long."""
     return quote_key(key if len(key) <= browse.NAME_BYTES else key[: browse.NAME_BYTES] + b"...")
 
 
-def _told(entries: list[Entry]) -> list[dict[str, Any]]:
+def _entries_json(entries: list[Entry]) -> list[dict[str, Any]]:
     return [{"name": quote_key(each.name), "level": each.is_level} for each in entries]
 
 
 async def level(request: Request) -> Response:
-    """Give what is directly below a prefix; `sure`: the cluster has answered, not only one member."""
-    given = query(request)
+    """List the direct children of a prefix. `sure` is false if no quorum confirmed that the data is current."""
+    params = query(request)
     session: Session = request.state.session
     page, sure = await browse.from_quorum(
-        session.client, lambda: _read_level(session, given.get("in", b""), given.get("from", b""))
+        session.client, lambda: _read_level(session, params.get("in", b""), params.get("from", b""))
     )
-    return JSONResponse({"entries": _told(page.entries), "next": quote_key(page.next), "sure": sure})
+    return JSONResponse({"entries": _entries_json(page.entries), "next": quote_key(page.next), "sure": sure})
 
 
 async def search(request: Request) -> Response:
-    """Give what begins with a text, then keys whose names hold it, of all that this user may read."""
-    given = query(request)
+    """List the readable entries that start with the search text, then the keys that contain it."""
+    params = query(request)
     session: Session = request.state.session
-    client, manner = session.client, await manner_for(session)
-    text, start, at = given.get("text", b""), given.get("from", b""), number(given.get("at"))
+    client, strategy = session.client, await strategy_for(session)
+    text, start, at = params.get("text", b""), params.get("from", b""), number(params.get("at"))
 
     async def read() -> tuple[list[Entry], browse.Matches]:
         begins: list[Entry] = []
         if not start:
             level = text[: text.rfind(b"/", 1) + 1]
-            with suppress(PermissionDeniedError):  # nothing there is this user's to read
+            with suppress(PermissionDeniedError):  # the user may read nothing at that level
                 begins = (await _read_level(session, level, text)).entries
         found = await _permitted(
-            session, *EVERYTHING[0], lambda ranges: browse.search(client, manner, text, start, at, ranges)
+            session, *EVERYTHING[0], lambda ranges: browse.search(client, strategy, text, start, at, ranges)
         )
         return [each for each in begins if each.name.startswith(text)], found
 
     (begins, found), sure = await browse.from_quorum(client, read)
-    entries = _told([*dict.fromkeys([*begins, *[browse.found_entry(key) for key in found.keys]])])
-    told = {"next": quote_key(found.next), "searched": found.searched, "at": found.revision, "sure": sure}
-    return JSONResponse({"entries": entries, **told})
+    entries = _entries_json([*dict.fromkeys([*begins, *[browse.found_entry(key) for key in found.keys]])])
+    payload = {"next": quote_key(found.next), "searched": found.searched, "at": found.revision, "sure": sure}
+    return JSONResponse({"entries": entries, **payload})
 
 
 async def value(request: Request) -> Response:
-    """Give a key with its value as people read it, now or at a revision."""
-    given = query(request)
+    """Return a key's metadata and rendered value, at the current or a given revision."""
+    params = query(request)
     client = client_of(request)
-    answer = await client.range(given["key"], revision=number(given.get("at")))
-    if not answer.kvs:
-        return JSONResponse({"missing": True, "revision": answer.header.revision})
-    pair = answer.kvs[0]
-    read = await to_thread(shown, pair, "reveal" in given, "whole" in given)
-    told = {**about(pair), **read, "revision": answer.header.revision}
+    response = await client.range(params["key"], revision=number(params.get("at")))
+    if not response.kvs:
+        return JSONResponse({"missing": True, "revision": response.header.revision})
+    pair = response.kvs[0]
+    read = await to_thread(shown, pair, "reveal" in params, "whole" in params)
+    payload = {**metadata(pair), **read, "revision": response.header.revision}
     if pair.lease:
-        with suppress(PermissionDeniedError):  # it may have keys that are not this user's to read
+        with suppress(PermissionDeniedError):  # the lease may have keys that the user cannot read
             lease = await client.lease_time_to_live(pair.lease, keys=True)
-            told["ttl"], told["lease_keys"] = lease.TTL, len(lease.keys)
-    return JSONResponse(told)
+            payload["ttl"], payload["lease_keys"] = lease.TTL, len(lease.keys)
+    return JSONResponse(payload)
 
 
 async def raw(request: Request) -> Response:
-    """Give a value as text that can be changed."""
+    """Return a value as plain text for editing."""
     pair = await client_of(request).get(query(request)["key"])
     if pair is None:
         return JSONResponse({"text": "", "mod": 0})
     if not is_text(pair.value):
-        raise HTTPException(415, "only text can be changed here")
+        raise HTTPException(415, "this value cannot be edited as plain text; use etcdctl put")
     return JSONResponse({"text": pair.value.decode(), "mod": pair.mod_revision})
 
 
 async def revisions(request: Request) -> Response:
-    """Give all revisions of a key that are left, newest first, each with what it changed; `now`: its mod_revision."""
-    given = query(request)
-    found = await history(client_of(request), given["key"], limit=30)
-    texts = [(await to_thread(_text, given["key"], each.value, "reveal" in given)).text for each in found.revisions]
+    """List a key's retained revisions, newest first, each with a diff. `now` is its current mod_revision."""
+    params = query(request)
+    found = await history(client_of(request), params["key"], limit=30)
+    texts = [
+        (await to_thread(render_value, params["key"], each.value, "reveal" in params)).text for each in found.revisions
+    ]
     times = await times_of(client_of(request), [each.mod_revision for each in found.revisions])
-    told = []
+    steps = []
     for at, each in enumerate(found.revisions):
         compared = each.kind != DELETE and at + 1 < len(texts)
-        told.append(
+        steps.append(
             {
                 "kind": _kind(each.kind == DELETE, each.version),
                 "at": times[at],
@@ -209,239 +204,153 @@ async def revisions(request: Request) -> Response:
             }
         )
     if found.more:
-        before = "there are older ones"
+        before = "older revisions are not shown"
     elif found.searched:
-        before = f"deletions before revision {found.searched:,} were not looked for"
+        before = f"the history before revision {found.searched:,} was not searched for deletions"
     else:
-        before = "what was before is compacted, or never was"
-    last = found.revisions[0].mod_revision if told and found.revisions[0].kind != DELETE else 0
-    return JSONResponse({"revisions": told, "before": before, "now": last})
-
-
-def about(pair: KeyValue) -> dict[str, Any]:
-    """Return what the server tells of a key besides its value."""
-    return {
-        "key": quote_key(pair.key),
-        "size": len(pair.value),
-        "version": pair.version,
-        "created": pair.create_revision,
-        "mod": pair.mod_revision,
-        "lease": f"{pair.lease & (1 << 64) - 1:x}" if pair.lease else "",
-    }
-
-
-def _text(key: bytes, data: bytes, reveal: bool) -> Rendered:
-    """Return a value as people read it; one that cannot be shown, for whatever reason, keeps no other from it."""
-    try:
-        found = _readable(key, data, reveal)
-        return replace(found, text=_unpiled(found.text))
-    except Exception as error:
-        note = f"this value cannot be shown as what it is: {type(error).__name__}"
-        return Rendered(HEX, hex_lines(data), note) if reveal else Rendered(TEXT, masked(data) + "\n", note)
-
-
-def _unpiled(text: str) -> str:
-    """Return a text with escapes for what would be drawn above one letter, where that is much."""
-
-    def escape(found: re.Match[str]) -> str:
-        parts = [(mark, "".join(part)) for mark, part in groupby(found[0], lambda each: category(each) in ("Mn", "Me"))]
-        return "".join([ascii(part)[1:-1] if mark and len(part) >= PILED else part for mark, part in parts])
-
-    return _PERHAPS_PILED.sub(escape, text)
-
-
-def _readable(key: bytes, data: bytes, reveal: bool) -> Rendered:
-    def hide(found: Any) -> Any:
-        return found if reveal else redact(found, key.decode(errors="replace"))
-
-    found = render(data, hide)
-    if found.note and not reveal and not data.startswith(ENCRYPTED):  # nobody can tell what is secret in it
-        return Rendered(TEXT, masked(data) + "\n", found.note)
-    plain = render(data).text
-    if found.form != JSON or _exact(data.decode()) == _exact(plain):
-        return found
-    every = read_json(data.decode(), with_repeated)
-    if found.text == plain and hide(every) == every:
-        return Rendered(JSON, in_order(data.decode().strip()) + "\n")
-    return replace(found, note="numbers or repeated fields look different here as long as secrets are hidden")
-
-
-def _exact(text: str) -> Any:
-    """Return what JSON holds, with numbers as they are written, and repeated fields."""
-    return json.loads(text, parse_int=str, parse_float=str, parse_constant=str, object_pairs_hook=tuple)
-
-
-def shown(pair: KeyValue, reveal: bool, whole: bool) -> dict[str, Any]:
-    """Return a value as people read it, without its secrets unless they are asked for."""
-    found = _text(pair.key, pair.value, reveal)
-    return {
-        "form": found.form,
-        "text": found.text if whole else found.text[:SHOWN_CHARACTERS],
-        "cut": not whole and len(found.text) > SHOWN_CHARACTERS,
-        "note": found.note,
-        "veiled": not reveal and found.text != _text(pair.key, pair.value, reveal=True).text,
-        "editable": is_text(pair.value),
-    }
-
-
-def is_text(data: bytes) -> bool:
-    """Tell whether a browser's text field gives a value back as it was, and soon."""
-    try:
-        text = data.decode()
-    except UnicodeDecodeError:
-        return False
-    return "\r" not in text and "\0" not in text and _unpiled(text) == text
-
-
-def difference(old: str, new: str, limit: int) -> list[str]:
-    """Return what has changed, as the lines of a unified diff without its head; of those beyond a limit the number."""
-    lines = changes(old, new, CONTEXT_LINES)
-    return lines if len(lines) <= limit else [*lines[:limit], f" ... and {len(lines) - limit} more lines"]
+        before = "earlier revisions, if any, have been compacted"
+    last = found.revisions[0].mod_revision if steps and found.revisions[0].kind != DELETE else 0
+    return JSONResponse({"revisions": steps, "before": before, "now": last})
 
 
 async def live(request: Request) -> Response:
-    """Give what has changed below a prefix since a page has asked for it before."""
-    given = query(request)
+    """Return the events under a prefix since the page's previous poll."""
+    params = query(request)
     feeds: Feeds = request.app.state.feeds
     client = client_of(request)
-    asked = number(given.get("feed")), given.get("in", b""), number(given.get("after"))
-    name, feed = await feeds.get(client, *asked)
-    answers = await feed.answers()
+    position = number(params.get("feed")), params.get("in", b""), number(params.get("after"))
+    name, feed = await feeds.get(client, *position)
+    responding = await feed.check_cluster()
     events, others, lost = feed.take()
-    state = {"feed": name, "after": feed.told, "ready": answers and feed.ready.is_set(), **told(feed.problem)}
+    state = {
+        "feed": name,
+        "after": feed.delivered,
+        "ready": responding and feed.ready.is_set(),
+        **_problem_json(feed.problem),
+    }
     try:
-        if events:  # rights may have been taken since the watch began
-            await _check_rights(client, given.get("in", b""))
-        until_s = time.monotonic() + COMPARING_S
-        shown = [await to_thread(_event, each, time.monotonic() < until_s) for each in events]
+        if events:  # permissions may have been revoked since the watch started
+            await _check_permission(client, params.get("in", b""))
+        until_s = time.monotonic() + DIFF_BUDGET_S
+        rendered = [await to_thread(_event, each, time.monotonic() < until_s) for each in events]
     except BaseException:
-        feed.close()  # the page asks again, and a new one begins where this answer would have
+        feed.close()  # the page retries, and a new feed starts at the same revision as this response
         raise
-    return JSONResponse({**state, "events": shown, "others": others, "lost": lost})
+    return JSONResponse({**state, "events": rendered, "others": others, "lost": lost})
 
 
-def told(error: EtcdError | None) -> dict[str, Any]:
-    """Return what a page says of the error that ended a job, perhaps after it has asked who is there."""
+def _problem_json(error: EtcdError | None) -> dict[str, Any]:
+    """Return the JSON fields for a background task's error. `denied` makes the page offer to sign in."""
     return {"problem": error.text if error else "", "denied": isinstance(error, PermissionDeniedError)}
 
 
 def _kind(deleted: bool, version: int) -> str:
-    """Return what became of a key."""
+    """Return the label for a key event."""
     return "deleted" if deleted else "changed" if version > 1 else "created"
 
 
 def _event(event: Event, compare: bool) -> dict[str, Any]:
-    """Return what has happened to a key, and, if there is time to `compare`, what that changed."""
+    """Return a watch event for JSON, with a diff if `compare` is set."""
     kind = _kind(event.type == event.DELETE, event.kv.version)
-    told = {"key": quote_key(event.kv.key), "kind": kind, "diff": []}
+    payload = {"key": quote_key(event.kv.key), "kind": kind, "diff": []}
     if compare:
-        old, new = [_text(event.kv.key, each.value, reveal=False).text for each in (event.prev_kv, event.kv)]
-        told["diff"] = difference(old, new, EVENT_LINES)
-    return told
+        old, new = [render_value(event.kv.key, each.value, reveal=False).text for each in (event.prev_kv, event.kv)]
+        payload["diff"] = difference(old, new, EVENT_LINES)
+    return payload
 
 
 async def space(request: Request) -> Response:
-    """Give what takes the space below a prefix, as far as it is known; the first question begins the survey."""
-    given = query(request)
+    """Return the space usage under a prefix as measured so far. The first request starts the scan."""
+    params = query(request)
     reports: Reports = request.app.state.reports
-    client, prefix = client_of(request), given.get("in", b"")
-    report = reports.get(client, prefix, "again" in given)
-    if report.done and report.problem is None:  # rights may have been taken since
-        await _check_rights(client, prefix)
-    return JSONResponse({**report.as_json(), **told(report.problem)})
+    client, prefix = client_of(request), params.get("in", b"")
+    report = reports.get(client, prefix, "again" in params)
+    if report.done and report.problem is None:  # permissions may have been revoked since the scan
+        await _check_permission(client, prefix)
+    return JSONResponse({**report.as_json(), **_problem_json(report.problem)})
 
 
 async def findings(request: Request) -> Response:
-    """Give what is wrong with the cluster."""
+    """Return the findings of the `doctor` checks."""
     health: Health = request.state.session.health
     return JSONResponse(await health.findings("again" in query(request)))
 
 
-async def pulse(request: Request) -> Response:
-    """Give the members, and their last hour."""
+async def member_metrics(request: Request) -> Response:
+    """Return each member's status and its metrics for the last hour."""
     health: Health = request.state.session.health
-    return JSONResponse(await health.pulse())
+    return JSONResponse(await health.member_metrics())
 
 
 async def users(request: Request) -> Response:
     return JSONResponse(await accounts.list_all(client_of(request)))
 
 
-async def doomed(request: Request) -> Response:
-    """Give what a deletion would take, as far as this user may read it; `what`: how to ask for exactly that."""
-    given = query(request)
+async def delete_preview(request: Request) -> Response:
+    """List the readable keys that a deletion would remove. `what` is the request body that deletes exactly those."""
+    params = query(request)
     session: Session = request.state.session
-    user, client, key, prefix = session.access.name(), session.client, given["key"], "prefix" in given
+    user, client, key, prefix = session.access.name(), session.client, params["key"], "prefix" in params
     start, end = span(key, None, prefix) if prefix else (key, key + b"\0")
-    found = await _permitted(session, start, end, lambda ranges: change.look(client, ranges))
+    found = await _permitted(session, start, end, lambda ranges: change.preview_delete(client, ranges))
     edges = [[quote_key(edge) for edge in each] for each in found.ranges]
-    past = {**vars(found.past), "cluster": f"{found.past.cluster:x}"}  # too large a number for a browser
+    past = {**vars(found.past), "cluster": f"{found.past.cluster:x}"}  # the ID is too large for a JavaScript number
     what = {"key": quote_key(key), "ranges": edges, "past": past, "user": user}
-    return JSONResponse({"keys": [_named(key) for key in found.keys], "count": found.count, "what": what})
+    return JSONResponse({"keys": [_display_key(key) for key in found.keys], "count": found.count, "what": what})
 
 
 async def deletions(request: Request) -> Response:
-    """Give this user's deletions in this browser that can be undone, the latest first; `sure`: they have happened."""
+    """List the deletions that this user can undo in this browser, newest first.
+
+    `sure` is false if the response to the deletion was lost, so that its outcome is unknown.
+    """
     session: Session = request.state.session
-    told = [
-        {"id": number, "key": _named(each.key), "prefix": each.ranges != [(each.key, each.key + b"\0")]}
+    payload = [
+        {"id": number, "key": _display_key(each.key), "prefix": each.ranges != [(each.key, each.key + b"\0")]}
         | {"time": each.time, "count": each.count, "sure": each.revision > 0}
         for number, each in reversed(session.deletions.items())
     ]
-    return JSONResponse(told)
+    return JSONResponse(payload)
 
 
 # -- Writing
 
 
 async def preview(request: Request) -> Response:
-    """Give what saving a text would change, and what others have done since the key was read."""
-    given = await request.json()
-    client, key, seen = client_of(request), unquote_to_bytes(given["key"]), int(given["mod"])
+    """Return the diff that saving a text would apply, and any conflicting change since the key was read."""
+    params = await request.json()
+    client, key, seen = client_of(request), unquote_to_bytes(params["key"]), int(params["mod"])
     pair = await client.get(key)
     old, now = ("", 0) if pair is None else (pair.value.decode(errors="backslashreplace"), pair.mod_revision)
     problem = ""
     if now != seen:
-        problem = CHANGED if now else await change.fate(client, key, seen)
-    lines = await to_thread(difference, *_escaped(old, given["text"]), DIFF_LINES)
-    same = pair is not None and pair.value == given["text"].encode()
+        problem = CHANGED if now else await change.explain_missing(client, key, seen)
+    lines = await to_thread(difference, *escape_for_diff(old, params["text"]), DIFF_LINES)
+    same = pair is not None and pair.value == params["text"].encode()
     return JSONResponse({"lines": lines, "same": same, "mod": now, "problem": problem})
 
 
-def _escaped(old: str, new: str) -> tuple[str, str]:
-    """Return texts with escapes for what Python alone takes for the end of a line, or what turns the direction."""
-
-    def escape(text: str) -> str:
-        text = re.sub("[\v\f\x1c-\x1e\x85\u2028\u2029]", lambda found: ascii(found[0])[1:-1], text)
-        return in_order(_unpiled(text))
-
-    escaped = escape(old), escape(new)
-    if escaped == (old, new):
-        return escaped
-    return escape(old.replace("\\", r"\\")), escape(new.replace("\\", r"\\"))  # which no escape looks like
-
-
 async def save(request: Request) -> Response:
-    """Write a key that nobody else has changed since it was read."""
-    given = await request.json()
-    key = unquote_to_bytes(given["key"])
-    revision = await change.save(client_of(request), key, given["text"].encode(), int(given["mod"]))
+    """Write a key, unless it has been modified since it was read."""
+    params = await request.json()
+    key = unquote_to_bytes(params["key"])
+    revision = await change.save(client_of(request), key, params["text"].encode(), int(params["mod"]))
     return JSONResponse({"revision": revision})
 
 
 async def delete(request: Request) -> Response:
-    """Delete `what` this user was shown. It is noted before, for its answer may get lost."""
-    given = await request.json()
+    """Delete the keys that `delete_preview` listed. Record the deletion first, because its response may be lost."""
+    params = await request.json()
     session: Session = request.state.session
-    deletions = session.deletions  # of who asks, also when this browser signs in meanwhile
-    if given["user"] != session.access.name():
-        raise HTTPException(409, "somebody else has signed in meanwhile")
-    ranges = [(unquote_to_bytes(start), unquote_to_bytes(end)) for start, end in given["ranges"]]
-    seen = given["past"]
+    deletions = session.deletions  # fetched now, because the browser may sign in as another user during the request
+    if params["user"] != session.access.name():
+        raise HTTPException(409, "the signed-in user has changed; review the keys again")
+    ranges = [(unquote_to_bytes(start), unquote_to_bytes(end)) for start, end in params["ranges"]]
+    seen = params["past"]
     past = Past(int(seen["cluster"], 16), int(seen["index"]), int(seen["revision"]))
     if not past.leads_to(await session.client.status()):
-        raise HTTPException(409, ANOTHER)
-    what = change.Deletion(unquote_to_bytes(given["key"]), ranges, past, time.time())
+        raise HTTPException(409, HISTORY_CHANGED)
+    what = change.Deletion(unquote_to_bytes(params["key"]), ranges, past, time.time())
     number = next(_numbers)
     deletions[number] = what
     try:
@@ -456,35 +365,35 @@ async def delete(request: Request) -> Response:
 
 
 async def restore(request: Request) -> Response:
-    given = await request.json()
-    key = unquote_to_bytes(given["key"])
-    revision = await change.restore(client_of(request), key, int(given["at"]), int(given["mod"]))
+    params = await request.json()
+    key = unquote_to_bytes(params["key"])
+    revision = await change.restore(client_of(request), key, int(params["at"]), int(params["mod"]))
     return JSONResponse({"revision": revision})
 
 
-async def bring_back(request: Request) -> Response:
-    """Undo a deletion of this browser, once, or a part of it when it is long: `more` tells to ask again."""
+async def undelete(request: Request) -> Response:
+    """Undo one of this browser's deletions. A large undo takes several calls: if `more` is true, call again."""
     number = (await request.json())["id"]
     session: Session = request.state.session
     deletions = session.deletions
     what = deletions.get(number)
     if what is None:
-        raise HTTPException(410, "this has been undone already")
-    if not await what.past.lasts(session.client):
+        raise HTTPException(410, "this deletion has already been undone")
+    if not await what.past.still_holds(session.client):
         deletions.pop(number, None)
-        raise HTTPException(410, f"{ANOTHER}, without this deletion")
+        raise HTTPException(410, f"cannot undo this deletion: {HISTORY_CHANGED}")
     try:
         what.revision = what.revision or await change.find(session.client, what)
         if not what.revision:
-            raise HTTPException(409, "this deletion has not happened")
-        done = await change.bring_back(session.client, what)
+            raise HTTPException(409, "nothing to undo: this deletion was not applied")
+        done = await change.undelete(session.client, what)
     except CompactedError:
-        rest = "this cannot be undone"
+        rest = "this deletion cannot be undone"
         if what.last:
             name = what.last[: browse.NAME_BYTES].decode(errors="backslashreplace")
-            rest = f"{what.written:,} keys are back, those behind {name} are not"
-        raise HTTPException(410, f"the cluster has compacted its history since: {rest}") from None
+            rest = f"{what.written:,} keys were restored, but not those after {name}"
+        raise HTTPException(410, f"the history has been compacted: {rest}") from None
     if done:
         deletions.pop(number, None)
-    away = {"keys": [_named(key) for key in what.names], "count": what.away}
-    return JSONResponse({"written": what.written, "more": not done, "away": away})
+    skipped = {"keys": [_display_key(key) for key in what.skipped_keys], "count": what.skipped}
+    return JSONResponse({"written": what.written, "more": not done, "away": skipped})

@@ -1,4 +1,4 @@
-"""Which page and which call leads where, and what becomes of errors."""
+"""The console's Starlette application: routes, the session check, and the mapping of exceptions to responses."""
 
 from __future__ import annotations
 
@@ -17,34 +17,37 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from quorate.client import EtcdError, PermissionDeniedError
-from quorate.console import api, users
+from quorate.console import api, display, users
 from quorate.console.change import ConflictError
 from quorate.console.live import Feeds
-from quorate.console.security import Guard, Sessions, Strangers, cookie_name
+from quorate.console.security import Guard, Sessions, Unauthenticated, cookie_name
 from quorate.console.space import Reports
 
 STATIC = Path(__file__).parent / "static"
-READ_ONLY = "this console only reads; `etcdctl console --write` starts one that changes what you tell it to"
+READ_ONLY = "this console is read-only; to make changes, start one with `quorate console --write`"
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 
 async def session(request: Request) -> Response:
-    """Tell the pages what this browser may do, and as whom."""
+    """Return the session's user and endpoints, and whether writes are allowed."""
     state, own = request.app.state, request.state.session
-    told = {"write": state.write, "command": state.command, "endpoints": list(own.access.endpoints)}
-    return JSONResponse({**told, "user": await users.name(own.client, own.access)})
+    payload = {"write": state.write, "command": state.command, "endpoints": list(own.access.endpoints)}
+    return JSONResponse({**payload, "user": await users.name(own.client, own.access)})
 
 
 async def sign_in(request: Request) -> Response:
-    """Let this browser ask as another user."""
-    given = await request.json()
-    await request.app.state.sessions.sign_in(request.state.session, str(given["user"]), str(given["password"]))
+    """Switch the session to another etcd user."""
+    body = await request.json()
+    await request.app.state.sessions.sign_in(request.state.session, str(body["user"]), str(body["password"]))
     return JSONResponse({})
 
 
 async def index(request: Request) -> Response:
-    """Give the page; to who brings a token, first a cookie, and a key behind the `#`, which only the page reads."""
+    """Serve the page, or exchange a valid `token` for a session.
+
+    The session consists of a cookie and a key. The key is passed in the URL fragment, which only the page can read.
+    """
     token = request.query_params.get("token")
     if token is None:
         return FileResponse(STATIC / "index.html")
@@ -52,10 +55,10 @@ async def index(request: Request) -> Response:
     if entered is None:
         return RedirectResponse("/", HTTPStatus.SEE_OTHER)
     cookie, key = entered
-    answer = RedirectResponse(f"/#key={key}", HTTPStatus.SEE_OTHER)
+    response = RedirectResponse(f"/#key={key}", HTTPStatus.SEE_OTHER)
     secure = request.url.scheme == "https"
-    answer.set_cookie(cookie_name(request), cookie, httponly=True, samesite="strict", secure=secure)
-    return answer
+    response.set_cookie(cookie_name(request), cookie, httponly=True, samesite="strict", secure=secure)
+    return response
 
 
 READS: dict[str, Endpoint] = {
@@ -68,9 +71,9 @@ READS: dict[str, Endpoint] = {
     "changes": api.live,
     "space": api.space,
     "findings": api.findings,
-    "pulse": api.pulse,
+    "pulse": api.member_metrics,
     "users": api.users,
-    "doomed": api.doomed,
+    "doomed": api.delete_preview,
     "deletions": api.deletions,
 }
 WRITES: dict[str, Endpoint] = {
@@ -78,14 +81,17 @@ WRITES: dict[str, Endpoint] = {
     "save": api.save,
     "delete": api.delete,
     "restore": api.restore,
-    "bring-back": api.bring_back,
+    "bring-back": api.undelete,
 }
 
 
-def make_app(sessions: Sessions, strangers: Strangers, listen_host: str, write: bool, command: str) -> Starlette:
-    """Return the console. `write`: let browsers change the cluster. `command`: what stands before copied commands.
+def make_app(
+    sessions: Sessions, unauthenticated: Unauthenticated, listen_host: str, write: bool, command: str
+) -> Starlette:
+    """Create the application.
 
-    It takes the connections of those who were let in out of `strangers`.
+    `write` allows changes to the cluster. `command` is the prefix of the commands that users copy. A connection is
+    removed from `unauthenticated` when it makes an authenticated request.
     """
 
     @asynccontextmanager
@@ -100,8 +106,8 @@ def make_app(sessions: Sessions, strangers: Strangers, listen_host: str, write: 
     app = Starlette(
         routes=[
             Route("/", index),
-            *[Route(f"/api/{path}", _known(endpoint), methods=["GET"]) for path, endpoint in READS.items()],
-            *[Route(f"/api/{path}", _known(endpoint), methods=["POST"]) for path, endpoint in posted.items()],
+            *[Route(f"/api/{path}", _require_session(endpoint), methods=["GET"]) for path, endpoint in READS.items()],
+            *[Route(f"/api/{path}", _require_session(endpoint), methods=["POST"]) for path, endpoint in posted.items()],
             Mount("/", StaticFiles(directory=STATIC)),
         ],
         middleware=[Middleware(Guard, listen_host=listen_host), Middleware(GZipMiddleware, minimum_size=1000)],
@@ -110,28 +116,28 @@ def make_app(sessions: Sessions, strangers: Strangers, listen_host: str, write: 
             OSError: _os_error,
             ConflictError: _conflict,
             HTTPException: _http_error,
-            KeyError: _incomplete,
-            ValueError: _incomplete,
+            KeyError: _bad_request,
+            ValueError: _bad_request,
         },
         lifespan=lifespan,
     )
-    app.state.sessions, app.state.strangers = sessions, strangers
+    app.state.sessions, app.state.unauthenticated = sessions, unauthenticated
     app.state.write, app.state.command = write, command
     return app
 
 
-def _known(endpoint: Endpoint) -> Endpoint:
-    """Answer browsers that were let in."""
+def _require_session(endpoint: Endpoint) -> Endpoint:
+    """Wrap an endpoint so that it requires a session."""
 
-    async def answer(request: Request) -> Response:
+    async def checked(request: Request) -> Response:
         session = request.app.state.sessions.of(request)
         if session is None:
-            return JSONResponse({"error": "this browser was not let in", "locked": True}, HTTPStatus.UNAUTHORIZED)
-        request.app.state.strangers.pop(request.client, None)
+            return JSONResponse({"error": "not signed in", "locked": True}, HTTPStatus.UNAUTHORIZED)
+        request.app.state.unauthenticated.pop(request.client, None)
         request.state.session = session
         return await endpoint(request)
 
-    return answer
+    return checked
 
 
 async def _refuse(_: Request) -> Response:
@@ -142,20 +148,20 @@ def _etcd_error(_: Request, error: Exception) -> Response:
     assert isinstance(error, EtcdError), error
     if isinstance(error, PermissionDeniedError):
         return JSONResponse({"error": error.text, "denied": True}, HTTPStatus.FORBIDDEN)
-    perhaps = ". This may have happened nevertheless" if error.maybe_applied else ""
-    return JSONResponse({"error": f"{error.text}{perhaps}"}, HTTPStatus.BAD_GATEWAY)
+    caveat = ". The change may still have been applied" if error.maybe_applied else ""
+    return JSONResponse({"error": f"{error.text}{caveat}"}, HTTPStatus.BAD_GATEWAY)
 
 
 def _os_error(_: Request, error: Exception) -> Response:
-    """Tell why there is no way to the cluster: a certificate that is being renewed does not fit its key."""
+    """Report a local failure to connect, such as a certificate that does not match its key during renewal."""
     return JSONResponse({"error": str(error)}, HTTPStatus.BAD_GATEWAY)
 
 
 def _conflict(_: Request, error: Exception) -> Response:
     assert isinstance(error, ConflictError), error
     current = error.current
-    told = {} if current is None else api.about(current)
-    return JSONResponse({"error": str(error), "current": told}, HTTPStatus.CONFLICT)
+    payload = {} if current is None else display.metadata(current)
+    return JSONResponse({"error": str(error), "current": payload}, HTTPStatus.CONFLICT)
 
 
 def _http_error(_: Request, error: Exception) -> Response:
@@ -163,5 +169,5 @@ def _http_error(_: Request, error: Exception) -> Response:
     return JSONResponse({"error": error.detail}, error.status_code)
 
 
-def _incomplete(_: Request, error: Exception) -> Response:
-    return JSONResponse({"error": f"the request lacks something: {error}"}, HTTPStatus.BAD_REQUEST)
+def _bad_request(_: Request, error: Exception) -> Response:
+    return JSONResponse({"error": f"missing or invalid request field: {error}"}, HTTPStatus.BAD_REQUEST)

@@ -1,13 +1,16 @@
-"""Keys as a tree, of which one level is read at a time, whatever lies below it.
+"""List keys as a tree, one level at a time, and search their names.
 
-A level's name ends in the first slash behind that of the level above, or after NAME_BYTES. Below a level that was found
-nothing is read: the search goes on behind it. Where much is left there, it is cut into ranges of which one transaction
-asks for many, so that also a cluster that is far away has a tree soon.
+A level is a key prefix that ends at the next slash after its parent, or after NAME_BYTES. Once a level has been found,
+the listing skips the keys under it. If many keys remain, they are split into ranges, and one transaction reads the
+start of many ranges. This keeps the number of round trips low.
 
-Real etcd counts all keys of a range for each answer, however few keys it gives, and holds up its writers meanwhile: so
-few answers matter there, too. Until 3.7 it also reads the values where only names are asked, so the larger these are,
-the fewer keys it is asked for at once. And a member before 3.5.7 ends when a transaction that only reads is cancelled,
-so where there may be one, the ranges are read side by side, which is slower.
+Three properties of upstream etcd shape the queries:
+
+- It counts all keys of a range for every response, whatever the limit, and blocks writers while it does. This is
+  another reason to send few requests.
+- Before 3.7 it reads the values even for a keys-only request. The larger the values, the fewer keys are requested.
+- Before 3.5.7 a member crashes when a read-only transaction is canceled. If the cluster may have such a member, the
+  ranges are read with concurrent requests instead, which is slower.
 """
 
 from __future__ import annotations
@@ -28,29 +31,29 @@ from quorate.ops.probe.cluster import agrees
 from quorate.proto import rpc_pb2 as pb
 
 T = TypeVar("T")
-ANSWER_S = 0.8  # a cluster that takes longer does not answer, as far as who looks at it is concerned
+RESPONSE_TIMEOUT_S = 0.8  # a cluster that takes longer to respond is shown as not responding
 PAGE = 200
-NAME_BYTES = 1000  # names may have a megabyte
+NAME_BYTES = 1000  # a key can be a megabyte long
 FIRST_KEYS, MORE_KEYS = 50, 4
-FEW = 1000  # keys that are left in a range: read at once, not cut
-RANGES_MAX = 120  # in one transaction; servers take 128
-SIDE_BY_SIDE = 16  # ranges that are read at the same time without one
-NEAR = 10  # bytes that may come next in a name, as there are digits
-READ_KEYS_MIN, READ_KEYS = 20, 2000  # that a request asks for
-READ_BYTES = 8 << 20  # of values that a member reads for it, on average
+FEW = 1000  # if a range has at most this many keys, it is read instead of being split
+RANGES_MAX = 120  # per transaction; the default --max-txn-ops is 128
+CONCURRENT_READS = 16  # concurrent range requests when no transaction is used
+NEAR = 10  # next-byte values that get their own range in a split; enough for the ten digits
+READ_KEYS_MIN, READ_KEYS = 20, 2000  # keys per request
+READ_BYTES = 8 << 20  # average size of the values that a member reads for one request
 SEARCH_S = 0.5
 MATCHES = 100
 NO_END = b"\0"
 
 Ranges = list[tuple[bytes, bytes]]
-"""Keys, each time from the first one on and before the second one."""
+"""Half-open key ranges, as (start, end)."""
 
 EVERYTHING: Ranges = [(b"\0", NO_END)]
 
 
 @dataclass(frozen=True)
 class Entry:
-    """A key, or how all keys of a level begin."""
+    """A node of the tree: a key, or the prefix of a level."""
 
     name: bytes
     is_level: bool = False
@@ -58,7 +61,7 @@ class Entry:
 
 @dataclass(frozen=True)
 class Page:
-    """Some entries in their order; `next` is where the others begin, b"" when there are none."""
+    """Entries in key order. `next` is the start of the next page, or b"" on the last page."""
 
     entries: list[Entry]
     next: bytes = b""
@@ -66,7 +69,7 @@ class Page:
 
 @dataclass(frozen=True)
 class _Range:
-    """Keys that were not looked at yet; all between `start` and `end` begin with `shared`."""
+    """A range that has not been read yet. All keys from `start` to `end` have the prefix `shared`."""
 
     start: bytes
     end: bytes
@@ -74,7 +77,7 @@ class _Range:
     limit: int
 
     def parts(self, start: bytes) -> Iterator[_Range]:
-        """Cut what there is from `start` on: by how much names share with it, then by the byte behind `shared`."""
+        """Split the keys from `start` on: by their common prefix with `start`, then by the byte after `shared`."""
         at = len(self.shared)
         alike = [start[:length] for length in range(len(start) - 1, at, -1)[:RANGES_MAX]]
         for shared in [*alike, *[self.shared + bytes([byte]) for byte in range(start[at], 256)[:NEAR]]]:
@@ -89,7 +92,7 @@ class _Range:
 
 
 def entry(prefix: bytes, key: bytes) -> Entry:
-    """Return what stands for a key in the level that a prefix names."""
+    """Return the direct child of `prefix` that is, or contains, `key`."""
     most = len(prefix) + NAME_BYTES
     slash = key.find(b"/", len(prefix) + 1, most)
     if slash < 0 and len(key) < most:
@@ -98,12 +101,12 @@ def entry(prefix: bytes, key: bytes) -> Entry:
 
 
 def found_entry(key: bytes) -> Entry:
-    """Return what stands for a key that a search has found: itself, or all that begin as a long name does."""
+    """Return the entry for a search result: the key itself or, if it is long, a level for its first NAME_BYTES."""
     return Entry(key) if len(key) < NAME_BYTES else Entry(key[:NAME_BYTES], is_level=True)
 
 
 def _from(start: bytes) -> bytes:
-    """Return how a search is told to go on: behind all that `found_entry` stands for; b"" where nothing is."""
+    """Return a search's continuation key, skipping the keys that `found_entry` groups; b"" if none are left."""
     if len(start) <= NAME_BYTES:
         return start
     end = prefix_end(start[:NAME_BYTES])
@@ -111,44 +114,44 @@ def _from(start: bytes) -> bytes:
 
 
 @dataclass(frozen=True)
-class Manner:
-    """How to ask members so that others do not notice."""
+class QueryStrategy:
+    """How to read many keys from a cluster without disturbing its other clients."""
 
-    at_once: int = READ_KEYS  # so many keys
-    together: bool = False  # none of them ends when a transaction that only reads is cancelled
+    batch_size: int = READ_KEYS  # keys per request
+    use_txn: bool = False  # true if no member can crash when a read-only transaction is canceled
 
 
-async def manner_for(client: Client) -> Manner:
-    """Find out how to ask a cluster. Raises EtcdError."""
+async def strategy_for(client: Client) -> QueryStrategy:
+    """Choose the query strategy from the cluster's version and average value size. Raises EtcdError."""
     status = await client.status()
-    together = are_new(status)
+    use_txn = supports_read_txn(status)
     if _since(status.version, 7):
-        return Manner(together=together)
+        return QueryStrategy(use_txn=use_txn)
     try:
         count = (await client.range(b"\0", from_key=True, count_only=True, serializable=True)).count
     except PermissionDeniedError:
         count = 0
     fitting = READ_BYTES * count // max(status.dbSizeInUse, 1)
-    return Manner(at_once=min(max(fitting, READ_KEYS_MIN), READ_KEYS), together=together)
+    return QueryStrategy(batch_size=min(max(fitting, READ_KEYS_MIN), READ_KEYS), use_txn=use_txn)
 
 
-def are_new(status: pb.StatusResponse) -> bool:
-    """Tell whether all members are 3.6 or newer, and stay so: only then is the storage's version that new."""
+def supports_read_txn(status: pb.StatusResponse) -> bool:
+    """Return whether all members run 3.6 or newer, as the storage version shows, and no downgrade is in progress."""
     return _since(status.storageVersion, 6) and not status.downgradeInfo.enabled
 
 
 def _since(version: str, minor: int) -> bool:
-    """Tell whether a version is 3.`minor` or newer; "" is not."""
+    """Return whether `version` is 3.`minor` or newer. An empty version is not."""
     return [int(part) for part in version.split(".")[:2] if part] >= [3, minor]
 
 
 def _order(end: bytes) -> tuple[bool, bytes]:
-    """Return by what ends of ranges are compared."""
+    """Return the sort key of a range end. NO_END sorts last."""
     return end == NO_END, end
 
 
 def joined(ranges: Iterable[tuple[bytes, bytes]]) -> Ranges:
-    """Return ranges in their order, those that touch each other as one."""
+    """Sort ranges, and merge those that overlap or are adjacent."""
     found: Ranges = []
     for start, end in sorted(ranges):
         if found and _order(found[-1][1]) >= (False, start):
@@ -159,33 +162,35 @@ def joined(ranges: Iterable[tuple[bytes, bytes]]) -> Ranges:
 
 
 def cut(ranges: Ranges, start: bytes, end: bytes) -> Ranges:
-    """Return what ranges have in common with another one."""
+    """Return the intersection of `ranges` with the range from `start` to `end`."""
     found = [(max(first, start), min(last, end, key=_order)) for first, last in ranges]
     return [(first, last) for first, last in found if _order(last) > (False, first)]
 
 
 async def from_quorum(client: Client, read: Callable[[], Coroutine[Any, Any, T]]) -> tuple[T, bool]:
-    """Return what a member says whom the others hear, and True; if nobody finds one, what any member says, and False.
+    """Run `read` on a member that has quorum, and return its result and True. Raises EtcdError.
 
-    Reads here are serializable, which members answer that were cut off long ago. Raises EtcdError.
+    If no member has quorum, return any member's result and False. The check is needed because the reads are
+    serializable, so even a member that has long been partitioned serves them.
     """
     channel = client.channel
     reads: list[Task[T]] = []
     try:
         for _ in channel.targets:
-            patience_s = ANSWER_S if channel.present() else 2 * ANSWER_S  # who comes anew may have to log in first
+            # a new connection may have to authenticate first
+            timeout_s = RESPONSE_TIMEOUT_S if channel.present() else 2 * RESPONSE_TIMEOUT_S
             try:
                 async with timeout(channel.timeout_s):
                     link = await channel.link()
             except TimeoutError:
                 raise channel.unreachable() from None
             reads.append(create_task(read()))
-            if await agrees(client, patience_s):
+            if await agrees(client, timeout_s):
                 return await reads[-1], True
             channel.leave(link)
-        for answer in as_completed(reads):
+        for response in as_completed(reads):
             with suppress(EtcdError):
-                return await answer, False
+                return await response, False
         return await reads[-1], False
     finally:
         for each in reads:
@@ -195,25 +200,25 @@ async def from_quorum(client: Client, read: Callable[[], Coroutine[Any, Any, T]]
 
 async def read_level(
     client: Client,
-    manner: Manner,
+    strategy: QueryStrategy,
     prefix: bytes,
     start: bytes = b"",
     wanted: int = PAGE,
     permitted: Ranges = EVERYTHING,
 ) -> Page:
-    """Return what is directly below a prefix, from `start` on. Raises EtcdError."""
+    """Return a page of the direct children of `prefix`, from `start` on. Raises EtcdError."""
     first, end = span(prefix, None, prefix=True)
     found: list[Entry | _Range] = [_Range(*each, prefix, FIRST_KEYS) for each in cut(permitted, start or first, end)]
     while True:
         whole = next((at for at, each in enumerate(found) if isinstance(each, _Range)), len(found))
         if whole >= wanted or whole == len(found):
             break
-        answers = await _ask(client, found, manner)
+        responses = await _read_ranges(client, found, strategy)
         found = _without_known(
             entry
             for each in found
             for entry in (
-                _read(prefix, each, answers[each]) if isinstance(each, _Range) and each in answers else [each]
+                _read(prefix, each, responses[each]) if isinstance(each, _Range) and each in responses else [each]
             )
         )
     entries = [each for each in found[:whole] if isinstance(each, Entry)]
@@ -224,9 +229,9 @@ async def read_level(
 
 
 def _without_known(found: Iterable[Entry | _Range]) -> list[Entry | _Range]:
-    """Leave out what lies in a level that was found before: permissions may cut it into many ranges."""
+    """Drop what lies inside a level that was already found. Permissions can split one level into many ranges."""
     kept: list[Entry | _Range] = []
-    end = b""  # of the last level
+    end = b""  # end of the last level
     for each in found:
         if isinstance(each, _Range):
             if _order(end) >= _order(each.end):
@@ -238,32 +243,35 @@ def _without_known(found: Iterable[Entry | _Range]) -> list[Entry | _Range]:
     return kept
 
 
-async def _ask(client: Client, found: list[Entry | _Range], manner: Manner) -> dict[_Range, pb.RangeResponse]:
-    """Read the beginnings of the first ranges."""
-    asked = [each for each in found if isinstance(each, _Range)][: min(RANGES_MAX, manner.at_once)]
-    wanted = max(sum([each.limit for each in asked]), manner.at_once)
+async def _read_ranges(
+    client: Client, found: list[Entry | _Range], strategy: QueryStrategy
+) -> dict[_Range, pb.RangeResponse]:
+    """Read the first keys of the first unread ranges."""
+    asked = [each for each in found if isinstance(each, _Range)][: min(RANGES_MAX, strategy.batch_size)]
+    wanted = max(sum([each.limit for each in asked]), strategy.batch_size)
     requests = [
         range_request(
             each.start,
             each.end,
-            limit=max(each.limit * manner.at_once // wanted, 1),
+            limit=max(each.limit * strategy.batch_size // wanted, 1),
             keys_only=True,
             serializable=True,
         )
         for each in asked
     ]
-    if manner.together:
+    if strategy.use_txn:
         try:
-            answer = await client.txn([], [pb.RequestOp(request_range=request) for request in requests])
-            return dict(zip(asked, [each.response_range for each in answer.responses], strict=True))
+            response = await client.txn([], [pb.RequestOp(request_range=request) for request in requests])
+            return dict(zip(asked, [each.response_range for each in response.responses], strict=True))
         except EtcdError as error:
-            if error.text not in (TOO_MANY_OPS.text, NOT_SUPPORTED_FOR_LEARNER.text):  # some take fewer than usual
+            # --max-txn-ops may be lower than the default
+            if error.text not in (TOO_MANY_OPS.text, NOT_SUPPORTED_FOR_LEARNER.text):
                 raise
-    return dict(zip(asked, await _side_by_side(client, requests), strict=True))
+    return dict(zip(asked, await _read_concurrently(client, requests), strict=True))
 
 
-async def _side_by_side(client: Client, requests: list[pb.RangeRequest]) -> list[pb.RangeResponse]:
-    """Read ranges as of one revision, if whoever answers has it."""
+async def _read_concurrently(client: Client, requests: list[pb.RangeRequest]) -> list[pb.RangeResponse]:
+    """Read ranges concurrently, at a single revision if the responding member has it."""
     revision = 0
 
     async def read(request: pb.RangeRequest) -> pb.RangeResponse:
@@ -271,19 +279,19 @@ async def _side_by_side(client: Client, requests: list[pb.RangeRequest]) -> list
         try:
             return await client.range(start, end, limit=limit, revision=revision, keys_only=True, serializable=True)
         except EtcdError as error:
-            if not revision or error.code != OUT_OF_RANGE:  # compacted, or another member answers that is behind
+            if not revision or error.code != OUT_OF_RANGE:  # compacted, or a lagging member responded
                 raise
         return await client.range(start, end, limit=limit, keys_only=True, serializable=True)
 
-    answers = [await read(requests[0])]
-    revision = answers[0].header.revision
-    for at in range(1, len(requests), SIDE_BY_SIDE):
-        answers += await gather(*[read(each) for each in requests[at : at + SIDE_BY_SIDE]])
-    return answers
+    responses = [await read(requests[0])]
+    revision = responses[0].header.revision
+    for at in range(1, len(requests), CONCURRENT_READS):
+        responses += await gather(*[read(each) for each in requests[at : at + CONCURRENT_READS]])
+    return responses
 
 
 def _read(prefix: bytes, asked: _Range, got: pb.RangeResponse) -> list[Entry | _Range]:
-    """Return what stands in a range's place now that its beginning is known."""
+    """Return the entries and unread ranges that replace `asked`, given its first keys."""
     entries = list(dict.fromkeys([entry(prefix, pair.key) for pair in got.kvs]))
     if not got.more:
         return [*entries]
@@ -291,7 +299,7 @@ def _read(prefix: bytes, asked: _Range, got: pb.RangeResponse) -> list[Entry | _
     start = prefix_end(last.name) if last.is_level else last.name + b"\0"
     if start == NO_END or (asked.end != NO_END and start >= asked.end):
         return [*entries]
-    if len(entries) == len(got.kvs):  # keys in a row, which no cut would set apart
+    if len(entries) == len(got.kvs):  # every key was its own entry, so splitting would skip nothing
         return [*entries, replace(asked, start=start, limit=min(4 * asked.limit, PAGE))]
     if got.count <= FEW:
         return [*entries, replace(asked, start=start, limit=FEW)]
@@ -300,7 +308,7 @@ def _read(prefix: bytes, asked: _Range, got: pb.RangeResponse) -> list[Entry | _
 
 @dataclass(frozen=True)
 class Matches:
-    """Keys that hold a text; `next` is where to go on, b"" at the end, `searched` how many keys were looked at."""
+    """One page of search results. `next` is the continuation key (b"" at the end); `searched` counts scanned keys."""
 
     keys: list[bytes]
     next: bytes
@@ -310,15 +318,15 @@ class Matches:
 
 async def search(
     client: Client,
-    manner: Manner,
+    strategy: QueryStrategy,
     text: bytes,
     start: bytes = b"",
     revision: int = 0,
     permitted: Ranges = EVERYTHING,
 ) -> Matches:
-    """Look for a text, in whatever case, in the names of keys from `start` on, for a moment.
+    """Search key names from `start` on for `text`, ignoring ASCII case, for about SEARCH_S. Raises EtcdError.
 
-    All as of one revision, or of a later one when that is compacted meanwhile. Raises EtcdError.
+    All keys are read at one revision. If it is compacted during the search, the search continues at the current one.
     """
     text = text.lower()
     found: list[bytes] = []
@@ -328,20 +336,20 @@ async def search(
     while rest:
         at, end = rest[0]
         try:
-            answer = await client.range(
-                at, end, limit=manner.at_once, revision=revision, keys_only=True, serializable=True
+            response = await client.range(
+                at, end, limit=strategy.batch_size, revision=revision, keys_only=True, serializable=True
             )
         except CompactedError:
             revision = 0
             continue
-        revision = revision or answer.header.revision
-        for pair in answer.kvs:
+        revision = revision or response.header.revision
+        for pair in response.kvs:
             searched += 1
             if text in pair.key.lower():
                 found.append(pair.key)
                 if len(found) == MATCHES:
                     return Matches(found, _from(pair.key + b"\0"), searched, revision)
-        rest = [*behind(answer, end), *rest[1:]]
+        rest = [*behind(response, end), *rest[1:]]
         if rest and time.monotonic() > until_s:
             return Matches(found, _from(rest[0][0]), searched, revision)
     return Matches(found, b"", searched, revision)

@@ -1,4 +1,7 @@
-"""What a browser may change in a cluster: always in a transaction, and only if nobody else was faster."""
+"""Writes from the console: save, delete, restore and undo.
+
+Every write is a transaction that takes effect only if its keys have not been modified since the user saw them.
+"""
 
 from __future__ import annotations
 
@@ -17,115 +20,120 @@ from quorate.errors import FAILED_PRECONDITION, OUT_OF_RANGE, REQUEST_TOO_LARGE,
 from quorate.ops.keys.space import behind, next_limit
 from quorate.proto import rpc_pb2 as pb
 
-NAMED = 100  # keys that are shown of those that will go
-PATIENCE_S = 60.0  # with what goes through many keys
-FIRST_KEYS = 100  # that are read of a deletion, before their size is known
-AHEAD_BYTES = 128 << 20  # which are read before they are written
-BATCH_KEYS, BATCH_BYTES = 100, 1 << 20  # written together: most servers take 128 operations and 1.5 MiB
-BATCHES = 8  # on their way at once
-STEP_S = 1.0  # how long keys are brought back until somebody is told how many
+NAMED = 100  # keys listed by name in a deletion preview or an undo report
+BULK_TIMEOUT_S = 60.0  # timeout of requests that cover many keys
+FIRST_KEYS = 100  # size of an undo's first page, before the size of the values is known
+AHEAD_BYTES = 128 << 20  # how much an undo reads ahead of its writes
+BATCH_KEYS, BATCH_BYTES = 100, 1 << 20  # per transaction; the default limits are 128 operations and 1.5 MiB
+BATCHES = 8  # transactions in flight
+STEP_S = 1.0  # how long an undo runs before it reports progress
 
 
 class ConflictError(Exception):
-    """Somebody else has changed what was to be changed; `current` is what there is now, None when it is gone."""
+    """Another client modified the key first. `current` is the key's present state, or None if it does not exist."""
 
     def __init__(self, current: KeyValue | None = None) -> None:
-        super().__init__("somebody else has changed this meanwhile")
+        super().__init__("another client has modified this data since it was displayed; nothing was changed")
         self.current = current
 
 
 @dataclass(frozen=True)
-class Doomed:
-    """What a deletion of all in some ranges would take, as of some moment."""
+class DeletePreview:
+    """The keys that deleting `ranges` would remove, as of `past`."""
 
     ranges: Ranges
-    keys: list[bytes]  # the first ones
+    keys: list[bytes]  # the first NAMED keys
     count: int
     past: Past
 
 
 async def save(client: Client, key: bytes, value: bytes, seen: int) -> int:
-    """Write a key that has the mod_revision `seen`, 0 for none; return the new one. Raises ConflictError, EtcdError."""
+    """Write a key if its mod_revision is `seen` (0 for a new key), and return the new revision.
+
+    Raises ConflictError or EtcdError.
+    """
     request = pb.PutRequest(key=key, value=value, ignore_lease=seen > 0)
     return await _replace(client, request, seen)
 
 
-async def fate(client: Client, key: bytes, seen: int) -> str:
-    """Return what became of a key that had the mod_revision `seen` and is gone. Raises EtcdError."""
-    with suppress(CompactedError, PermissionDeniedError):  # the lease may have keys that are not this user's to read
+async def explain_missing(client: Client, key: bytes, seen: int) -> str:
+    """Return a message that explains why a key with the mod_revision `seen` no longer exists. Raises EtcdError."""
+    with suppress(CompactedError, PermissionDeniedError):  # the lease may have keys that the user cannot read
         old = await client.get(key, revision=seen)
-        if old is not None and old.lease and not await _lives(client, old.lease):
-            return "the lease of this key has ended, and the key with it: created anew, it would stay for ever"
-    return "somebody has deleted this key meanwhile"
+        if old is not None and old.lease and not await _lease_alive(client, old.lease):
+            return "this key was deleted because its lease expired; if you recreate it, it will never expire"
+    return "another client has deleted this key since you opened it"
 
 
 async def _replace(client: Client, request: pb.PutRequest, seen: int) -> int:
     read = pb.RequestOp(request_range=pb.RangeRequest(key=request.key))
-    answer = await client.txn([mod_revision(request.key, "=", seen)], [pb.RequestOp(request_put=request)], [read])
-    if not answer.succeeded:
-        kvs = answer.responses[0].response_range.kvs
+    response = await client.txn([mod_revision(request.key, "=", seen)], [pb.RequestOp(request_put=request)], [read])
+    if not response.succeeded:
+        kvs = response.responses[0].response_range.kvs
         raise ConflictError(kvs[0] if kvs else None)
-    return answer.header.revision
+    return response.header.revision
 
 
-async def look(client: Client, ranges: Ranges) -> Doomed:
-    """Return what there is in some ranges. Raises EtcdError."""
+async def preview_delete(client: Client, ranges: Ranges) -> DeletePreview:
+    """Count the keys in `ranges`, and list the first of them. Raises EtcdError."""
     now = await client.status()
     found = [await client.range(start, end, limit=NAMED, keys_only=True) for start, end in ranges]
     keys = [pair.key for each in found for pair in each.kvs]
     past = Past(now.header.cluster_id, now.raftAppliedIndex, found[0].header.revision)
-    return Doomed(ranges, keys[:NAMED], sum(each.count for each in found), past)
+    return DeletePreview(ranges, keys[:NAMED], sum(each.count for each in found), past)
 
 
 @dataclass
 class Deletion:
-    """A deletion that was asked for, and how much of it was undone."""
+    """A requested deletion, and the progress of undoing it."""
 
-    key: bytes  # that was named, or how all that were meant begin
-    ranges: Ranges  # that may go
-    past: Past  # nothing that was written after it may go
+    key: bytes  # the key or prefix that the user selected
+    ranges: Ranges  # the ranges to delete
+    past: Past  # the deletion fails if a key was written after this point
     time: float
-    revision: int = 0  # that deleted; 0 as long as no answer has told it
-    count: int = 0  # likewise
-    pages: deque[pb.RangeResponse] = field(default_factory=deque)  # what was read of it, and not written yet,
-    ahead: int = 0  # and how many bytes that is
-    limit: int = FIRST_KEYS  # of the next page
+    revision: int = 0  # the revision of the deletion; 0 until it is known
+    count: int = 0  # keys deleted; 0 until the response arrives
+    pages: deque[pb.RangeResponse] = field(default_factory=deque)  # read, but not yet written back
+    ahead: int = 0  # size of `pages` in bytes
+    limit: int = FIRST_KEYS  # key limit of the next page
     last: bytes = b""  # the last key that was read
-    rest: Ranges = field(init=False)  # to be read
-    lost: bool = False  # those behind it are compacted
+    rest: Ranges = field(init=False)  # the ranges that remain to be read
+    lost: bool = False  # true if the keys after `last` were compacted before they were read
     written: int = 0
-    away: int = 0  # keys that stay away: their lease has ended or is not this user's, or no request has room for them
-    names: list[bytes] = field(default_factory=list)  # the first of them
-    lock: Lock = field(default_factory=Lock)  # of who brings it back
+    skipped: int = (
+        0  # keys not restored: their lease has expired or is not accessible to the user, or they are too large
+    )
+    skipped_keys: list[bytes] = field(default_factory=list)  # the first NAMED of those keys
+    lock: Lock = field(default_factory=Lock)  # held while an undo runs
 
     def __post_init__(self) -> None:
         self.rest = self.ranges
 
 
 async def delete(client: Client, what: Deletion) -> None:
-    """Delete what nobody has changed meanwhile, and note what has gone. Raises ConflictError, EtcdError."""
+    """Delete the ranges unless a key in them was modified, and record the result. Raises ConflictError or EtcdError."""
     unchanged, requests = [], []
     for start, end in what.ranges:
         compare = pb.Compare(target=pb.Compare.MOD, result=pb.Compare.LESS, key=start, range_end=end)
         compare.mod_revision = what.past.revision + 1
         unchanged.append(compare)
         requests.append(pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=start, range_end=end)))
-    answer = await client.txn(unchanged, requests, timeout_s=PATIENCE_S)
-    if not answer.succeeded:
+    response = await client.txn(unchanged, requests, timeout_s=BULK_TIMEOUT_S)
+    if not response.succeeded:
         raise ConflictError
-    what.count = sum(each.response_delete_range.deleted for each in answer.responses)
-    what.revision = answer.header.revision
+    what.count = sum(each.response_delete_range.deleted for each in response.responses)
+    what.revision = response.header.revision
 
 
 async def find(client: Client, what: Deletion) -> int:
-    """Return the revision of a deletion whose answer was lost; 0 when it has not happened. Raises EtcdError.
+    """Return the revision of a deletion whose response was lost, or 0 if it was not applied.
 
-    It took all that was left of what had been seen. So it is looked for where the last of that goes, by halves. Raises
-    CompactedError when the revision before it is forgotten.
+    The deletion removed all previewed keys that still existed, so a binary search looks for the revision at which the
+    last of them disappeared. Raises CompactedError if the revision before that is compacted, or another EtcdError.
     """
 
     async def any_left(revision: int = 0, since: int = 0, until: int = 0) -> tuple[bool, int]:
-        """Tell whether there was a key that had been written then, and the revision now."""
+        """Return whether a key modified between `since` and `until` existed at `revision`, and the current revision."""
         for start, end in what.ranges:
             found = await client.range(
                 start,
@@ -135,7 +143,7 @@ async def find(client: Client, what: Deletion) -> int:
                 keys_only=True,
                 min_mod_revision=since,
                 max_mod_revision=until,
-                timeout_s=PATIENCE_S,
+                timeout_s=BULK_TIMEOUT_S,
             )
             if found.kvs:
                 break
@@ -149,7 +157,7 @@ async def find(client: Client, what: Deletion) -> int:
         middle = (before + gone) // 2
         try:
             later, _ = await any_left(middle, until=what.past.revision)
-        except CompactedError:  # if it was not later, the last read fails alike
+        except CompactedError:  # if the deletion was not later, the final read raises the same error
             later = True
         if later:
             before = middle
@@ -160,25 +168,27 @@ async def find(client: Client, what: Deletion) -> int:
 
 
 async def restore(client: Client, key: bytes, revision: int, seen: int) -> int:
-    """Give a key with the mod_revision `seen` the value it had at an earlier revision; return the new one.
+    """Restore a key's value from `revision` if its mod_revision is `seen`, and return the new revision.
 
-    A key that there is keeps its lease. Raises ConflictError, EtcdError.
+    An existing key keeps its current lease. Raises ConflictError or EtcdError.
     """
     old = await client.get(key, revision=revision)
     if old is None:
-        raise EtcdError(OUT_OF_RANGE, f"there was no such key at revision {revision}")
+        raise EtcdError(OUT_OF_RANGE, f"the key did not exist at revision {revision}")
     if seen:
         return await save(client, key, old.value, seen)
-    if old.lease and not await _lives(client, old.lease):
-        raise EtcdError(FAILED_PRECONDITION, "the lease of this key has ended: without one it would stay for ever")
+    if old.lease and not await _lease_alive(client, old.lease):
+        raise EtcdError(
+            FAILED_PRECONDITION, "cannot restore this key: its lease expired, and without a lease it would never expire"
+        )
     return await _replace(client, pb.PutRequest(key=key, value=old.value, lease=old.lease), 0)
 
 
-async def bring_back(client: Client, what: Deletion) -> bool:
-    """Write again what a deletion took and is not there now, for a moment; return whether that was all.
+async def undelete(client: Client, what: Deletion) -> bool:
+    """Recreate the deleted keys that are still absent, for about STEP_S. Return whether the undo is complete.
 
-    Much is read before it is written, for what was read no compaction takes. Raises EtcdError; CompactedError once all
-    is back that could be read.
+    Reads run far ahead of writes, because a compaction cannot remove what has already been read. If a compaction does
+    intervene, CompactedError is raised after all keys that were read have been written. Raises EtcdError.
     """
     async with what.lock:
         until_s = time.monotonic() + STEP_S
@@ -198,10 +208,10 @@ async def bring_back(client: Client, what: Deletion) -> bool:
 
 
 async def _read(client: Client, what: Deletion) -> None:
-    """Read the next page of what a deletion took."""
+    """Read the next page of the deleted keys."""
     (start, end), *others = what.rest
     try:
-        page = await client.range(start, end, limit=what.limit, revision=what.revision - 1, timeout_s=PATIENCE_S)
+        page = await client.range(start, end, limit=what.limit, revision=what.revision - 1, timeout_s=BULK_TIMEOUT_S)
     except CompactedError:
         what.rest, what.lost = [], True
         return
@@ -216,42 +226,42 @@ async def _read(client: Client, what: Deletion) -> None:
 
 async def _write_page(client: Client, what: Deletion, pairs: list[KeyValue]) -> None:
     batches = [*_batches(pairs)]
-    away: list[bytes] = []
+    skipped: list[bytes] = []
     for at in range(0, len(batches), BATCHES):
         for names in await gather(*[_write(client, what, batch) for batch in batches[at : at + BATCHES]]):
-            away += names
-    what.away += len(away)
-    what.names += away[: NAMED - len(what.names)]
+            skipped += names
+    what.skipped += len(skipped)
+    what.skipped_keys += skipped[: NAMED - len(what.skipped_keys)]
 
 
 async def _write(client: Client, what: Deletion, pairs: list[KeyValue]) -> list[bytes]:
-    """Write those keys that are not there; return those that stay away."""
+    """Write the keys that do not exist, and return the keys that cannot be restored."""
     usable = {0}
     for lease in {pair.lease for pair in pairs} - usable:
         with suppress(PermissionDeniedError):
-            if await _lives(client, lease):
+            if await _lease_alive(client, lease):
                 usable.add(lease)
-    away = [pair.key for pair in pairs if pair.lease not in usable]
+    skipped = [pair.key for pair in pairs if pair.lease not in usable]
     pairs = [pair for pair in pairs if pair.lease in usable]
     if not pairs:
-        return away
+        return skipped
     puts = [pb.PutRequest(key=pair.key, value=pair.value, lease=pair.lease) for pair in pairs]
     steps = [nested([create_revision(put.key, "=", 0)], [pb.RequestOp(request_put=put)]) for put in puts]
     try:
-        answer = await client.txn([], steps, timeout_s=PATIENCE_S)
+        response = await client.txn([], steps, timeout_s=BULK_TIMEOUT_S)
     except EtcdError as error:
-        if not _lies_in_some(error, pairs):
+        if not _splitting_may_help(error, pairs):
             raise
         if len(pairs) == 1:
-            return [*away, pairs[0].key]
+            return [*skipped, pairs[0].key]
         half = len(pairs) // 2
-        return [*away, *await _write(client, what, pairs[:half]), *await _write(client, what, pairs[half:])]
-    what.written += sum(each.response_txn.succeeded for each in answer.responses)
-    return away
+        return [*skipped, *await _write(client, what, pairs[:half]), *await _write(client, what, pairs[half:])]
+    what.written += sum(each.response_txn.succeeded for each in response.responses)
+    return skipped
 
 
-def _lies_in_some(error: EtcdError, pairs: list[KeyValue]) -> bool:
-    """Tell whether some of the keys, or their number, are why they could not be written together."""
+def _splitting_may_help(error: EtcdError, pairs: list[KeyValue]) -> bool:
+    """Return whether the error is caused by the batch's size or by individual keys, so that splitting it can help."""
     if isinstance(error, PermissionDeniedError):
         return any(pair.lease for pair in pairs)
     too_much = error.text in (TOO_MANY_OPS.text, REQUEST_TOO_LARGE.text) or "message larger than max" in error.text
@@ -272,6 +282,6 @@ def _batches(pairs: list[KeyValue]) -> Iterator[list[KeyValue]]:
         yield batch
 
 
-async def _lives(client: Client, lease: int) -> bool:
-    """Tell whether a lease has not ended. Raises PermissionDeniedError when it has keys that this user may not read."""
+async def _lease_alive(client: Client, lease: int) -> bool:
+    """Return whether a lease is alive. Raises PermissionDeniedError if it has keys that the user cannot read."""
     return (await client.lease_time_to_live(lease)).TTL > 0

@@ -1,4 +1,4 @@
-"""A cluster's last hour, and what is wrong with it."""
+"""Data for the Overview and Members pages: the last hour of member metrics, and the findings of `doctor`."""
 
 from __future__ import annotations
 
@@ -14,56 +14,59 @@ from quorate.ops.probe.cluster import ClusterState, fetch_state
 from quorate.ops.probe.recorder import Moment, Recorder
 from quorate.ops.probe.sampler import Reading
 
-FRESH_S = 60.0  # how long findings hold, unless they are asked for again or the members change
-UNASKED_S = 300.0  # after so long without a question, nobody looks any more
-POINTS = 180  # of each graph; of the moments between two of them the highest number is shown
+FRESH_S = 60.0  # how long findings are cached, unless the user rechecks or a member's state changes
+IDLE_TIMEOUT_S = 300.0  # recording stops after this long without a request
+POINTS = 180  # per graph; each point is the maximum of the samples that it covers
 SERIES = ("requests_s", "request_p99_s", "sync_p99_s", "commit_p99_s", "in_use", "memory")
 
 
 class Health:
-    """Watches over a cluster; all who ask get the same. `lasting`: until it is closed, else while somebody asks."""
+    """Monitors a cluster for all sessions that share its credentials.
+
+    If `lasting` is set, it records until it is closed. Otherwise it records only while requests keep arriving.
+    """
 
     def __init__(self, access: Access, *, lasting: bool = False) -> None:
         self._access = access
         self._lasting = lasting
         self._recorder: Recorder
         self._recording: asyncio.Task[None] | None = None
-        self._asked_s = 0.0
-        self._looking: asyncio.Task[ClusterState] | None = None
-        self._looked_s = 0.0
-        self._looked_at: object = None
+        self._last_request_s = 0.0
+        self._check_task: asyncio.Task[ClusterState] | None = None
+        self._checked_s = 0.0
+        self._checked_outline: object = None
 
     def wake(self) -> None:
-        """Record, for a while at least."""
-        self._asked_s = time.monotonic()
+        """Start recording if it has stopped, and reset the idle timeout."""
+        self._last_request_s = time.monotonic()
         if self._recording is None or self._recording.done():
             self._recorder = Recorder(self._access)
             self._recording = asyncio.get_running_loop().create_task(self._record())
 
     async def _record(self) -> None:
         async with self._recorder:
-            moment = await self._recorder.next()  # somebody may wait for it
-            while self._lasting or time.monotonic() < self._asked_s + UNASKED_S:
+            moment = await self._recorder.next()  # a request may be waiting for the first sample
+            while self._lasting or time.monotonic() < self._last_request_s + IDLE_TIMEOUT_S:
                 moment = await self._recorder.next(moment)
 
     async def close(self) -> None:
-        tasks = {task for task in (self._looking, self._recording) if task is not None}
+        tasks = {task for task in (self._check_task, self._recording) if task is not None}
         for task in tasks:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
 
     async def findings(self, again: bool) -> dict[str, Any]:
-        """Return what the checks find, for JSON. `again`: now, and let the members compare all that they hold.
+        """Return the findings for JSON. Raises EtcdError.
 
-        Raises EtcdError.
+        `again` bypasses the cache and also runs the expensive probes, such as comparing the members' hashes.
         """
         self.wake()
-        task, seen = self._looking, self._outline()
-        stale = again or seen != self._looked_at or time.monotonic() - self._looked_s > FRESH_S
+        task, seen = self._check_task, self._outline()
+        stale = again or seen != self._checked_outline or time.monotonic() - self._checked_s > FRESH_S
         if task is None or (task.done() and (stale or task.cancelled() or task.exception() is not None)):
-            task = self._looking = asyncio.get_running_loop().create_task(fetch_state(self._access, compare=again))
-            self._looked_s, self._looked_at = time.monotonic(), seen
+            task = self._check_task = asyncio.get_running_loop().create_task(fetch_state(self._access, compare=again))
+            self._checked_s, self._checked_outline = time.monotonic(), seen
         state = await asyncio.shield(task)
         for member in state.members:
             member.growth = self._recorder.growth(member.endpoint)
@@ -71,12 +74,12 @@ class Health:
         return {"findings": found, "checks": len(CHECKS), "unknown": state.unknown, "leases": state.leases}
 
     def _outline(self) -> object:
-        """Return which members there are, which of them answer, and which one leads: when that changes, so may all."""
+        """Return the members, their reachability and the leader. A change in these invalidates the cached findings."""
         moment = self._recorder.moments[-1] if self._recorder.moments else None
         return moment and [(each.endpoint, bool(each.error), each is moment.leader) for each in moment.members]
 
-    async def pulse(self) -> dict[str, Any]:
-        """Return the members as they are now, and their last hour, for JSON."""
+    async def member_metrics(self) -> dict[str, Any]:
+        """Return each member's status and its metrics for the last hour, for JSON."""
         self.wake()
         moment = await self._recorder.next()
         groups = _groups(self._recorder.moments, self._recorder.interval_s)
@@ -94,7 +97,7 @@ class Health:
 
 
 def _groups(moments: Iterable[Moment], interval_s: float) -> list[list[Moment]]:
-    """Put neighbours together until there are at most POINTS groups; the same ones as before, when there are more."""
+    """Group consecutive samples into at most POINTS groups. Boundaries stay fixed as new samples arrive."""
     known = list(moments)
     step_s = interval_s
     while known and (known[-1].at - known[0].at) / step_s > POINTS:
@@ -106,7 +109,7 @@ def _groups(moments: Iterable[Moment], interval_s: float) -> list[list[Moment]]:
 
 
 def _highest(moments: list[Moment], endpoint: str, name: str) -> float | None:
-    """Return the highest number that a member told; None when it told none."""
+    """Return a member's maximum value of a metric, or None if it reported none."""
     readings = [each for moment in moments for each in moment.members if each.endpoint == endpoint and not each.error]
     numbers = [number for each in readings if (number := getattr(each, name)) is not None]
     return float(f"{max(numbers):.3g}") if numbers else None

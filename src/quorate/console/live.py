@@ -1,7 +1,7 @@
-"""What changes below a prefix, kept for a page until it asks again.
+"""Watches for the Live page. Each feed buffers the events under a prefix until its page polls again.
 
-It goes on through outages, and behind what the cluster has compacted meanwhile. Pages ask every second. A connection
-that stays open for each page would use up those that a browser has for all.
+A feed survives outages and resumes after a compaction. Pages poll every second instead of streaming, because one open
+connection per page would exhaust the browser's connection limit for the host.
 """
 
 from __future__ import annotations
@@ -12,32 +12,32 @@ from collections import deque
 from contextlib import suppress
 
 from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError, Watcher
-from quorate.console.browse import ANSWER_S
+from quorate.console.browse import RESPONSE_TIMEOUT_S
 from quorate.console.past import Past
 from quorate.proto.kv_pb2 import Event
 
-EVENTS_MAX = 50  # that are kept; the others are counted
-DIFFED_BYTES = 64 << 10  # larger values are not kept
-READY_S = 1.0  # what the first answer waits for the cluster
-UNASKED_S = 90.0  # after so long without a question, nobody looks any more
+EVENTS_MAX = 50  # events buffered; older ones are only counted
+DIFFED_BYTES = 64 << 10  # larger values are dropped, and get no diff
+READY_S = 1.0  # how long the first response waits for the watch to start
+IDLE_TIMEOUT_S = 90.0  # a feed stops after this long without a poll
 
 
 class Feed:
-    """The changes below a prefix behind a revision, 0 for those from now on."""
+    """The events under a prefix after the revision `after`; 0 means from now on."""
 
     def __init__(self, client: Client, prefix: bytes, after: int) -> None:
         self.client = client
         self.prefix = prefix
-        self.revision = after  # up to which all was seen
-        self.told = after  # up to which the page has it, unless an answer was lost
-        self.ready = asyncio.Event()  # the cluster tells changes, or will not
+        self.revision = after  # the last revision received from the cluster
+        self.delivered = after  # the last revision returned to the page, although that response may have been lost
+        self.ready = asyncio.Event()  # set when the watch has started or failed
         self.problem: EtcdError | None = None
         self._watcher: Watcher
         self._events: deque[Event] = deque(maxlen=EVENTS_MAX)
         self._others = 0
         self._past: Past | None = None
-        self._lost = False  # whether changes were compacted before they came, or belong to another history
-        self._patience = asyncio.timeout(UNASKED_S)
+        self._lost = False  # true if events were compacted before they arrived, or the cluster was restored
+        self._idle_timeout = asyncio.timeout(IDLE_TIMEOUT_S)
         self._task = asyncio.get_running_loop().create_task(self._follow())
 
     @property
@@ -46,7 +46,7 @@ class Feed:
 
     async def _follow(self) -> None:
         try:
-            async with self._patience:
+            async with self._idle_timeout:
                 while True:
                     try:
                         await self._watch()
@@ -67,12 +67,12 @@ class Feed:
             async for batch in watcher:
                 self._keep(batch.events)
 
-    async def answers(self) -> bool:
-        """Tell whether the cluster answers. If it was restored and has not come to what was seen, watch it anew."""
+    async def check_cluster(self) -> bool:
+        """Return whether the cluster responds. If it was restored to an earlier revision, restart the watch."""
         seen, past = self.revision, self._past
         try:
-            now = await self.client.status(timeout_s=ANSWER_S)
-            found = await self.client.range(self.prefix or b"\0", count_only=True, timeout_s=ANSWER_S)
+            now = await self.client.status(timeout_s=RESPONSE_TIMEOUT_S)
+            found = await self.client.range(self.prefix or b"\0", count_only=True, timeout_s=RESPONSE_TIMEOUT_S)
         except PermissionDeniedError:
             return True
         except EtcdError:
@@ -94,13 +94,13 @@ class Feed:
         self._events.extend(events)
 
     def take(self) -> tuple[list[Event], int, bool]:
-        """Return what has changed since the last call: the latest events, how many others, and if any are lost."""
-        if not (self.ended or self._patience.expired()):
-            self._patience.reschedule(asyncio.get_running_loop().time() + UNASKED_S)
+        """Drain the buffer. Return the newest events, the number of older ones dropped, and whether any were lost."""
+        if not (self.ended or self._idle_timeout.expired()):
+            self._idle_timeout.reschedule(asyncio.get_running_loop().time() + IDLE_TIMEOUT_S)
         taken = list(self._events), self._others, self._lost
         self._events.clear()
         self._others, self._lost = 0, False
-        self.told = self.revision
+        self.delivered = self.revision
         return taken
 
     def close(self) -> None:
@@ -108,17 +108,17 @@ class Feed:
 
 
 class Feeds:
-    """The feeds of all pages, by number."""
+    """The feeds of all open pages, by ID."""
 
     def __init__(self) -> None:
         self._feeds: dict[int, Feed] = {}
         self._numbers = itertools.count(1)
 
     async def get(self, client: Client, number: int, prefix: bytes, after: int) -> tuple[int, Feed]:
-        """Return a client's feed that has told all up to `after`, or a new one that goes on there, with its number."""
+        """Return the feed `number` if it has delivered exactly up to `after`, or else a new one, with its ID."""
         self._feeds = {known: feed for known, feed in self._feeds.items() if not feed.ended}
         feed = self._feeds.get(number)
-        if feed is None or (feed.client, feed.prefix, feed.told) != (client, prefix, after):
+        if feed is None or (feed.client, feed.prefix, feed.delivered) != (client, prefix, after):
             number = next(self._numbers)
             feed = self._feeds[number] = Feed(client, prefix, after)
             with suppress(TimeoutError):

@@ -1,4 +1,4 @@
-"""Whether a cluster still has the history that somebody has seen, or comes from a backup meanwhile."""
+"""Detect that a cluster has been restored from a backup or replaced since the console last read from it."""
 
 from __future__ import annotations
 
@@ -11,24 +11,24 @@ from quorate.proto import rpc_pb2 as pb
 
 @dataclass(frozen=True)
 class Past:
-    """A moment of a cluster's history, by which that is known.
+    """A point in a cluster's history.
 
-    An entry of the log makes one revision or none, so those that make none never get fewer. But a restored cluster has
-    the revisions of its backup and begins its log anew.
+    Each Raft entry creates at most one revision, so the Raft index minus the revision never decreases. A restore breaks
+    this rule, because it keeps the backup's revisions but starts a new Raft log.
     """
 
     cluster: int
-    index: int  # an entry of the log that had been executed
-    revision: int  # the one that it has led to, or a later one
+    index: int  # the index of an applied Raft entry
+    revision: int  # the revision after that entry, or a later one
 
     def leads_to(self, status: pb.StatusResponse) -> bool:
-        """Tell whether a member that knows of this moment says what may have come of it."""
+        """Return whether `status` can follow from this point. It must come from a member that has caught up to it."""
         others = status.raftIndex - status.header.revision
         same = status.header.cluster_id == self.cluster
         return same and status.raftIndex >= self.index and others >= self.index - self.revision
 
-    async def lasts(self, client: Client) -> bool:
-        """Tell whether the cluster still has this history. Raises EtcdError."""
+    async def still_holds(self, client: Client) -> bool:
+        """Return whether the cluster's history still includes this point. Raises EtcdError."""
         with suppress(PermissionDeniedError):
-            await client.range("health", count_only=True)  # behind this, who answers knows all that has happened
+            await client.range("health", count_only=True)  # a linearizable read, so that the member has caught up
         return self.leads_to(await client.status())

@@ -1,9 +1,11 @@
-"""What stands where a value has a secret, until somebody asks to see it.
+"""Mask the secrets in a value until the user reveals them.
 
-Hidden are the data of Kubernetes Secrets, what a field called `password` or the like has, environment variables with
-such names, private keys, passwords in URLs, and whole values below such keys; also in JSON that is kept as text, as
-`kubectl apply` does beside each object. What takes a secret's place tells its length and a mark that is the same for
-the same secret, so that a change can be seen, but guessed by nobody: its key is this process's own.
+Masked are the data of Kubernetes Secrets, fields and environment variables with names such as `password`, private keys,
+passwords in URLs, and the whole value of a key with such a name. JSON embedded in a string is searched too, because
+`kubectl apply` stores such a copy in each object.
+
+The mask shows the secret's length and a short fingerprint, so that a change is visible. The fingerprint is keyed with a
+random per-process key, so it cannot be used to guess the secret.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from typing import Any, Final
 
 from quorate.ops.keys.kubernetes import JSON_SPACES, read_json
 
-TEXTS_MAX: Final = 5  # JSON texts in one another that are looked through: each doubles the backslashes of those in it
+TEXTS_MAX: Final = 5  # maximum nesting of JSON in strings; each level doubles the backslashes
 _KEY: Final = secrets.token_bytes(16)
 _NAME: Final = re.compile(
     r"""(?xi) passw(or)?d | passphrase | pwd | secret | credential | private.?key | api.?key | access.?key | token
@@ -33,24 +35,25 @@ _IN_TEXT: Final = re.compile(
     r"""(?xs) -----BEGIN\ [A-Z ]*PRIVATE\ KEY(\ BLOCK)?----- .*? (-----END\ [A-Z ]*PRIVATE\ KEY(\ BLOCK)?----- | \Z)
     | (?<=://) [^/@\s:]* : (?!\d+[/?\#]) ((?!://)\S)+ (?=@)"""  # a port is no password, which may have / and @
 )
-# A field and its value in what is not quite JSON, perhaps itself a text in JSON. An object's own fields are looked at.
+# A field and its value in malformed JSON, which may itself be inside a JSON string. A value that is an object does not
+# match: its fields are examined one by one.
 _FIELD: Final = re.compile(r"""(?x) (?<!\\) (\\*") (?P<name> [^"\\]+) \1 \s* : \s*""")
 _VALUE: Final = re.compile(r"""(?xs) (\\*") .*? ( (?<!\\) \1 | \Z ) | \[ [^\[\]{}]* \]? | [^\s"\\,\[\]{}]+""")
-# Kubernetes' own objects: what they call a secret is where one is kept.
+# The apiVersion of built-in Kubernetes objects. In these, an object named like a secret only refers to one.
 _REFERRING: Final = re.compile(r"(\w+/|[\w.]+\.k8s\.io/)?v\w+")
 
 
 def names_secret(name: str, value: Any = "", within: bool = False) -> bool:
-    """Tell whether a value with this name is likely to be a secret itself, not where one is kept.
+    """Return whether a field with this name probably holds a secret, as opposed to a reference to one.
 
-    `within`: it is part of something that is called a secret.
+    `within` means that an enclosing field is named like a secret.
     """
     is_header = not isinstance(value, dict) and _HEADER.fullmatch(name) is not None
     return (within or is_header or _NAME.search(name) is not None) and _REFERENCE.search(name) is None
 
 
 def redact(found: Any, key: str) -> Any:
-    """Return what `read_value` gave of a key without its secrets."""
+    """Mask the secrets in `found`, the result of `read_value` for `key`."""
     is_object = isinstance(found, dict) and "apiVersion" in found and "kind" in found
     name = key.rpartition("/")[2]
     secret = names_secret(name) or (_NAME.search(name) is None and _NAME.search(key) is not None)
@@ -66,9 +69,10 @@ def _whole(found: Any) -> Any:
 
 
 def _fields(found: Any, secret: bool = False, refers: bool = False, depth: int = 0) -> Any:
-    """Return what a field has. `secret`: its name says that it is one; `refers`: see _REFERRING.
+    """Mask the secrets in a field's value.
 
-    `depth`: in how many JSON texts it is.
+    `secret` means that the field is named like a secret. For `refers`, see _REFERRING. `depth` is the number of JSON
+    strings that enclose the field.
     """
     if isinstance(found, dict):
         if "apiVersion" in found and "kind" in found:
@@ -95,21 +99,21 @@ def _fields(found: Any, secret: bool = False, refers: bool = False, depth: int =
 
 
 def _in_text(text: str, depth: int) -> str:
-    """Return a text without the secrets that can be told from the rest."""
+    """Mask the recognizable secrets in a string."""
     if depth > TEXTS_MAX:
         return str(_whole(text))
     if text.lstrip(JSON_SPACES)[:1] in ("{", "[", '"'):
         with suppress(ValueError, RecursionError):
             found = read_json(text)
             shown = _fields(found, depth=depth + 1)
-            if shown == found == read_json(text, with_repeated):  # of repeated fields, only the last was looked at
+            if shown == found == read_json(text, with_repeated):  # `found` has only the last of any duplicate fields
                 return text
             return json.dumps(shown, ensure_ascii=False, separators=(",", ":"))
     return _IN_TEXT.sub(lambda secret: masked(secret[0]), _in_fields(text))
 
 
 def with_repeated(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Return a JSON object with all that its repeated fields have."""
+    """Build a JSON object in which a duplicate field has the list of all its values."""
     found: dict[str, list[Any]] = {}
     for name, value in fields:
         found.setdefault(name, []).append(value)
@@ -117,7 +121,7 @@ def with_repeated(fields: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _in_fields(text: str) -> str:
-    """Return a text without what follows the names of secrets."""
+    """Mask the values that follow secret field names in text that is not valid JSON."""
     parts, end = [], 0
     for field in _FIELD.finditer(text):
         if field.start() < end or not names_secret(field["name"]):
@@ -130,7 +134,7 @@ def _in_fields(text: str) -> str:
 
 
 def _secret(found: Any, depth: int) -> Any:
-    """Return a Kubernetes Secret with the names of its data alone."""
+    """Mask the data of a Kubernetes Secret, keeping the names of its entries."""
     if not isinstance(found, dict):
         return found
     return {
@@ -142,7 +146,7 @@ def _secret(found: Any, depth: int) -> Any:
 
 
 def masked(value: Any) -> str:
-    """Return what stands for a secret."""
+    """Return the mask for a secret."""
     data = value if isinstance(value, bytes) else str(value).encode(errors="surrogateescape")
     mark = hashlib.blake2b(data, key=_KEY, digest_size=2).hexdigest()
     return f"••••••••  {len(data)} bytes, {mark}"

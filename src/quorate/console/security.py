@@ -1,12 +1,18 @@
-"""Who may talk to the console: a browser that was let in, on a page that we served, under a name that we know.
+"""Access control for the console: sessions, and checks of each request's host and origin.
 
-Whoever brings the token of the printed address gets a cookie and a key, once; then the next address is printed. A
-browser sends the cookie to whatever else listens on this machine, so our pages show the key, too: they alone have it.
-It begins with a name of this run of the console. By that a page that is still open knows the key of a later console at
-the same address, which may show another cluster, and asks nothing there.
-Other pages in the same browser could send requests here, too, or make a name of theirs lead here (DNS rebinding). So
-each request must name a host that no stranger can own, and come from no page but ours; that holds for reads as well.
-The pages themselves hold no data and need no cookie: one that was opened from elsewhere asks again as our own.
+Sessions. The console prints a URL with a single-use token. A browser exchanges the token for a cookie and a key, and
+the console then prints a new URL. The cookie is not enough, because browsers send it to every port of the same host.
+API requests must therefore also carry the key, which only the console's pages can read.
+
+The key starts with an ID of this console process. A page that was left open uses the ID to recognize a later console at
+the same address, which may show another cluster, and reloads instead of sending requests to it.
+
+Host and origin. Another website in the same browser could send requests to the console, or point one of its own host
+names at it (DNS rebinding). Every request, including a read, must therefore name a host that an attacker cannot
+control, and must come from the console's own pages.
+
+The static files contain no data and need no cookie. If a link from another site opens the page, its API requests are
+still same-origin.
 """
 
 from __future__ import annotations
@@ -28,7 +34,7 @@ from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from quorate.client import Client, EtcdError, PermissionDeniedError
-from quorate.console.browse import Manner, Ranges
+from quorate.console.browse import QueryStrategy, Ranges
 from quorate.console.change import Deletion
 from quorate.console.health import Health
 from quorate.errors import FAILED_PRECONDITION, PERMISSION_DENIED
@@ -48,32 +54,32 @@ HEADERS: Final = {
 DATA: Final = "/api/"
 KEY_HEADER: Final = "x-console-key"
 
-Strangers = dict[tuple[str, int], socket.socket]
-"""Connections on which nobody who was let in has asked yet, by address, the oldest first."""
+Unauthenticated = dict[tuple[str, int], socket.socket]
+"""Connections that have not made an authenticated request yet, by remote address, oldest first."""
 
 
 @dataclass
 class Session:
-    """A browser that was let in, and as whom it asks the cluster."""
+    """A signed-in browser, and the etcd credentials that it uses."""
 
     access: Access
     client: Client
     health: Health
     key: str = ""
-    """What its pages show beside the cookie."""
+    """The key that its pages send in addition to the cookie."""
 
-    manner: Manner | None = None
-    """How to ask for many keys; None until somebody does."""
+    strategy: QueryStrategy | None = None
+    """How to read many keys; None until it is first needed."""
 
     readable: tuple[float, Ranges] = (0.0, [])
-    """Until when is believed what this user may read, and what that is, where it is not all."""
+    """The expiry time and the cached readable ranges, for a user who cannot read everything."""
 
     deleted: dict[str, dict[int, Deletion]] = field(default_factory=dict)
-    """What each user of this browser has deleted."""
+    """The deletions made in this browser, by etcd user."""
 
     @property
     def deletions(self) -> dict[int, Deletion]:
-        """What this user can undo, by number, the latest last."""
+        """The deletions that the current user can undo, by ID, oldest first."""
         return self.deleted.setdefault(self.access.name(), {})
 
     async def close(self) -> None:
@@ -82,10 +88,10 @@ class Session:
 
 
 class Sessions:
-    """Lets browsers in."""
+    """Issues tokens, and keeps the sessions."""
 
     def __init__(self, access: Access, announce: Callable[[str], None]) -> None:
-        """`announce` gets the token that lets a browser in from now on, "" when none does."""
+        """`announce` is called with each new token, and with "" at shutdown."""
         self._own = Session(access, access.client(), Health(access, lasting=True))
         self._announce = announce
         self._sessions: dict[str, Session] = {}
@@ -93,36 +99,36 @@ class Sessions:
         self._run = secrets.token_hex(8)
 
     def start(self) -> None:
-        """Open, and begin to watch over the cluster."""
+        """Start monitoring the cluster, and issue the first token."""
         self._own.health.wake()
-        self._open()
+        self._issue_token()
 
-    def _open(self) -> None:
-        """Make a token, and tell it."""
+    def _issue_token(self) -> None:
+        """Issue and announce a new token."""
         self._token = secrets.token_urlsafe(24)
         self._announce(self._token)
 
     def enter(self, token: str, cookie: str) -> tuple[str, str] | None:
-        """Return a new cookie's value and its key for the token that opens, once; None for another one.
+        """Exchange the current token for a new cookie value and key. Return None for any other token.
 
-        A browser that was in already, as its cookie tells, can still undo what it has deleted.
+        If `cookie` belongs to an existing session, the new session can still undo that session's deletions.
         """
         if not hmac.compare_digest(token.encode(), self._token.encode()):
             return None
         name, key = secrets.token_urlsafe(32), f"{self._run}.{secrets.token_urlsafe(32)}"
         known = self._sessions.get(cookie)
         self._sessions[name] = replace(self._own, key=key, deleted=known.deleted if known else {})
-        self._open()
+        self._issue_token()
         return name, key
 
     def of(self, request: Request) -> Session | None:
-        """Return who sent a request; None for one that was not let in."""
+        """Return the request's session, or None if its cookie or key is not valid."""
         session = self._sessions.get(request.cookies.get(cookie_name(request), ""))
         key = request.headers.get(KEY_HEADER, "").encode()
         return session if session is not None and hmac.compare_digest(key, session.key.encode()) else None
 
     async def sign_in(self, session: Session, user: str, password: str) -> None:
-        """Let a browser ask the cluster as this user from now on; "": as the command was told. Raises EtcdError."""
+        """Switch a session to an etcd user; "" selects the console's own credentials. Raises EtcdError."""
         new = self._own
         if user:
             access = replace(self._own.access, user=user, password=password, token="")
@@ -145,34 +151,34 @@ class Sessions:
 
 
 async def _check_user(client: Client) -> None:
-    """Raise EtcdError unless the cluster knows the client's user."""
+    """Raise EtcdError unless the cluster authenticates the client's user."""
     try:
         await client.get("\0")
     except PermissionDeniedError as error:
         if error.code != PERMISSION_DENIED:
             raise
-        return  # who may not read that key is known nevertheless
+        return  # authenticated, although not permitted to read that key
     if not await asks_for_users(client):
-        raise EtcdError(FAILED_PRECONDITION, "nobody needs to sign in: this cluster's authentication is off")
+        raise EtcdError(FAILED_PRECONDITION, "no need to sign in: authentication is not enabled on this cluster")
 
 
 def cookie_name(request: Request) -> str:
-    """Return a name of this console's own: cookies of one machine are the same for all its ports."""
+    """Return a cookie name that includes the port, because all ports of a host share their cookies."""
     return f"quorate_console_{request.url.port or 80}"
 
 
 def _parts(url: str) -> SplitResult:
-    """Return the parts of an address; none for what is no address."""
+    """Split a URL. If it is invalid, all parts are empty."""
     try:
         found = urlsplit(url)
-        _ = found.port  # which is looked at only when somebody asks
+        _ = found.port  # the port is validated only on access
     except ValueError:
         return urlsplit("")
     return found
 
 
 class Guard:
-    """Refuses requests from strangers' pages, and tells browsers what ours may do."""
+    """Middleware that rejects cross-origin requests and unknown hosts, and adds the security headers."""
 
     def __init__(self, app: ASGIApp, listen_host: str) -> None:
         self._app = app
@@ -187,31 +193,31 @@ class Guard:
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
                 headers.update(HEADERS)
-                if "etag" in headers:  # a file, which a browser may keep if it asks whether that has changed
+                if "etag" in headers:  # a static file, which the browser may cache if it revalidates
                     headers["Cache-Control"] = "no-cache"
             await send(message)
 
         refusal = self._refusal(scope["method"], scope["path"], Headers(scope=scope))
-        answer = JSONResponse({"error": refusal}, HTTPStatus.FORBIDDEN) if refusal else self._app
-        await answer(scope, receive, send_guarded)
+        responder = JSONResponse({"error": refusal}, HTTPStatus.FORBIDDEN) if refusal else self._app
+        await responder(scope, receive, send_guarded)
 
     def _refusal(self, method: str, path: str, headers: Headers) -> str:
-        """Return why a request is refused; "" for one that is not."""
+        """Return the reason to reject a request, or "" to accept it."""
         host = headers.get("host", "")
-        if not self._is_ours(host):
-            return f"this console is not called {host}: use the address that was printed, or name it with --listen"
+        if not self._is_trusted_host(host):
+            return f"host {host} is not allowed: use the URL that the console printed, or pass this host to --listen"
         origin = headers.get("origin")
         if origin is None:
             if method not in ("GET", "HEAD"):
-                return "only the console's own pages may change something"
+                return "request rejected: the Origin header is missing"
         elif _parts(origin).netloc.lower() != host.lower():
-            return "only the console's own pages may ask"
+            return "cross-origin request rejected: only the console's own pages may call its API"
         if path.startswith(DATA) and headers.get("sec-fetch-site", "none") not in ("same-origin", "none"):
-            return "only the console's own pages may ask"
+            return "cross-origin request rejected: only the console's own pages may call its API"
         return ""
 
-    def _is_ours(self, host: str) -> bool:
-        """Tell whether nobody else can own a name: addresses are nobody's in the DNS."""
+    def _is_trusted_host(self, host: str) -> bool:
+        """Return whether a host is safe from DNS rebinding: localhost, the listen host, or an IP address."""
         name = _parts(f"//{host}").hostname or ""
         if name in self._own_names:
             return True

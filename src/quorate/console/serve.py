@@ -1,4 +1,4 @@
-"""Runs the console on a port of its own until a signal ends it."""
+"""Run the console's HTTP server until a signal stops it."""
 
 from __future__ import annotations
 
@@ -15,47 +15,50 @@ import uvicorn
 
 from quorate.base.addresses import bind_tcp
 from quorate.console.app import make_app
-from quorate.console.security import Sessions, Strangers
+from quorate.console.security import Sessions, Unauthenticated
 from quorate.ops.probe.access import Access
 from quorate.tls import TlsError
 
-LEAVING_S = 1  # what open pages get when the console ends
-STRANGERS_MAX, BACKLOG = 200, 100  # connections, which fit into the 1024 descriptors that processes usually have
+SHUTDOWN_GRACE_S = 1  # grace period for open requests at shutdown
+UNAUTHENTICATED_MAX, BACKLOG = 200, 100  # connections; together they fit in the usual limit of 1024 file descriptors
 
 
 class Listener(socket.socket):
-    """Ends the oldest connections of strangers where there are too many, so that nobody locks others out."""
+    """A listening socket that closes the oldest unauthenticated connection when there are too many.
+
+    This keeps idle connections from locking out legitimate users.
+    """
 
     def __init__(self, bound: socket.socket) -> None:
         super().__init__(fileno=bound.detach())
-        self.strangers: Strangers = {}
+        self.unauthenticated: Unauthenticated = {}
 
     def accept(self) -> tuple[socket.socket, Any]:
         """Return the next connection and its address."""
         connection, address = super().accept()
-        self.strangers.pop(address[:2], None)  # that of a connection that has ended
-        self.strangers[address[:2]] = connection
-        if len(self.strangers) > STRANGERS_MAX:
-            oldest = self.strangers.pop(next(iter(self.strangers)))
-            with suppress(OSError):  # it has ended
+        self.unauthenticated.pop(address[:2], None)  # a closed connection may have had the same address
+        self.unauthenticated[address[:2]] = connection
+        if len(self.unauthenticated) > UNAUTHENTICATED_MAX:
+            oldest = self.unauthenticated.pop(next(iter(self.unauthenticated)))
+            with suppress(OSError):  # already closed
                 oldest.shutdown(socket.SHUT_RDWR)
         return connection, address
 
 
 @dataclass
 class Site:
-    """Where the console is, and what it may do."""
+    """Where the console listens, and its options."""
 
     listener: Listener
     host: str
     write: bool = False
-    """Let browsers change the cluster."""
+    """Whether browsers may change the cluster."""
 
     command: str = "etcdctl"
-    """What stands before the commands that people copy."""
+    """The prefix of the commands that users copy."""
 
     cert_file: str = ""
-    """With `key_file`, for https."""
+    """The certificate for HTTPS, used with `key_file`."""
 
     key_file: str = ""
 
@@ -65,21 +68,21 @@ class Site:
         return f"{'https' if self.cert_file else 'http'}://{host}:{self.listener.getsockname()[1]}/"
 
     def tls_context(self) -> ssl.SSLContext:
-        """Return a context with the files as they are now. Raises OSError or TlsError."""
+        """Load the certificate and key into a new context. Raises OSError or TlsError."""
         from quorate.tls.pem import KeyPair, read_file
 
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         KeyPair(read_file(self.cert_file), read_file(self.key_file)).load_into(context, self.cert_file, self.key_file)
         return context
 
-    def show_latest(self, connection: ssl.SSLObject, *_: object) -> None:
-        """Give a new connection the certificate that the files have by now, unless only one of them is renewed yet."""
+    def reload_certificate(self, connection: ssl.SSLObject, *_: object) -> None:
+        """Reload the certificate for a new connection. If the files do not match, keep the one loaded at startup."""
         with suppress(OSError, TlsError):
             connection.context = self.tls_context()
 
 
 def listen(host: str, port: int) -> Listener:
-    """Return a listening socket; port 0 takes any that is free. Raises OSError."""
+    """Return a listening socket. Port 0 selects a free port. Raises OSError."""
     found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     family, _, _, _, address = found[0]
     listener = Listener(bind_tcp(family, address))
@@ -92,16 +95,16 @@ def listen(host: str, port: int) -> Listener:
 
 
 def serve(access: Access, site: Site, announce: Callable[[str], None]) -> None:
-    """Serve the console; `announce` gets each address that lets one browser in, and "" when none does any more."""
+    """Serve the console. `announce` is called with each single-use sign-in URL, and with "" at shutdown."""
 
-    def tell(token: str) -> None:
-        with suppress(OSError):  # whoever read the addresses may have gone; browsers that are in have not
+    def announce_token(token: str) -> None:
+        with suppress(OSError):  # stdout may have been closed; keep serving the signed-in browsers
             announce(token and f"{site.address}?token={token}")
 
     async def run() -> None:
-        sessions = Sessions(access, tell)
+        sessions = Sessions(access, announce_token)
         config = uvicorn.Config(
-            make_app(sessions, site.listener.strangers, site.host, site.write, site.command),
+            make_app(sessions, site.listener.unauthenticated, site.host, site.write, site.command),
             backlog=BACKLOG,
             log_config=None,
             log_level="error",
@@ -109,20 +112,20 @@ def serve(access: Access, site: Site, announce: Callable[[str], None]) -> None:
             server_header=False,
             ws="none",
             proxy_headers=False,
-            timeout_graceful_shutdown=LEAVING_S,
+            timeout_graceful_shutdown=SHUTDOWN_GRACE_S,
         )
         config.load()
         if site.cert_file:
             config.ssl = site.tls_context()
-            config.ssl.sni_callback = site.show_latest
-        logging.getLogger("uvicorn.error").addFilter(_is_news)
+            config.ssl.sni_callback = site.reload_certificate
+        logging.getLogger("uvicorn.error").addFilter(_is_worth_logging)
         sessions.start()
         await uvicorn.Server(config).serve([site.listener])
 
     asyncio.run(run())
 
 
-def _is_news(record: logging.LogRecord) -> bool:
-    """Leave out that pages were open when the console ended."""
+def _is_worth_logging(record: logging.LogRecord) -> bool:
+    """Filter out the errors that uvicorn logs for requests that were open at shutdown."""
     error = record.exc_info[1] if record.exc_info else None
     return not isinstance(error, asyncio.CancelledError) and "graceful shutdown" not in record.getMessage()

@@ -1,4 +1,4 @@
-"""The console that `etcd --listen-console-url` runs beside its member: see `quorate.runtime.console`."""
+"""Entry point of the console process that `etcd --listen-console-url` starts. See `quorate.runtime.console`."""
 
 from __future__ import annotations
 
@@ -10,35 +10,32 @@ from contextlib import suppress
 from urllib.parse import urlsplit
 
 from quorate.client import TlsOptions
+from quorate.console.serve import Site, listen, serve
 from quorate.ops.probe.access import Access
 
 
 def main() -> None:
-    """Serve the console until stdin ends."""
-    told = json.loads(sys.stdin.readline())
-    path = told["address_file"]
+    """Read the settings from stdin, and serve the console until stdin closes."""
+    settings = json.loads(sys.stdin.readline())
+    path = settings["address_file"]
     threading.Thread(target=end_with_stdin, args=[path], daemon=True).start()
-    url = urlsplit(told["listen"])
-    endpoints = told["endpoints"]
+    url = urlsplit(settings["listen"])
+    endpoints = settings["endpoints"]
     tls = None
     if endpoints[0].startswith("https"):
-        tls = TlsOptions(told["ca"], told["client_cert"], told["client_key"])
+        tls = TlsOptions(settings["ca"], settings["client_cert"], settings["client_key"])
     try:
-        from quorate.console.serve import Site, listen, serve
-
         site = Site(listen(url.hostname or "", url.port or 0), url.hostname or "")
-    except ImportError as error:
-        sys.exit(f"the console does not start: {error}; it needs `pip install starlette uvicorn`")
     except OSError as error:
-        sys.exit(f"the console does not start: listen {url.netloc}: {error.strerror or error}")
+        sys.exit(f"failed to start the console: listen {url.netloc}: {error.strerror or error}")
     if url.scheme == "https":
-        site.cert_file, site.key_file = told["cert"], told["key"]
-    site.command = f"etcdctl --endpoints={','.join(told['advertised'])}"
+        site.cert_file, site.key_file = settings["cert"], settings["key"]
+    site.command = f"etcdctl --endpoints={','.join(settings['advertised'])}"
     serve(Access(endpoints, tls), site, lambda address: announce(address, path))
 
 
 def announce(address: str, path: str) -> None:
-    """Keep an address in a file that nobody else can read, "" for none; who has started the member by hand sees it."""
+    """Write the sign-in URL to an owner-only file, and print it if stdout is a terminal. "" removes the file."""
     with suppress(OSError):
         os.unlink(path)
     if address:
@@ -49,7 +46,7 @@ def announce(address: str, path: str) -> None:
 
 
 def end_with_stdin(path: str) -> None:
-    """Leave when the member has gone."""
+    """Exit when stdin closes, which means that the member has exited."""
     sys.stdin.read()
     announce("", path)
     os._exit(0)

@@ -1,4 +1,4 @@
-"""What takes the space below a prefix, asked once for all browsers, beside everything else."""
+"""Data for the Space page: background scans of the usage under a prefix, shared by sessions with the same client."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from quorate.console.urls import quote_key
 from quorate.ops.keys.space import Level, Usage, measure
 
 DEPTH = 3
-SHARE_MIN = 0.002  # of all bytes; smaller levels are not shown apart
-KEPT = 8  # reports
-FRESH = 30  # a report holds for so many seconds, and for so many times what it took
+SHARE_MIN = 0.002  # fraction of all bytes below which a level is not listed separately
+KEPT = 8  # reports cached
+FRESH = 30  # a report is cached for this multiple of its scan time, and at least this many seconds
 
 
 class Report:
-    """One answer, in the making or whole."""
+    """One scan, running or complete."""
 
     def __init__(self, client: Client, prefix: bytes) -> None:
         self.usage = Usage(prefix)
@@ -28,12 +28,12 @@ class Report:
 
     @property
     def done(self) -> bool:
-        """Whether all was read, or an error ended it."""
+        """Whether the scan has completed or failed."""
         return self._task.done()
 
     @property
     def stale(self) -> bool:
-        """Whether it is time for another one."""
+        """Whether the result is old enough to be replaced."""
         took_s = self._ended_s - self._begun_s
         return time.time() > self._ended_s + FRESH * max(took_s, 1)
 
@@ -48,7 +48,7 @@ class Report:
         self._ended_s = time.time()
 
     def as_json(self) -> dict[str, Any]:
-        """Return what is known by now, for JSON."""
+        """Return the results so far, for JSON."""
         top = self.usage.top
         return {
             "done": self.done,
@@ -70,13 +70,13 @@ class Report:
 
 
 class Reports:
-    """The reports that browsers look at; the oldest give way."""
+    """A cache of reports that evicts the oldest."""
 
     def __init__(self) -> None:
         self._reports: dict[tuple[ref[Client], bytes], Report] = {}
 
     def get(self, client: Client, prefix: bytes, again: bool) -> Report:
-        """Return the report on a prefix, which begins when it is first asked for, or `again`."""
+        """Return the report for a prefix. Start a scan if there is none, it is stale, or `again` is set."""
         name = (ref(client), prefix)
         found = self._reports.get(name)
         if found is None or (found.done and (again or found.stale)):

@@ -1,4 +1,4 @@
-"""Keys in JSON and in addresses: they are bytes, so they travel percent-encoded, as in `/registry/caf%C3%A9`."""
+"""Encoding of keys in JSON and URLs. Keys are bytes, so they are percent-encoded: `/registry/caf%C3%A9`."""
 
 from __future__ import annotations
 
@@ -12,6 +12,6 @@ def quote_key(key: bytes) -> str:
 
 
 def query(request: Request) -> dict[str, bytes]:
-    """Return what stands behind the question mark."""
+    """Return the query parameters, with their values as bytes."""
     pairs = [part.partition(b"=") for part in request.scope["query_string"].split(b"&")]
     return {name.decode("latin-1"): unquote_to_bytes(value) for name, _, value in pairs}

@@ -1,4 +1,4 @@
-"""Who may do what: users, their roles, and what these permit."""
+"""Users, roles and permissions: data for the Users page, and the ranges that the current user may read."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from quorate.ops.probe.scrape import Validity
 from quorate.proto.auth_pb2 import Permission
 
 T = TypeVar("T")
-NAMED_S = 1.0  # for which a page waits to hear who it is
-AT_ONCE = 8  # questions about users or roles
+USER_LOOKUP_TIMEOUT_S = 1.0  # timeout for confirming the user named in a client certificate
+BATCH_SIZE = 8  # concurrent user or role lookups
 KINDS = {Permission.READ: "read", Permission.WRITE: "write", Permission.READWRITE: "read and write"}
 
 
@@ -38,26 +38,26 @@ async def list_all(client: Client) -> dict[str, Any]:
     }
 
 
-async def _each(ask: Callable[[str], Awaitable[list[T]]], names: list[str]) -> list[list[T]]:
-    """Return what is told of each name; real etcd passes such questions through its log, so others get their turn."""
-    told: list[list[T]] = []
-    for at in range(0, len(names), AT_ONCE):
-        told += await asyncio.gather(*[ask(name) for name in names[at : at + AT_ONCE]])
-    return told
+async def _each(fetch: Callable[[str], Awaitable[list[T]]], names: list[str]) -> list[list[T]]:
+    """Look up each name, a few at a time, because upstream etcd sends these requests through its Raft log."""
+    results: list[list[T]] = []
+    for at in range(0, len(names), BATCH_SIZE):
+        results += await asyncio.gather(*[fetch(name) for name in names[at : at + BATCH_SIZE]])
+    return results
 
 
 async def name(client: Client, access: Access) -> str:
-    """Return as whom the cluster takes us, as far as it says so soon; "" for nobody."""
+    """Return the current etcd user, or "". A certificate's name counts only if the cluster confirms it in time."""
     certified = "" if access.name() else _certified(access)
     if certified:
         with suppress(EtcdError):
-            await client.user_get(certified, timeout_s=NAMED_S)
+            await client.user_get(certified, timeout_s=USER_LOOKUP_TIMEOUT_S)
             return certified
     return access.name()
 
 
 async def readable(client: Client, access: Access) -> Ranges:
-    """Return what of the keys may be read by whom the cluster takes us for; nothing for nobody. Raises EtcdError."""
+    """Return the ranges that the current user may read; none if there is no such user. Raises EtcdError."""
     user = access.name() or _certified(access)
     if not user:
         return []
@@ -73,7 +73,7 @@ async def readable(client: Client, access: Access) -> Ranges:
 
 
 def _certified(access: Access) -> str:
-    """Return the name in our certificate, which is a user's where members run with --client-cert-auth; "" for none."""
+    """Return the client certificate's common name, or "". With --client-cert-auth, it is the user name."""
     shown = Validity.of_file(access.tls.cert_file) if access.tls is not None else None
     return shown.chain[0].identity.common_name if shown is not None else ""
 

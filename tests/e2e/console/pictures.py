@@ -25,7 +25,7 @@ WIDTH, HEIGHT, SCALE = 1200, 760, 1.5
 PLACES = {
     "overview": (
         "#/overview",
-        "document.querySelectorAll('.chart').length && document.querySelector('h1').innerText === 'All is well'",
+        "document.querySelectorAll('.chart').length && document.querySelector('h1').innerText === 'No problems found'",
     ),
     "keys": ("#/keys?key=/registry/deployments/shop/cart", "document.querySelector('pre')"),
     "space": ("#/space", "document.querySelectorAll('.tile').length > 5"),

@@ -19,7 +19,7 @@ from quorate.client.link import Link
 from quorate.client.ops import put
 from quorate.client.target import Target
 from quorate.console import api, browse
-from quorate.console.browse import READ_KEYS, Entry, Manner, entry, manner_for, read_level
+from quorate.console.browse import READ_KEYS, Entry, QueryStrategy, entry, read_level, strategy_for
 from quorate.console.health import Health
 from quorate.console.security import Session
 from quorate.errors import UNIMPLEMENTED
@@ -36,13 +36,13 @@ KEYS = st.lists(
 )
 
 
-async def walk(endpoint: str, prefix: bytes, wanted: int, manner: Manner) -> list[Entry]:
+async def walk(endpoint: str, prefix: bytes, wanted: int, strategy: QueryStrategy) -> list[Entry]:
     """Read a level, page by page."""
     found: list[Entry] = []
     start = b""
     async with Client(endpoint) as client:
         while True:
-            page = await read_level(client, manner, prefix, start, wanted)
+            page = await read_level(client, strategy, prefix, start, wanted)
             assert len(page.entries) <= wanted
             found += page.entries
             if not page.next:
@@ -63,7 +63,7 @@ def write(client: BlockingClient, keys: list[bytes]) -> None:
     wanted=st.integers(1, 9),
     limit=st.integers(1, 4),
     longest=st.sampled_from([1, 3, 99]),
-    manner=st.builds(Manner, st.integers(1, 99), st.booleans()),
+    strategy=st.builds(QueryStrategy, st.integers(1, 99), st.booleans()),
 )
 def test_a_level_is_what_a_listing_gives(
     etcd_session: EmbeddedMember,
@@ -72,7 +72,7 @@ def test_a_level_is_what_a_listing_gives(
     wanted: int,
     limit: int,
     longest: int,
-    manner: Manner,
+    strategy: QueryStrategy,
 ) -> None:
     etcd_session.clear()
     keys = sorted(set(keys))
@@ -81,7 +81,7 @@ def test_a_level_is_what_a_listing_gives(
     small = {"FIRST_KEYS": limit, "MORE_KEYS": limit, "FEW": 3 * limit, "NAME_BYTES": longest}
     with patch.multiple(browse, **small):
         expected = list(dict.fromkeys([entry(prefix, key) for key in keys if key.startswith(prefix)]))
-        assert asyncio.run(walk(etcd_session.endpoint, prefix, wanted, manner)) == expected
+        assert asyncio.run(walk(etcd_session.endpoint, prefix, wanted, strategy)) == expected
 
 
 @pytest.mark.parametrize(
@@ -99,9 +99,9 @@ def test_what_is_below_a_level_is_passed_over(etcd: EmbeddedMember, names: list[
 
     async def read() -> list[Entry]:
         async with Client(etcd.endpoint) as client:
-            return (await read_level(client, await manner_for(client), b"/registry/")).entries
+            return (await read_level(client, await strategy_for(client), b"/registry/")).entries
 
-    with patch.object(browse, "_ask", wraps=browse._ask) as asked:
+    with patch.object(browse, "_read_ranges", wraps=browse._read_ranges) as asked:
         assert len(asyncio.run(read())) == len(names)
     assert asked.await_count <= most
 
@@ -112,7 +112,7 @@ def test_a_member_that_takes_small_transactions_has_a_tree() -> None:
 
         async def read() -> list[Entry]:
             async with Client(member.endpoint) as client:
-                return (await read_level(client, Manner(together=True), b"/")).entries
+                return (await read_level(client, QueryStrategy(use_txn=True), b"/")).entries
 
         assert asyncio.run(read()) == [Entry(b"/a/", is_level=True)]
 
@@ -125,7 +125,7 @@ def test_a_learner_has_a_tree() -> None:
 
         async def read() -> list[Entry]:
             async with Client(learner.endpoint) as client:
-                return (await read_level(client, Manner(together=True), b"/")).entries
+                return (await read_level(client, QueryStrategy(use_txn=True), b"/")).entries
 
         until(lambda: asyncio.run(read()) == [Entry(b"/a/", is_level=True)])
 
@@ -153,14 +153,14 @@ def test_ranges_are_read_side_by_side_and_as_of_one_revision(etcd: EmbeddedMembe
 
         async with Disturbed(etcd.endpoint) as client:
             with patch.multiple(browse, FIRST_KEYS=2, FEW=1):
-                return [each.name for each in (await read_level(client, Manner(), b"/")).entries]
+                return [each.name for each in (await read_level(client, QueryStrategy(), b"/")).entries]
 
     with etcd.client() as client:
         write(client, [b"/a/1", b"/a/2", b"/b", b"/z"])
         before = client.get("/z").mod_revision  # type: ignore[union-attr]
         assert asyncio.run(read(lambda: client.delete("/z"))) == [b"/a/", b"/b", b"/z"]
         assert set(asked[2:]) == {before}
-        assert 1 < most <= browse.SIDE_BY_SIDE
+        assert 1 < most <= browse.CONCURRENT_READS
         asked.clear()
         assert asyncio.run(read(lambda: client.compact(client.put("/y", "").header.revision))) == [b"/a/", b"/b", b"/y"]
 
@@ -185,9 +185,9 @@ def test_who_reads_values_is_asked_for_few_keys(kind: str, most: int) -> None:
 
     async def work(endpoint: str) -> browse.Matches:
         async with Counting(endpoint) as client:
-            manner = await manner_for(client)
-            assert len((await read_level(client, manner, b"/")).entries) == 40
-            return await browse.search(client, manner, b"missing")
+            strategy = await strategy_for(client)
+            assert len((await read_level(client, strategy, b"/")).entries) == 40
+            return await browse.search(client, strategy, b"missing")
 
     with running(kind) as member:
         with BlockingClient(member.endpoint) as client:
@@ -200,20 +200,20 @@ def test_who_reads_values_is_asked_for_few_keys(kind: str, most: int) -> None:
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize(("kinds", "together"), [(["3.5"], False), (["3.6", "3.5"], False), (["3.6"], True)])
-def test_transactions_ask_only_where_all_members_are_new(kinds: list[str], together: bool) -> None:
+@pytest.mark.parametrize(("kinds", "use_txn"), [(["3.5"], False), (["3.6", "3.5"], False), (["3.6"], True)])
+def test_transactions_ask_only_where_all_members_are_new(kinds: list[str], use_txn: bool) -> None:
     """Also when the one that was asked is."""
     with cluster(kinds) as made:
         made.agree()
 
-        async def find() -> Manner:
+        async def find() -> QueryStrategy:
             async with Client(made.members[0].endpoint) as client:
-                return await manner_for(client)
+                return await strategy_for(client)
 
-        if together:
-            until(lambda: asyncio.run(find()).together)
+        if use_txn:
+            until(lambda: asyncio.run(find()).use_txn)
         else:
-            assert not asyncio.run(find()).together
+            assert not asyncio.run(find()).use_txn
 
 
 def test_no_transaction_asks_once_a_downgrade_has_begun() -> None:
@@ -223,16 +223,16 @@ def test_no_transaction_asks_once_a_downgrade_has_begun() -> None:
     access = Access(["127.0.0.1:1"])
     session = Session(access, client, Health(access))
 
-    def together(**status: object) -> bool:
+    def use_txn(**status: object) -> bool:
         client.status.return_value = pb.StatusResponse(version="3.7.4", **status)
-        return asyncio.run(api.manner_for(session)).together
+        return asyncio.run(api.strategy_for(session)).use_txn
 
-    assert together(storageVersion="3.6.0")
-    assert together(storageVersion="3.6.0")
-    assert not together(storageVersion="3.6.0", downgradeInfo=pb.DowngradeInfo(enabled=True, targetVersion="3.5.0"))
-    session.manner = None
-    assert together(storageVersion="3.6.0")
-    assert not together(storageVersion="3.5.0")
+    assert use_txn(storageVersion="3.6.0")
+    assert use_txn(storageVersion="3.6.0")
+    assert not use_txn(storageVersion="3.6.0", downgradeInfo=pb.DowngradeInfo(enabled=True, targetVersion="3.5.0"))
+    session.strategy = None
+    assert use_txn(storageVersion="3.6.0")
+    assert not use_txn(storageVersion="3.5.0")
 
 
 def test_who_is_cut_off_is_left_for_another_member() -> None:
@@ -272,7 +272,7 @@ def test_who_is_far_away_answers(etcd: EmbeddedMember) -> None:
     connect = Channel._connect
 
     async def connect_late(channel: Channel, target: Target) -> Link:
-        await asyncio.sleep(1.5 * browse.ANSWER_S)
+        await asyncio.sleep(1.5 * browse.RESPONSE_TIMEOUT_S)
         return await connect(channel, target)
 
     async def work() -> tuple[bytes, bool]:
@@ -310,7 +310,7 @@ def test_a_search_is_as_of_one_revision(etcd: EmbeddedMember) -> None:
 
         async def find(start: bytes = b"", at: int = 0) -> browse.Matches:
             async with Client(etcd.endpoint) as asking:
-                return await browse.search(asking, Manner(at_once=2), b"/", start, at)
+                return await browse.search(asking, QueryStrategy(batch_size=2), b"/", start, at)
 
         with patch.object(browse, "MATCHES", 4):
             first = asyncio.run(find())
@@ -327,7 +327,7 @@ def test_a_search_looks_at_names_alone(etcd: EmbeddedMember) -> None:
 
     async def find(text: bytes, permitted: browse.Ranges = browse.EVERYTHING) -> browse.Matches:
         async with Client(etcd.endpoint) as client:
-            return await browse.search(client, Manner(), text, permitted=permitted)
+            return await browse.search(client, QueryStrategy(), text, permitted=permitted)
 
     first = asyncio.run(find(b"cART"))
     assert len(first.keys) == browse.MATCHES
@@ -352,7 +352,7 @@ def test_a_search_lets_members_count_few_keys_twice(etcd: EmbeddedMember) -> Non
 
     async def find() -> browse.Matches:
         async with Counting(etcd.endpoint) as client:
-            return await browse.search(client, Manner(at_once=10), b"missing")
+            return await browse.search(client, QueryStrategy(batch_size=10), b"missing")
 
     with patch.object(browse, "SEARCH_S", 60):
         assert asyncio.run(find()).searched == 2000
@@ -367,7 +367,7 @@ def test_a_search_of_many_ranges_takes_a_moment(etcd: EmbeddedMember) -> None:
 
     async def find(start: bytes) -> browse.Matches:
         async with Client(etcd.endpoint) as client:
-            return await browse.search(client, Manner(), b"key", start, permitted=ranges)
+            return await browse.search(client, QueryStrategy(), b"key", start, permitted=ranges)
 
     found, start = [], b""
     with patch.object(browse, "SEARCH_S", -1):

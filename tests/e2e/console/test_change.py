@@ -55,7 +55,7 @@ def test_a_deletion_is_found_by_what_it_took(kind: str) -> None:
         client.delete("/d/", prefix=True)
         assert find() == gone
         what.revision = gone
-        assert ask(member.endpoint, lambda client: change.bring_back(client, what))
+        assert ask(member.endpoint, lambda client: change.undelete(client, what))
         assert [pair.key for pair in client.range("/d/", prefix=True).kvs] == [b"/d/0", b"/d/1", b"/d/2", b"/d/4"]
 
 
@@ -118,10 +118,10 @@ def test_what_lives_with_keys_of_others_stays_away_alone(kind: str) -> None:
         async def undo() -> bool:
             async with Client(member.endpoint, user="alice", password="secret") as alice:
                 await change.delete(alice, what)
-                return await change.bring_back(alice, what)
+                return await change.undelete(alice, what)
 
         assert asyncio.run(undo())
-    assert (what.count, what.written, what.away, sorted(what.names)) == (50, 48, 2, [b"/d/07", b"/d/20"])
+    assert (what.count, what.written, what.skipped, sorted(what.skipped_keys)) == (50, 48, 2, [b"/d/07", b"/d/20"])
 
 
 def deleted(etcd: EmbeddedMember, keys: int) -> Deletion:
@@ -130,7 +130,7 @@ def deleted(etcd: EmbeddedMember, keys: int) -> Deletion:
         for start in range(0, keys, 100):
             names = [f"/d/{number:03}" for number in range(start, min(start + 100, keys))]
             client.txn([], [put(name, "") for name in names])
-    what = Deletion(b"/d/", D, ask(etcd.endpoint, lambda client: change.look(client, D)).past, 0)
+    what = Deletion(b"/d/", D, ask(etcd.endpoint, lambda client: change.preview_delete(client, D)).past, 0)
     ask(etcd.endpoint, lambda client: change.delete(client, what))
     return what
 
@@ -138,7 +138,7 @@ def deleted(etcd: EmbeddedMember, keys: int) -> Deletion:
 def undo(etcd: EmbeddedMember, what: Deletion) -> list[int]:
     """Bring all keys back, and return how many there were after each step."""
     written = []
-    while not ask(etcd.endpoint, lambda client: change.bring_back(client, what)):
+    while not ask(etcd.endpoint, lambda client: change.undelete(client, what)):
         written.append(what.written)
     return [*written, what.written]
 
@@ -151,7 +151,7 @@ async def press_undo(client: Client, what: Deletion) -> None:
 
     session = SimpleNamespace(deletions={1: what}, client=client)
     request: Any = SimpleNamespace(json=body, state=SimpleNamespace(session=session))
-    await api.bring_back(request)
+    await api.undelete(request)
 
 
 def test_a_cluster_with_another_history_gets_nothing_back(etcd: EmbeddedMember) -> None:
@@ -166,7 +166,7 @@ def test_a_cluster_with_another_history_gets_nothing_back(etcd: EmbeddedMember) 
         replace(known, revision=known.revision - 9),
     ]
     for what.past in others:
-        with pytest.raises(HTTPException, match="another history"):
+        with pytest.raises(HTTPException, match="restored from a backup or replaced"):
             ask(etcd.endpoint, lambda client: press_undo(client, what))
     assert what.written == 0
     what.past = known
@@ -191,7 +191,7 @@ def test_no_compaction_takes_what_was_read(etcd: EmbeddedMember) -> None:
     what = deleted(etcd, 250)
     with patch.object(change, "STEP_S", 0):
         while what.rest:
-            assert not ask(etcd.endpoint, lambda client: change.bring_back(client, what))
+            assert not ask(etcd.endpoint, lambda client: change.undelete(client, what))
     with etcd.client() as client:
         client.compact(what.revision)
     assert undo(etcd, what)[-1] == 250
@@ -201,20 +201,20 @@ def test_a_compaction_leaves_what_was_read_before(etcd: EmbeddedMember) -> None:
     """And whoever has asked is told where the rest begins."""
     what = deleted(etcd, 250)
 
-    async def bring_back(client: Client) -> None:
+    async def undelete(client: Client) -> None:
         await change._read(client, what)
         await client.compact(what.revision)
         await press_undo(client, what)
 
-    with pytest.raises(HTTPException, match="since: 100 keys are back, those behind /d/099 are not"):
-        ask(etcd.endpoint, bring_back)
+    with pytest.raises(HTTPException, match="compacted: 100 keys were restored, but not those after /d/099"):
+        ask(etcd.endpoint, undelete)
 
 
 def test_two_pages_undo_the_same(etcd: EmbeddedMember) -> None:
     what = deleted(etcd, 250)
 
     async def twice(client: Client) -> list[bool]:
-        return await asyncio.gather(*[change.bring_back(client, what) for _ in range(2)])
+        return await asyncio.gather(*[change.undelete(client, what) for _ in range(2)])
 
     with patch.object(change, "STEP_S", 60):
         assert ask(etcd.endpoint, twice) == [True, True]
@@ -232,7 +232,7 @@ def test_servers_that_take_less_get_their_keys_back(kind: str, limit: str) -> No
 
         async def undo(client: Client) -> None:
             await change.delete(client, what)
-            while not await change.bring_back(client, what):
+            while not await change.undelete(client, what):
                 pass
 
         ask(member.endpoint, undo)
@@ -247,5 +247,5 @@ def test_a_key_that_no_transaction_holds_stays_away_alone(kind: str) -> None:
         seen = client.put("/d/a", "").header.revision
         what = Deletion(b"/d/", D, Past(0, 0, seen), 0)
         ask(member.endpoint, lambda client: change.delete(client, what))
-        assert ask(member.endpoint, lambda client: change.bring_back(client, what))
-        assert (what.written, what.away, client.range("/d/", prefix=True).kvs[0].key) == (1, 1, b"/d/a")
+        assert ask(member.endpoint, lambda client: change.undelete(client, what))
+        assert (what.written, what.skipped, client.range("/d/", prefix=True).kvs[0].key) == (1, 1, b"/d/a")

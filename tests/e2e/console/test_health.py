@@ -15,13 +15,13 @@ from quorate.testing import EmbeddedMember
 
 def test_members_are_asked_for_as_long_as_somebody_looks(etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch) -> None:
     """Else each sign-in would cost the cluster until the console ends."""
-    monkeypatch.setattr(health, "UNASKED_S", 0.01)
+    monkeypatch.setattr(health, "IDLE_TIMEOUT_S", 0.01)
     monkeypatch.setattr(recorder, "SOON_S", 0.01)
 
     async def work() -> None:
         watching = Health(Access([etcd.endpoint]))
         for _ in range(2):
-            assert len((await watching.pulse())["members"]) == 1
+            assert len((await watching.member_metrics())["members"]) == 1
             others = asyncio.all_tasks() - {asyncio.current_task()}
             assert others
             await asyncio.wait(others)

@@ -60,10 +60,10 @@ def edit(page: Browser, key: str) -> None:
     page.until("document.activeElement.matches('textarea')")
 
 
-def test_who_was_not_let_in_is_told_what_to_do(browser: Browser, member: Member) -> None:
+def test_a_browser_without_a_session_gets_instructions(browser: Browser, member: Member) -> None:
     with console(member.endpoint) as other:
         browser.open(f"http://127.0.0.1:{other.port}/#/keys")
-        browser.until("document.body.innerText.includes('This browser was not let in')")
+        browser.until("document.body.innerText.includes('Not signed in')")
         browser.open(other.next_address())
         browser.until("document.querySelector('main h1')")
         assert browser.run("location.search") == ""
@@ -113,9 +113,18 @@ def test_a_page_asks_no_later_console_at_its_address(browser: Browser) -> None:
 
 def test_the_overview_says_how_the_cluster_is(page: Browser) -> None:
     at(page, "#/overview")
-    page.until(f"{TEXT}.includes('All is well')")
+    page.until(f"{TEXT}.includes('No problems found')")
     page.until(f"{TEXT}.includes('Database in use')")
     assert "1 member" in page.run(TEXT)
+
+
+def test_a_finding_shows_its_check_and_runbook_command(browser: Browser) -> None:
+    with cluster(["ours"] * 3) as made, console(made.members[0].endpoint) as served:
+        made.members[2].kill()
+        browser.open(served.next_address())
+        check = browser.until("document.querySelector('.findings .check code')?.textContent", 60)
+        assert check in [each["check"] for each in served.get("findings")["findings"]]
+        assert f"quorate doctor --explain {check}" in browser.run(TEXT)
 
 
 def test_a_key_is_found_in_the_tree_by_keyboard(page: Browser, client: BlockingClient) -> None:
@@ -136,7 +145,7 @@ def test_a_key_is_found_in_the_tree_by_keyboard(page: Browser, client: BlockingC
     page.until(f"{TEXT}.includes('kind: Deployment')")
     assert page.run("location.hash") == "#/keys?key=/registry/deployments/shop/cart"
     assert "only-in-a-picture" not in page.run(TEXT)
-    page.click("Show them")
+    page.click("Show secrets")
     page.until(f"{TEXT}.includes('only-in-a-picture')")
 
 
@@ -156,7 +165,7 @@ def test_a_search_finds_names(page: Browser, client: BlockingClient) -> None:
     page.until("document.querySelector('[role=treeitem]')")
     page.press("/")
     page.type("cart")
-    page.until(f"{TEXT}.includes('30 keys found among 31')")
+    page.until(f"{TEXT}.includes('30 keys found, 31 searched')")
     page.run("document.activeElement.value = ''")
     page.type("/shop/7/m")
     page.until(f"{TEXT}.includes('/shop/7/mail') && !{TEXT}.includes('Cart')")
@@ -191,7 +200,7 @@ def test_a_write_with_a_conflict(page: Browser, client: BlockingClient) -> None:
     page.type("mine")
     client.put("/k", "theirs")
     page.click("Review changes")
-    page.until("document.querySelector('dialog').innerText.includes('Somebody else has changed this key')")
+    page.until("document.querySelector('dialog').innerText.includes('Another client has modified this key')")
     assert page.run("document.querySelector('dialog .diff').textContent").split() == ["-theirs", "+mine"]
     client.put("/k", "theirs again")
     page.click("Save")
@@ -269,7 +278,7 @@ def test_a_deletion_is_shown_first_and_undone(page: Browser, client: BlockingCli
     assert "/d/2" in page.run("document.querySelector('dialog').innerText")
     page.click("Delete")
     page.click("Undo")
-    page.until("document.body.innerText.includes('Brought back 3 keys')")
+    page.until("document.body.innerText.includes('Restored 3 keys')")
     assert [pair.value for pair in client.range("/d/", prefix=True).kvs] == [b"0", b"1", b"2"]
 
 
@@ -285,7 +294,7 @@ def test_deletions_can_be_undone_later(page: Browser, client: BlockingClient) ->
     at(page, "#/keys")
     page.click("Deletions")
     page.click("Undo")
-    page.until("document.querySelector('dialog')?.innerText.includes('Not brought back')")
+    page.until("document.querySelector('dialog')?.innerText.includes('Some keys were not restored')")
     assert page.run("document.querySelector('dialog .keys').innerText") == "/d/lock"
     assert [pair.key for pair in client.range("/d/", prefix=True).kvs] == [b"/d/x"]
 
@@ -300,7 +309,7 @@ def test_what_is_typed_stays(page: Browser, client: BlockingClient) -> None:
     for _ in range(3):
         page.press("Escape")
     page.click("✕")
-    assert page.questions == 4 * ["Throw away what you have typed?"]
+    assert page.questions == 4 * ["Discard your changes?"]
     assert page.run("document.querySelector('dialog textarea')?.value") in ("new old", "oldnew ")
     page.run("document.querySelector('dialog').close()")
 
@@ -314,7 +323,7 @@ def test_a_key_that_went_with_its_lease_while_it_was_edited(page: Browser, clien
     page.until("document.querySelector('dialog .diff')")
     client.lease_revoke(lease)
     page.click("Save")
-    page.until("document.querySelector('dialog').innerText.includes('lease of this key has ended')")
+    page.until("document.querySelector('dialog').innerText.includes('its lease expired')")
     assert client.get("/service") is None
     page.click("Create")
     page.until("!document.querySelector('dialog')")
@@ -337,7 +346,7 @@ def test_a_value_comes_back_although_the_page_is_older_than_the_last_one(page: B
     client.put("/k", "worse")
     page.click("Restore")
     page.until("document.querySelector('pre')?.textContent === 'worse\\n'")
-    assert "Somebody else" in page.run("document.querySelector('.toast').innerText")
+    assert "Another client has modified" in page.run("document.querySelector('.toast').innerText")
     page.click("History")
     page.until(f"{TEXT}.includes('worse')")
     page.run("[...document.querySelectorAll('.history button')][1].click()")
@@ -353,10 +362,10 @@ def test_a_deletion_that_was_overtaken_is_shown_anew(page: Browser, client: Bloc
     client.put("/d/2", "")
     page.click("Delete")
     page.until("document.querySelector('dialog')?.innerText.includes('Delete 2 keys?')")
-    assert "Somebody else" in page.run("document.querySelector('dialog .problem').innerText")
+    assert "Another client has modified" in page.run("document.querySelector('dialog .problem').innerText")
     page.click("Delete")
     page.until("!document.querySelector('dialog')")
-    page.until(f"{TEXT}.includes('0 keys below') || {TEXT}.includes('No keys yet')")
+    page.until(f"{TEXT}.includes('0 keys under this prefix') || {TEXT}.includes('No keys yet')")
 
 
 def test_a_deletion_whose_answer_was_lost(browser: Browser) -> None:
@@ -379,16 +388,16 @@ def test_a_deletion_whose_answer_was_lost(browser: Browser) -> None:
                 member.process.send_signal(signal.SIGSTOP)
             try:
                 browser.click("Delete")
-                browser.until("document.querySelector('.toast').innerText.includes('This may have happened')")
+                browser.until("document.querySelector('.toast').innerText.includes('may still have been applied')")
                 next(iter(ids.values())).process.send_signal(signal.SIGCONT)  # it can only follow who knows more
                 until(lambda: client.range("/d/", prefix=True, count_only=True, timeout_s=30).count == 0)
             finally:
                 for member in ids.values():
                     member.process.send_signal(signal.SIGCONT)
             browser.click("Deletions")
-            browser.until("document.querySelector('dialog')?.innerText.includes('may have happened')")
+            browser.until("document.querySelector('dialog')?.innerText.includes('outcome unknown')")
             browser.click("Undo")
-            browser.until("document.querySelector('.toast').innerText.includes('Brought back 3 keys')")
+            browser.until("document.querySelector('.toast').innerText.includes('Restored 3 keys')")
 
 
 def test_a_key_is_named_before_it_is_read(browser: Browser) -> None:
@@ -403,7 +412,7 @@ def test_a_key_is_named_before_it_is_read(browser: Browser) -> None:
         member.process.send_signal(signal.SIGSTOP)
         try:
             browser.click("/b")
-            browser.until("document.querySelector('key-value').innerText.includes('Reading…')")
+            browser.until("document.querySelector('key-value').innerText.includes('Loading…')")
             assert browser.run("document.querySelector('key-value h1 b').textContent") == "/b"
         finally:
             member.process.send_signal(signal.SIGCONT)
@@ -418,8 +427,8 @@ def test_long_levels_and_long_searches(page: Browser, client: BlockingClient) ->
     page.until("document.querySelector('.tree [aria-selected]')?.textContent === '350'")
     page.press("/")
     page.type("cart")
-    page.click("Search on")
-    page.until(f"{TEXT}.includes('400 keys found among 800')")
+    page.click("Continue search")
+    page.until(f"{TEXT}.includes('400 keys found, 800 searched')")
 
 
 def test_a_deep_level_opens_a_few_steps(page: Browser, client: BlockingClient) -> None:
@@ -472,11 +481,11 @@ def test_a_cluster_that_does_not_answer(browser: Browser) -> None:
     """Pages that stay open say so, and so does what was clicked."""
     with running("ours") as member, console(member.endpoint, "--write") as served:
         browser.open(served.next_address())
-        browser.until("document.querySelector('h1')?.innerText === 'All is well'")
+        browser.until("document.querySelector('h1')?.innerText === 'No problems found'")
         member.stop()
-        browser.until("document.querySelector('h1').innerText === 'Nothing is known'", 60)
+        browser.until("document.querySelector('h1').innerText === 'Cluster status unknown'", 60)
         browser.run("location.hash = '#/live'")
-        browser.until(f"{TEXT}.includes('The cluster does not answer')")
+        browser.until(f"{TEXT}.includes('The cluster is not responding')")
         browser.run("location.hash = '#/keys'")
         browser.click("New key")
         browser.click("Next")
@@ -493,16 +502,16 @@ def test_keys_that_one_member_alone_tells(browser: Browser) -> None:
         browser.open(served.next_address())
         browser.until("document.querySelector('nav')")
         browser.run("location.hash = '#/keys'")
-        browser.until(f"{TEXT}.includes('/a') && {TEXT}.includes('The cluster does not answer')")
+        browser.until(f"{TEXT}.includes('/a') && {TEXT}.includes('No response from a quorum')")
 
 
 def test_members_that_others_reach_are_not_down(browser: Browser) -> None:
     """As through `kubectl port-forward` to one of them."""
     with cluster(["ours"] * 3, [NOWHERE]) as made, console(made.members[0].endpoint) as served:
         browser.open(served.next_address())
-        browser.until(f"{TEXT}.includes('1 more may fail') && {TEXT}.includes('All is well')")
+        browser.until(f"{TEXT}.includes('tolerates 1 member failure') && {TEXT}.includes('No problems found')")
         browser.run("location.hash = '#/members'")
-        browser.until(f"{TEXT}.split('Not reachable from here').length === 3")
+        browser.until(f"{TEXT}.split('Unreachable from the console').length === 3")
         made.members[2].kill()
         browser.until("document.querySelectorAll('.dot.down').length === 1")
 
@@ -510,7 +519,7 @@ def test_members_that_others_reach_are_not_down(browser: Browser) -> None:
 def test_narrow_windows_have_it_all(page: Browser) -> None:
     page.size(360, 700)
     try:
-        for what in ("nav .who", "nav button[title^=Light]", "nav button[title^=Keyboard]"):
+        for what in ("nav .user", "nav button[title^=Switch]", "nav button[title^=Keyboard]"):
             box = page.run(f"(box => [box.left, box.right])(document.querySelector('{what}').getBoundingClientRect())")
             assert 0 <= box[0] < box[1] <= 360, what
     finally:
@@ -522,7 +531,7 @@ def test_a_deleted_key_has_its_history(page: Browser, client: BlockingClient) ->
     client.put("/gone", "two")
     client.delete("/gone")
     at(page, "#/keys?key=/gone")
-    page.until(f"{TEXT}.includes('There is no such key')")
+    page.until(f"{TEXT}.includes('Key not found')")
     page.until(f"{TEXT}.includes('Deleted')")
     page.click("Restore")
     page.until(f"{TEXT}.includes('two') && {TEXT}.includes('History')")
@@ -534,7 +543,7 @@ def test_space_shows_what_is_large(page: Browser, client: BlockingClient) -> Non
     revision = client.put("/small/a", "x" * 2000).header.revision
     client.compact(revision, physical=True)
     at(page, "#/space")
-    page.click("Count again")
+    page.click("Rescan")
     # What was counted before may stand there for a moment.
     sizes = "[...document.querySelectorAll('.tile')].map(each => each.offsetWidth * each.offsetHeight)"
     page.until(f"((sizes) => sizes.length === 2 && 3.5 < sizes[0] / sizes[1] && sizes[0] / sizes[1] < 4.5)({sizes})")
@@ -547,7 +556,7 @@ def test_space_parts_what_has_nearly_all(page: Browser, client: BlockingClient) 
         client.put(key, "x" * 200_000)
     client.put("compact_rev_key", "1")
     at(page, "#/space")
-    page.click("Count again")
+    page.click("Rescan")
     for name in ("pods", "leases"):
         page.until(f"document.querySelector('.tile[title^=\"/registry/{name}/\"]')")
 
@@ -577,7 +586,7 @@ def test_changes_go_on_after_an_outage(browser: Browser, kind: str) -> None:
                 browser.until(f"{TEXT}.includes('Waiting for changes') || {TEXT}.includes('so far')")
                 for member in lost:
                     member.kill()
-                browser.until(f"{TEXT}.includes('The cluster does not answer')")
+                browser.until(f"{TEXT}.includes('The cluster is not responding')")
                 for member in lost:
                     member.start(wait=False)
                 client.get("/after", timeout_s=60)  # a put is tried once, and an election may last
@@ -587,7 +596,7 @@ def test_changes_go_on_after_an_outage(browser: Browser, kind: str) -> None:
 
 def test_members_and_users(page: Browser, client: BlockingClient, member: Member) -> None:
     at(page, "#/members")
-    page.until(f"{TEXT}.includes('leads') && {TEXT}.includes({member.endpoint!r})")
+    page.until(f"{TEXT}.includes('leader') && {TEXT}.includes({member.endpoint!r})")
     at(page, "#/users")
     page.until(f"{TEXT}.includes('No users')")
     client.user_add("ada", "a")
@@ -625,7 +634,7 @@ def test_signing_in(page: Browser, client: BlockingClient, member: Member) -> No
     try:
         for view in ("live", "space?in=/other", "keys"):
             at(page, f"#/{view}")
-            page.until("document.querySelector('dialog[open]')?.innerText.includes('who you are')")
+            page.until("document.querySelector('dialog[open]')?.innerText.includes('requires authentication')")
         page.run("document.querySelector('dialog input').focus()")
         page.type("ada")
         page.run("document.querySelector('dialog input[type=password]').focus()")
@@ -641,13 +650,13 @@ def test_signing_in(page: Browser, client: BlockingClient, member: Member) -> No
         assert "/other" not in page.run(TEXT)
         sign_in(page, "root")
         page.open_beside(page.run("location.href"))
-        page.until("document.querySelector('nav .who').textContent === 'root'")
+        page.until("document.querySelector('nav .user').textContent === 'root'")
         page.until(f"{TEXT}.includes('/other')")
         page.click("?")
         page.until("document.querySelector('dialog')")
         sign_in(page, "ada")
         page.open_beside(page.run("location.href"))
-        page.until("document.querySelector('nav .who').textContent === 'ada'")
+        page.until("document.querySelector('nav .user').textContent === 'ada'")
         assert not page.run("document.querySelector('dialog')?.open")
         at(page, "#/space")
         page.until(f"{TEXT}.includes('permission denied')")
@@ -684,7 +693,7 @@ def test_signing_in_leaves_the_editor(browser: Browser) -> None:
         browser.run("document.querySelector('input[type=password]').focus()")
         browser.type("word")
         browser.press("Enter")
-        browser.until("document.querySelector('nav .who').textContent === 'root'")
+        browser.until("document.querySelector('nav .user').textContent === 'root'")
         browser.click("Review changes")
         browser.click("Save")
         browser.until(f"!document.querySelector('dialog') && {TEXT}.includes('an hour of typing')")
@@ -703,7 +712,7 @@ def test_a_view_as_a_command(page: Browser, client: BlockingClient, member: Memb
     client.put(b"a\0b", "")
     at(page, "#/keys?key=a%00b")
     page.click("Copy as etcdctl")
-    page.until("document.querySelector('.toast').innerText.includes('No shell passes zero bytes')")
+    page.until("document.querySelector('.toast').innerText.includes('The key contains a NUL byte')")
 
 
 def test_a_long_name_leaves_room_for_the_tree(page: Browser, client: BlockingClient) -> None:
@@ -712,7 +721,7 @@ def test_a_long_name_leaves_room_for_the_tree(page: Browser, client: BlockingCli
     page.size(400, 600)
     try:
         at(page, f"#/keys?in={level}")
-        page.until(f"{TEXT}.includes('1 key below')")
+        page.until(f"{TEXT}.includes('1 key under this prefix')")
         tree = "document.querySelector('.list').getBoundingClientRect()"
         detail = "document.querySelector('key-value').getBoundingClientRect()"
         assert page.run(f"{tree}.height > 60 && {tree}.bottom <= {detail}.top")

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.base.protowire import bytes_field
 from quorate.client import KeyValue
-from quorate.console import api
+from quorate.console import display
 from quorate.console.redact import masked, names_secret, redact
 from quorate.ops.keys.kubernetes import PROTOBUF, read_json
 from quorate.ops.keys.rendering import render
@@ -97,18 +97,18 @@ def test_nobody_can_tell_what_is_secret_in_a_value_that_cannot_be_read() -> None
         (secret.replace(b"v1", b"v9"), "not known"),
         (deep, "nested"),
     ):
-        shown = api.shown(KeyValue(key=b"/a", value=value), reveal=False, whole=False)
+        shown = display.shown(KeyValue(key=b"/a", value=value), reveal=False, whole=False)
         assert (shown["veiled"], note in shown["note"]) == (True, True)
         assert shown["text"] == masked(value) + "\n"
-        assert "hidden" in api.shown(KeyValue(key=b"/a", value=value), reveal=True, whole=False)["text"]
-    encrypted = api.shown(KeyValue(key=b"/a", value=b"k8s:enc:aescbc:v1:key1:\xff"), reveal=False, whole=False)
+        assert "hidden" in display.shown(KeyValue(key=b"/a", value=value), reveal=True, whole=False)["text"]
+    encrypted = display.shown(KeyValue(key=b"/a", value=b"k8s:enc:aescbc:v1:key1:\xff"), reveal=False, whole=False)
     assert (encrypted["veiled"], encrypted["form"]) == (False, "hex")
 
 
 @pytest.mark.parametrize("text", ['{"price": 1.10, "big": 1e400}', '{"a": 1, "a": 2}'])
 def test_json_that_would_change_is_shown_as_it_is(text: str) -> None:
     def show(value: str, reveal: bool = False) -> dict[str, Any]:
-        return api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=reveal, whole=False)
+        return display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=reveal, whole=False)
 
     shown = show(text)
     assert (shown["text"], shown["veiled"]) == (text + "\n", False)
@@ -132,7 +132,7 @@ def test_json_that_would_change_is_shown_as_it_is(text: str) -> None:
     ],
 )
 def test_json_that_is_not_quite_json_has_secrets_too(value: str) -> None:
-    shown = api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
+    shown = display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
     assert ("hidden" in shown["text"], shown["text"].count("open"), shown["veiled"]) == (
         False,
         value.count("open"),
@@ -142,7 +142,7 @@ def test_json_that_is_not_quite_json_has_secrets_too(value: str) -> None:
 
 @pytest.mark.parametrize("value", ['{"deny": "\u202e0/0"}', '{"deny": "\u202e0/0", "price": 1.10}'])
 def test_letters_that_turn_the_direction_of_writing_are_escaped(value: str) -> None:
-    shown = api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
+    shown = display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
     assert json.loads(shown["text"]) == json.loads(value)
     assert shown["text"].isascii()
 
@@ -150,7 +150,7 @@ def test_letters_that_turn_the_direction_of_writing_are_escaped(value: str) -> N
 def test_secrets_among_bytes_are_hidden() -> None:
     value, secret = b'{"password":"hunter2"}', b"hunter2".hex()
     for odd in (value + b"\xff", b"\xef\xbb\xbf" + value):  # no text, and a mark that begins one
-        shown, open_ = [api.shown(KeyValue(key=b"/a", value=odd), reveal, whole=False) for reveal in (False, True)]
+        shown, open_ = [display.shown(KeyValue(key=b"/a", value=odd), reveal, whole=False) for reveal in (False, True)]
         assert (shown["form"], shown["veiled"]) == ("hex", True)
         assert (secret in _digits(shown), secret in _digits(open_)) == (False, True)
 
@@ -159,13 +159,13 @@ def test_secrets_among_bytes_are_hidden() -> None:
     "text", ["# Schlüssel\nurl=postgres://app:hiddenä@db/x\n", '{"user":"u","password":"hiddenä"}']
 )
 def test_secrets_in_other_encodings_are_hidden(text: str) -> None:
-    shown = api.shown(KeyValue(key=b"/a", value=text.encode("latin-1")), reveal=False, whole=False)
+    shown = display.shown(KeyValue(key=b"/a", value=text.encode("latin-1")), reveal=False, whole=False)
     assert (shown["form"], shown["note"], b"hidden".hex() in _digits(shown)) == ("hex", "", False)
 
 
 def test_a_field_that_is_repeated_a_thousand_times() -> None:
     value = "{" + ",".join(['"a":1'] * 1200) + "}"
-    shown = api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
+    shown = display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
     assert (shown["text"], shown["note"]) == (value + "\n", "")
 
 
@@ -173,12 +173,12 @@ def test_a_value_that_cannot_be_shown_is_masked(monkeypatch: pytest.MonkeyPatch)
     def fail(text: str) -> Any:
         raise RecursionError(text)
 
-    monkeypatch.setattr(api, "_exact", fail)
+    monkeypatch.setattr(display, "_exact", fail)
     pair = KeyValue(key=b"/a", value=b'{"a":"hidden"}')
-    shown = api.shown(pair, reveal=False, whole=False)
+    shown = display.shown(pair, reveal=False, whole=False)
     assert (shown["text"], shown["veiled"]) == (masked(pair.value) + "\n", True)
     assert shown["note"].endswith(": RecursionError")
-    assert _digits(api.shown(pair, reveal=True, whole=False)) == pair.value.hex()
+    assert _digits(display.shown(pair, reveal=True, whole=False)) == pair.value.hex()
 
 
 def test_no_note_has_what_an_error_says() -> None:
@@ -228,11 +228,11 @@ def test_texts_in_one_another_are_read_a_few_times(monkeypatch: pytest.MonkeyPat
 def test_letters_above_one_another_are_escaped_where_they_are_many(mark: str) -> None:
     """A browser takes seconds to draw a few ten thousand."""
     for value in ("a" + mark * 1000, json.dumps({"a": mark * 1000}, ensure_ascii=False)):
-        shown = api.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
+        shown = display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
         assert (shown["text"].count(ascii(mark)[1:-1]), shown["text"].isascii(), shown["veiled"]) == (1000, True, False)
         assert not shown["editable"]
 
 
 def test_few_letters_above_one_another_stay() -> None:
-    shown = api.shown(KeyValue(key=b"/a", value="Vie\u0323\u0302t".encode()), reveal=False, whole=False)
+    shown = display.shown(KeyValue(key=b"/a", value="Vie\u0323\u0302t".encode()), reveal=False, whole=False)
     assert shown["text"] == "Vie\u0323\u0302t\n"

@@ -14,7 +14,7 @@ from starlette.exceptions import HTTPException
 
 from quorate.client import Client, PermissionDeniedError, TlsOptions
 from quorate.console import api, users
-from quorate.console.browse import NO_END, Entry, Manner, Page, cut, joined, read_level
+from quorate.console.browse import NO_END, Entry, Page, QueryStrategy, cut, joined, read_level
 from quorate.console.health import Health
 from quorate.console.live import Feeds
 from quorate.console.security import Session
@@ -53,10 +53,10 @@ def endpoint(etcd: EmbeddedMember) -> str:
     return etcd.endpoint
 
 
-def session_of(endpoint: str, together: bool = False) -> Session:
+def session_of(endpoint: str, use_txn: bool = False) -> Session:
     """Return that of a browser in which ada has signed in."""
     access = Access([endpoint], user="ada", password="a")
-    return Session(access, access.client(), Health(access), manner=Manner(together=together))
+    return Session(access, access.client(), Health(access), strategy=QueryStrategy(use_txn=use_txn))
 
 
 def request(session: Session, **query: str) -> Any:
@@ -64,12 +64,12 @@ def request(session: Session, **query: str) -> Any:
     return SimpleNamespace(scope={"query_string": words.encode()}, state=SimpleNamespace(session=session))
 
 
-@pytest.mark.parametrize("together", [False, True])
-def test_a_tree_and_a_search_of_what_may_be_read(endpoint: str, together: bool) -> None:
+@pytest.mark.parametrize("use_txn", [False, True])
+def test_a_tree_and_a_search_of_what_may_be_read(endpoint: str, use_txn: bool) -> None:
     """Whatever is typed on the way to a key, and where a permission ends within a level."""
 
     async def work() -> None:
-        session = session_of(endpoint, together)
+        session = session_of(endpoint, use_txn)
 
         async def names(call: Any, **query: str) -> list[str]:
             answer = await call(request(session, **query))
@@ -78,7 +78,7 @@ def test_a_tree_and_a_search_of_what_may_be_read(endpoint: str, together: bool) 
         assert await names(api.level) == ["/app/", "/team/"]
         assert await names(api.level, **{"in": "/app/"}) == ["/app/a", "/app/b", "/app/x"]
         assert await names(api.level, **{"in": "/team/"}) == ["/team/blue/"]
-        below = await api.doomed(request(session, key="/app/", prefix="1"))
+        below = await api.delete_preview(request(session, key="/app/", prefix="1"))
         assert json.loads(below.body)["keys"] == ["/app/a", "/app/b", "/app/x"]
         with pytest.raises(PermissionDeniedError):
             await names(api.level, **{"in": "/cfg/"})
@@ -126,11 +126,11 @@ def test_a_few_users_are_asked_for_at_once() -> None:
     client.roles.return_value = []
     told = asyncio.run(users.list_all(client))["users"]
     assert told == [{"name": name, "roles": [name]} for name in names]
-    assert max(asked) <= users.AT_ONCE
+    assert max(asked) <= users.BATCH_SIZE
 
 
 def test_changes_that_take_long_to_compare_are_named(monkeypatch: pytest.MonkeyPatch, etcd: EmbeddedMember) -> None:
-    monkeypatch.setattr(api, "COMPARING_S", 0)
+    monkeypatch.setattr(api, "DIFF_BUDGET_S", 0)
 
     async def work() -> Any:
         async with Client(etcd.endpoint) as client:
@@ -169,11 +169,11 @@ def test_a_deletion_takes_what_was_shown(endpoint: str) -> None:
         session = session_of(endpoint)
         async with Client(endpoint, user="root", password="r") as root:
             await root.role_grant("some", "write", "/", prefix=True)
-            what = json.loads((await api.doomed(request(session, key="/", prefix="1"))).body)["what"]
+            what = json.loads((await api.delete_preview(request(session, key="/", prefix="1"))).body)["what"]
             asked = request(session)
             asked.json = AsyncMock(return_value=what)
             ada, session.access = session.access, Access([endpoint], user="root", password="r")
-            with pytest.raises(HTTPException, match="somebody else has signed in"):
+            with pytest.raises(HTTPException, match="the signed-in user has changed"):
                 await api.delete(asked)
             session.access = ada
             await root.role_grant("some", "readwrite", "/", prefix=True)
@@ -181,7 +181,7 @@ def test_a_deletion_takes_what_was_shown(endpoint: str) -> None:
             assert gone["count"] == 4
             assert [pair.key for pair in (await root.range("/", prefix=True)).kvs] == OTHERS
             asked.json.return_value = {"id": gone["id"]}
-            assert json.loads((await api.bring_back(asked)).body)["written"] == 4
+            assert json.loads((await api.undelete(asked)).body)["written"] == 4
         await session.close()
 
     asyncio.run(work())
@@ -206,8 +206,8 @@ def test_rights_that_change_show(endpoint: str) -> None:
     asyncio.run(work())
 
 
-@pytest.mark.parametrize("together", [False, True])
-def test_many_permissions_below_one_level_hide_no_other(endpoint: str, together: bool) -> None:
+@pytest.mark.parametrize("use_txn", [False, True])
+def test_many_permissions_below_one_level_hide_no_other(endpoint: str, use_txn: bool) -> None:
     permitted = [(b"/app/%03d" % number, b"/app/%03d\0" % number) for number in range(300)]
     permitted += [(b"/app/a", b"/app/n"), (b"/app/x", b"/d"), (b"/team/", b"/team0")]
 
@@ -215,7 +215,7 @@ def test_many_permissions_below_one_level_hide_no_other(endpoint: str, together:
         async with Client(endpoint, user="root", password="r") as root:
             for start, _ in permitted[:300]:
                 await root.put(start, "")
-            return await read_level(root, Manner(together=together), b"", permitted=permitted)
+            return await read_level(root, QueryStrategy(use_txn=use_txn), b"", permitted=permitted)
 
     assert asyncio.run(work()) == Page([Entry(name, is_level=True) for name in (b"/app/", b"/cfg/", b"/team/")])
 

@@ -25,7 +25,7 @@ from quorate.client import BlockingClient, Client
 from quorate.console import api
 from quorate.console.app import make_app
 from quorate.console.live import Feeds
-from quorate.console.serve import STRANGERS_MAX
+from quorate.console.serve import UNAUTHENTICATED_MAX
 from quorate.ops.probe.access import Access
 from quorate.proto.kv_pb2 import Event
 from tests.e2e.console.serving import Console, console
@@ -77,8 +77,8 @@ def test_strangers_who_only_connect_lock_nobody_out(served: Console) -> None:
         browser.sendall(begun + rest)
         assert status(browser) == 200
         browser.sendall(begun)
-        strangers = [connect() for _ in range(STRANGERS_MAX + 50)]
-        assert [stranger.recv(1) for stranger in strangers[:50]] == [b""] * 50
+        unauthenticated = [connect() for _ in range(UNAUTHENTICATED_MAX + 50)]
+        assert [stranger.recv(1) for stranger in unauthenticated[:50]] == [b""] * 50
         browser.sendall(rest)
         assert status(browser) == 200
 
@@ -191,7 +191,7 @@ def test_a_write_that_somebody_else_was_faster_with(served: Console, client: Blo
         {"lines": ["@@ -1 +1 @@", "-1", "+mine"], "same": False, "mod": seen, "problem": ""},
     )
     client.put("k", "theirs", lease=lease)
-    assert "somebody else has changed" in served.post("preview", key="k", text="mine", mod=seen)[1]["problem"]
+    assert "another client has modified" in served.post("preview", key="k", text="mine", mod=seen)[1]["problem"]
     status, answer = served.post("save", key="k", text="mine", mod=seen)
     assert status == 409
     assert served.post("save", key="k", text="mine", mod=answer["current"]["mod"])[0] == 200
@@ -235,13 +235,13 @@ def test_a_deletion_and_its_undoing(served: Console, client: BlockingClient) -> 
     for key, value in before.items():
         client.put(key, value)
     client.put("/e", "stays")
-    doomed = served.get("doomed?key=/d/&prefix=1")
-    assert (doomed["count"], len(doomed["keys"]), doomed["keys"][0]) == (150, 100, "/d/000")
+    delete_preview = served.get("doomed?key=/d/&prefix=1")
+    assert (delete_preview["count"], len(delete_preview["keys"]), delete_preview["keys"][0]) == (150, 100, "/d/000")
     client.put("/d/007", "new")
-    assert served.post("delete", **doomed["what"])[0] == 409
+    assert served.post("delete", **delete_preview["what"])[0] == 409
     client.put("/d/007", before[b"/d/007"])
-    doomed = served.get("doomed?key=/d/&prefix=1")
-    status, gone = served.post("delete", **doomed["what"])
+    delete_preview = served.get("doomed?key=/d/&prefix=1")
+    status, gone = served.post("delete", **delete_preview["what"])
     assert (status, gone["count"]) == (200, 150)
     assert [pair.key for pair in client.range("", prefix=True).kvs] == [b"/e"]
     client.put("/d/008", "written since")
@@ -264,7 +264,7 @@ def test_what_is_not_brought_back(served: Console, client: BlockingClient) -> No
     assert back == (200, {"written": 1, "more": False, "away": {"keys": ["/locks/a"], "count": 1}})
     assert [pair.key for pair in client.range("/locks/", prefix=True).kvs] == [b"/locks/b"]
     assert served.get("deletions") == []
-    assert served.post("bring-back", id=told["id"])[1] == {"error": "this has been undone already"}
+    assert served.post("bring-back", id=told["id"])[1] == {"error": "this deletion has already been undone"}
 
     client.delete("/locks/b")
     assert served.delete("/locks/b")[1]["count"] == 0
@@ -274,7 +274,7 @@ def test_what_is_not_brought_back(served: Console, client: BlockingClient) -> No
     gone = served.delete("k")[1]
     client.compact(gone["revision"])
     status, answer = served.post("bring-back", id=gone["id"])
-    assert (status, answer["error"]) == (410, "the cluster has compacted its history since: this cannot be undone")
+    assert (status, answer["error"]) == (410, "the history has been compacted: this deletion cannot be undone")
 
 
 def test_a_restored_key_goes_with_its_owner(served: Console, client: BlockingClient) -> None:
@@ -288,7 +288,7 @@ def test_a_restored_key_goes_with_its_owner(served: Console, client: BlockingCli
     client.delete("/services/web")
     status, answer = served.post("restore", key="/services/web", at=old, mod=0)
     assert status == 502
-    assert "the lease of this key has ended" in answer["error"]
+    assert "cannot restore this key: its lease expired" in answer["error"]
 
 
 def test_changes_are_told_when_a_page_asks(served: Console, client: BlockingClient) -> None:
@@ -477,14 +477,17 @@ def test_what_became_of_a_key_while_it_was_edited(served: Console, client: Block
     other = client.put("/other", "").header.revision
     client.lease_revoke(lease)
     client.delete("/other")
-    for key, seen, words in (("/service", leased, "lease of this key has ended"), ("/other", other, "deleted")):
+    for key, seen, words in (
+        ("/service", leased, "its lease expired"),
+        ("/other", other, "another client has deleted"),
+    ):
         answer = served.post("preview", key=key, text="mine", mod=seen)[1]
         assert (answer["mod"], words in answer["problem"]) == (0, True)
 
 
 def test_nobody_signs_in_where_authentication_is_off(served: Console) -> None:
     status, answer = served.post("sign-in", user="nobody-has-this-name", password="x")
-    assert (status, "authentication is off" in answer["error"]) == (502, True)
+    assert (status, "authentication is not enabled" in answer["error"]) == (502, True)
     assert served.get("session")["user"] == ""
 
 

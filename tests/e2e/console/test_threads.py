@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorate.client import KeyValue
-from quorate.console import api
+from quorate.console import api, display
 from quorate.ops.keys.history import PUT, History, Revision
 
 PAIR = KeyValue(key=b"a", value=b"value", mod_revision=2, version=2)
@@ -43,8 +43,8 @@ async def answers() -> bool:
     return True
 
 
-FEED = SimpleNamespace(take=lambda: (FOUND.events, 0, False), told=2, ready=threading.Event(), problem="")
-FEED.answers = answers
+FEED = SimpleNamespace(take=lambda: (FOUND.events, 0, False), delivered=2, ready=threading.Event(), problem="")
+FEED.check_cluster = answers
 
 
 async def feed(*_: Any) -> tuple[int, Any]:
@@ -81,7 +81,7 @@ def test_others_are_answered_meanwhile(call: Callable[[Any], Awaitable[Any]], mo
             return act
 
         for name in ("render", "changes"):
-            monkeypatch.setattr(api, name, slow(getattr(api, name)))
+            monkeypatch.setattr(display, name, slow(getattr(display, name)))
         await call(REQUEST)
 
     monkeypatch.setattr(api, "history", history)

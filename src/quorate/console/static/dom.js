@@ -1,4 +1,4 @@
-// What all pages share: making elements, asking the server, and how things are written.
+// DOM construction, API requests and formatting.
 
 const maker = (space) => (tag, ...children) => {
 	const props = children[0]?.constructor === Object ? children.shift() : {};
@@ -17,33 +17,32 @@ const maker = (space) => (tag, ...children) => {
 export const h = maker();
 export const svg = maker("http://www.w3.org/2000/svg");
 
-// A table of rows of cells, perhaps with titles of the columns.
 export function table(kind, rows, heads) {
 	const line = (cells, tag) => h("tr", cells.map((cell) => (cell?.localName === "td" ? cell : h(tag, cell))));
 	return h(`table.${kind}`, heads && h("thead", line(heads, "th")), h("tbody", rows.map((row) => line(row, "td"))));
 }
 
-// -- The server
+// -- API requests
 
 export class Refused extends Error {
 	constructor(status, answer) {
-		super(answer.error ?? `the console answered ${status}`);
+		super(answer.error ?? `the console returned HTTP ${status}`);
 		this.status = status;
 		this.answer = answer;
 	}
 }
 
-// Ask for data. Parameters may be percent-encoded names of keys as they are; texts go through `encode`.
-export function ask(path, params = {}, signal) {
+// Values must be percent-encoded: key names already are; other text needs `encode`.
+export function get(path, params = {}, signal) {
 	const query = Object.entries(params).filter(([, value]) => value != null && value !== false);
-	return reach(`${path}?${query.map(([name, value]) => `${name}=${value}`).join("&")}`, { signal });
+	return request(`${path}?${query.map(([name, value]) => `${name}=${value}`).join("&")}`, { signal });
 }
 
-export const tell = (path, body) => reach(path, { method: "POST", body: JSON.stringify(body) });
+export const post = (path, body) => request(path, { method: "POST", body: JSON.stringify(body) });
 
-let run; // of the console that gave this page; a later one may show another cluster
+let run; // ID of this page's console process; a later one may show another cluster
 
-async function reach(path, options) {
+async function request(path, options) {
 	const key = localStorage.entry ?? "";
 	run ||= key.split(".")[0];
 	if (!key.startsWith(run)) return new Promise(() => location.replace("/"));
@@ -52,7 +51,7 @@ async function reach(path, options) {
 		response = await fetch(`api/${path}`, { headers: { "x-console-key": key }, ...options });
 	} catch (error) {
 		if (error.name === "AbortError") throw error;
-		throw new Refused(0, { error: "the console has ended: start it again with `etcdctl console`" });
+		throw new Refused(0, { error: "cannot reach the console; restart it with `quorate console`" });
 	}
 	const answer = await response.json().catch(() => ({}));
 	options.signal?.throwIfAborted();
@@ -62,7 +61,7 @@ async function reach(path, options) {
 	throw refused;
 }
 
-// -- Keys, which are bytes: names are percent-encoded everywhere but on the screen
+// -- Keys are bytes, so they are percent-encoded except on screen
 
 export function readable(name) {
 	let text;
@@ -74,18 +73,18 @@ export function readable(name) {
 	return text.replace(/\p{C}/gu, (letter) => `\\u{${letter.codePointAt(0).toString(16)}}`);
 }
 
-// As the server writes them.
+// Matches the server's encoding.
 export const encode = (text) => encodeURI(text).replace(/[?&=+#]/g, encodeURIComponent);
 
-// The level that a key or level is in; a slash at the very beginning makes none.
+// The enclosing level. A leading slash is not a level.
 export function parent(name) {
 	const end = name.slice(0, -1).lastIndexOf("/") + 1;
 	return end > 1 ? name.slice(0, end) : "";
 }
 
-// Quote a key for a shell: bytes that are no text as $'\xff', what looks like a flag behind --.
+// Shell quoting: $'\xff' for non-text bytes, and -- before a leading dash.
 export function quoted(name) {
-	if (name.includes("%00")) throw new Refused(0, { error: "no shell passes zero bytes" });
+	if (name.includes("%00")) throw new Refused(0, { error: "the key contains a NUL byte, which a shell cannot pass" });
 	if (name[0] === "-") return `-- ${quoted(`%2D${name.slice(1)}`)}`;
 	try {
 		const text = decodeURIComponent(name);
@@ -119,7 +118,7 @@ export const clock = (time = Date.now() / 1000) => new Date(time * 1000).toLocal
 
 export const plural = (number, word) => `${count(number)} ${word}${number === 1 ? "" : "s"}`;
 
-// -- Words of the whole window
+// -- Messages and dialogs
 
 let fading;
 
@@ -128,7 +127,7 @@ export function toast(text, action, act) {
 	const end = () => note.hidePopover();
 	note.replaceChildren(h("span", text), action ? h("button.link", { click: () => (end(), act()) }, action) : "");
 	end();
-	note.showPopover(); // above a dialog
+	note.showPopover(); // above any open dialog
 	clearTimeout(fading);
 	fading = setTimeout(end, action ? 20000 : 3000 + 60 * note.textContent.length);
 }
@@ -138,13 +137,13 @@ export const facts = (...all) => h("p.facts", all.filter(Boolean).map((fact) => 
 export const empty = (title, text, more) => h("div.empty", { role: "status" }, h("h2", title), h("p", text), more);
 
 export const failure = (error, again) =>
-	empty(error.status === 403 ? "Not permitted" : "That did not work", sentence(error.message), again && h("button", { click: again }, "Try again"));
+	empty(error.status === 403 ? "Permission denied" : "Request failed", sentence(error.message), again && h("button", { click: again }, "Retry"));
 
 export const sentence = (text) => text.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()) + (/[.!?]$/.test(text) ? "" : ".");
 
 export function dialog(title, ...children) {
 	const leave = () => box.dispatchEvent(new Event("cancel", { cancelable: true })) && box.close();
-	// Browsers let a page refuse one Escape and no more, unless it takes the key itself.
+	// A page can cancel only the first Escape, unless it handles the key itself.
 	const keydown = (event) => event.key === "Escape" && (event.preventDefault(), leave());
 	const close = h("button.icon", { "aria-label": "Close", click: leave }, "✕");
 	const box = h("dialog", { close: () => box.remove(), keydown }, h("h2", title), children, close);

@@ -1,12 +1,12 @@
-// Keys: a tree of levels that are read when opened, a search, and beside them the chosen key.
+// The Keys page: a lazily loaded tree, and search.
 
-import { ask, count, empty, encode, failure, h, parent, plural, readable } from "./dom.js";
+import { count, empty, encode, failure, get, h, parent, plural, readable } from "./dom.js";
 import { link, session } from "./main.js";
 import { deletions } from "./value.js";
 
 const TYPING_MS = 200;
-const OPENED = 5; // levels that open by themselves, each alone in the one above
-const FOUND = 300; // keys that a search shows at once
+const OPENED = 5; // levels that auto-expand if they are an only child
+const FOUND = 300; // search results per page
 
 class Keys extends HTMLElement {
 	connectedCallback() {
@@ -23,9 +23,9 @@ class Keys extends HTMLElement {
 		this.search = h("input", { type: "search", placeholder: "Search keys", input, keydown });
 		const tree = (label) => h("ul.tree", { role: "tree", "aria-label": label, keydown: (event) => this.move(event) });
 		this.tree = tree("Keys");
-		this.found = tree("Found keys");
+		this.found = tree("Search results");
 		this.list = h("div.list", this.tree, this.found);
-		this.unsure = h("div.bar.note", "The cluster does not answer: this is what one member knew");
+		this.unsure = h("div.bar.note", "No response from a quorum. These keys come from one member and may be stale.");
 		this.detail = h("key-value");
 		this.append(h("section.side", h("div.bar", this.search, session.write && h("button", { click: deletions }, "Deletions")), this.unsure, this.list), this.detail);
 		this.read = () => {
@@ -51,16 +51,15 @@ class Keys extends HTMLElement {
 		if (chosen) await this.reveal(chosen);
 	}
 
-	// Read a level, or more of it, into a list.
 	async load(list, level, from = "", opened = 0) {
-		const wait = setTimeout(() => list.append(h("li.wait", "Reading…")), 150);
+		const wait = setTimeout(() => list.append(h("li.wait", "Loading…")), 150);
 		try {
-			const answer = await ask("level", { in: level, from }).finally(() => clearTimeout(wait));
+			const answer = await get("level", { in: level, from }).finally(() => clearTimeout(wait));
 			this.unsure.hidden &&= answer.sure;
 			for (const each of list.querySelectorAll(":scope > .wait, :scope > .more, :scope > .more ~ li")) each.remove();
 			const known = new Set([...list.children].map((item) => item.dataset.name));
 			list.append(...answer.entries.filter((each) => !known.has(each.name)).map((each) => this.row(each, level)));
-			if (answer.next) list.append(h("li.more", h("button.link", { click: () => this.load(list, level, answer.next) }, "More")));
+			if (answer.next) list.append(h("li.more", h("button.link", { click: () => this.load(list, level, answer.next) }, "Load more")));
 			if (!list.children.length) list.append(nothing(level));
 			const [first, second] = answer.entries;
 			if (!from && first?.level && !second && opened < OPENED) await this.open(list.firstElementChild, opened + 1);
@@ -96,7 +95,7 @@ class Keys extends HTMLElement {
 		await this.load(list, item.dataset.name, "", opened);
 	}
 
-	// Open all levels above a key, and mark it. Where a level is long, what is far down in it stands behind "More".
+	// Expand to a key and select it. Unloaded entries go after "Load more".
 	async reveal(name) {
 		await this.ready;
 		this.chosen = name;
@@ -105,7 +104,7 @@ class Keys extends HTMLElement {
 		let list = this.tree;
 		for (const each of names) {
 			if (!this.item(each) && list.querySelector(":scope > .more")) {
-				const { entries } = await ask("level", { in: parent(each), from: each });
+				const { entries } = await get("level", { in: parent(each), from: each });
 				if (entries[0]?.name === each) list.append(this.row(entries[0], parent(each)));
 			}
 			const item = this.item(each);
@@ -143,7 +142,7 @@ class Keys extends HTMLElement {
 		}
 	}
 
-	// Show keys that begin with a text, then those that hold it, for as long as the text stays.
+	// List prefix matches, then substring matches.
 	async find(text) {
 		this.searching?.abort();
 		this.searching = new AbortController();
@@ -163,20 +162,20 @@ class Keys extends HTMLElement {
 			const most = known.size + FOUND;
 			try {
 				do {
-					const answer = await ask("search", { text: encode(text), from: next, at }, signal);
+					const answer = await get("search", { text: encode(text), from: next, at }, signal);
 					this.unsure.hidden &&= answer.sure;
 					for (const each of answer.entries.filter(({ name }) => !known.has(name))) {
 						known.add(each.name);
 						keys += !each.level;
 						const row = this.row(each, "");
-						mark(row.firstElementChild, text);
+						highlight(row.firstElementChild, text);
 						status.before(row);
 					}
 					({ next, at } = answer);
 					searched += answer.searched;
-					status.textContent = `${plural(keys, "key")} found among ${count(searched)}${next && "…"} `;
+					status.textContent = `${plural(keys, "key")} found, ${count(searched)} searched${next && "…"} `;
 				} while (next && known.size < most);
-				if (next) status.append(h("button.link", { click: more }, "Search on"));
+				if (next) status.append(h("button.link", { click: more }, "Continue search"));
 			} catch (error) {
 				if (error.name !== "AbortError") status.replaceChildren(failure(error, more));
 			}
@@ -186,10 +185,9 @@ class Keys extends HTMLElement {
 }
 
 const nothing = (level) =>
-	level ? h("li.wait", "Nothing here any more") : h("li", empty("No keys yet", ["Write one with ", h("code", "etcdctl put /greeting hello")]));
+	level ? h("li.wait", "No keys under this prefix") : h("li", empty("No keys yet", ["Create one with ", h("code", "etcdctl put /greeting hello")]));
 
-// Set a text that was searched for apart from the rest of a name.
-function mark(label, text) {
+function highlight(label, text) {
 	const name = label.textContent;
 	const at = name.toLowerCase().indexOf(text.toLowerCase());
 	if (at >= 0) label.replaceChildren(name.slice(0, at), h("mark", name.slice(at, at + text.length)), name.slice(at + text.length));

@@ -1,6 +1,6 @@
-// What changes below a prefix, as it happens.
+// The Live page: a watch on a prefix.
 
-import { ask, clock, count, encode, h, plural, quoted, readable, sentence } from "./dom.js";
+import { clock, encode, get, h, plural, quoted, readable, sentence } from "./dom.js";
 import { go, head, link } from "./main.js";
 import { diff } from "./value.js";
 
@@ -10,7 +10,7 @@ const KEPT = 200;
 class Live extends HTMLElement {
 	connectedCallback() {
 		const change = () => go("live", { in: encode(this.field.value) });
-		this.field = h("input", { type: "search", placeholder: "All keys; or a prefix, as /registry/pods/", change });
+		this.field = h("input", { type: "search", placeholder: "Filter by prefix, such as /registry/", change });
 		this.state = h("span.note", { role: "status" });
 		this.pause = h("button", { click: () => (this.running ? this.stop("Paused") : this.start()) }, "Pause");
 		this.events = h("ol.events");
@@ -39,20 +39,20 @@ class Live extends HTMLElement {
 
 	stop(reason) {
 		this.running = false;
-		this.pause.textContent = "Go on";
+		this.pause.textContent = "Resume";
 		this.state.textContent = reason;
 	}
 
 	async poll() {
 		const { feed } = this;
 		try {
-			const found = await ask("changes", { in: this.level, ...feed });
+			const found = await get("changes", { in: this.level, ...feed });
 			if (feed !== this.feed) return;
 			this.add(found);
 			({ feed: feed.feed, after: feed.after } = found);
 			if (found.problem) this.stop(sentence(found.problem));
 			else if (this.running) {
-				this.state.textContent = !found.ready ? "The cluster does not answer" : this.seen ? `${plural(this.seen, "change")} so far` : "Waiting for changes";
+				this.state.textContent = !found.ready ? "The cluster is not responding" : this.seen ? `${plural(this.seen, "change")} so far` : "Waiting for changes";
 			}
 		} catch (error) {
 			this.state.textContent = sentence(error.message);
@@ -64,8 +64,8 @@ class Live extends HTMLElement {
 	add({ events, others, lost }) {
 		this.seen += events.length + others;
 		const time = clock();
-		if (lost) this.events.prepend(h("li.note", "Changes may be missing here: the cluster no longer has them"));
-		if (others) this.events.prepend(h("li.note", `${count(others)} more at once`));
+		if (lost) this.events.prepend(h("li.note", "Changes may be missing here after a compaction or restore"));
+		if (others) this.events.prepend(h("li.note", `${plural(others, "more change")} not shown`));
 		for (const event of events) {
 			const line = [h("time", time), h(`b.${event.kind}`, event.kind), h("a.key", { href: link("keys", { key: event.key }) }, readable(event.key))];
 			const lines = event.kind === "deleted" ? [] : event.diff;

@@ -1,6 +1,6 @@
-// The frame around all pages: where one goes, as whom, in which colours; and the keys that work everywhere.
+// The application shell.
 
-import { Refused, ask, dialog, empty, failure, h, parent, readable, sentence, svg, table, tell, toast } from "./dom.js";
+import { Refused, dialog, empty, failure, get, h, parent, post, readable, sentence, svg, table, toast } from "./dom.js";
 
 const PAGES = {
 	overview: ["Overview", "M2 9h3l2-5 3 9 2-4h2"],
@@ -15,16 +15,16 @@ const SHORTCUTS = [
 	["/", "Search"],
 	["1 – 6", "Go to a page"],
 	["↑ ↓", "Move in the tree"],
-	["→ ←", "Open and close a level"],
+	["→ ←", "Expand or collapse a prefix"],
 	["c", "Copy as etcdctl"],
-	["t", "Light or dark"],
-	["?", "This help"],
+	["t", "Switch theme"],
+	["?", "Show this help"],
 ];
 
 export const session = {};
 let page;
 
-// -- Where we are: #/page?name=value&...
+// -- Routing: #/page?name=value&...
 
 export function place() {
 	const [name, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
@@ -54,24 +54,24 @@ async function show() {
 	page.show(params);
 }
 
-// -- The frame
+// -- Navigation bar
 
 function frame() {
 	const links = Object.entries(PAGES).map(([name, [title, path]]) =>
 		h("a", { href: link(name) }, svg("svg", { viewBox: "0 0 16 16" }, svg("path", { d: path })), title),
 	);
-	const who = h("button.who.link", { click: () => signIn() }, session.user || "Sign in");
+	const userButton = h("button.user.link", { click: () => signIn() }, session.user || "Sign in");
 	document.body.replaceChildren(
 		h(
 			"nav",
 			h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "", width: 20 }), "etcd"),
 			links,
 			h("div.where", { title: session.endpoints.join("\n") }, session.endpoints[0].replace(/^https?:\/\//, ""), session.endpoints.length > 1 && " …"),
-			h("div.foot", !session.write && h("span.badge", { title: "Start it with --write to change keys" }, "read-only"), who),
+			h("div.foot", !session.write && h("span.badge", { title: "To change keys, run quorate console --write" }, "read-only"), userButton),
 			h(
 				"div.foot",
-				h("button.icon", { title: "Light or dark (t)", click: turn }, "◐"),
-				h("button.icon", { title: "Keyboard (?)", click: help }, "?"),
+				h("button.icon", { title: "Switch theme (t)", click: toggleTheme }, "◐"),
+				h("button.icon", { title: "Keyboard shortcuts (?)", click: help }, "?"),
 			),
 		),
 		h("main", { tabindex: -1 }),
@@ -81,59 +81,59 @@ function frame() {
 
 const look = document.documentElement.style;
 
-function turn() {
+function toggleTheme() {
 	const dark = look.colorScheme ? look.colorScheme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
 	look.colorScheme = localStorage.theme = dark ? "light" : "dark";
 }
 
 function help() {
-	dialog("Keyboard", table("plain", SHORTCUTS.map(([key, text]) => [h("kbd", key), text])));
+	dialog("Keyboard shortcuts", table("plain", SHORTCUTS.map(([key, text]) => [h("kbd", key), text])));
 }
 
-// -- Who asks
+// -- Sign-in
 
-let asking;
+let signInBox;
 
 function signIn(reason = "") {
-	if (asking?.open) return;
+	if (signInBox?.open) return;
 	const name = h("input", { autocomplete: "username", value: session.user, required: true });
-	const word = h("input", { type: "password", autocomplete: "current-password" });
+	const password = h("input", { type: "password", autocomplete: "current-password" });
 	const problem = h("p.problem", { role: "alert" }, reason);
 	const enter = async (event) => {
 		event.preventDefault();
 		try {
-			await tell("sign-in", { user: name.value, password: word.value });
-			asking.close();
-			greet((localStorage.user = name.value));
+			await post("sign-in", { user: name.value, password: password.value });
+			signInBox.close();
+			switchUser((localStorage.user = name.value));
 		} catch (error) {
 			problem.textContent = sentence(error.message);
 		}
 	};
-	asking = dialog(
+	signInBox = dialog(
 		"Sign in to etcd",
-		h("form", { submit: enter }, h("label", "User", name), h("label", "Password", word), problem, h("div.row", h("button.main", "Sign in"))),
+		h("form", { submit: enter }, h("label", "User", name), h("label", "Password", password), problem, h("div.row", h("button.main", "Sign in"))),
 	);
 }
 
-function greet(user) {
+function switchUser(user) {
 	if (session.user && session.user !== user) {
 		for (const each of document.querySelectorAll("dialog")) each.close();
 		document.querySelector(".toast").hidePopover();
 	}
-	document.querySelector(".who").textContent = (session.user = user) || "Sign in";
-	page = null; // it may have what another user saw
+	document.querySelector(".user").textContent = (session.user = user) || "Sign in";
+	page = null; // it may hold the previous user's data
 	show();
 }
 
 addEventListener("refused", ({ detail }) => {
 	if (detail.answer.locked) {
-		document.body.replaceChildren(empty("This browser was not let in", "Open the address that the console has printed last. Each lets one browser in."));
-	} else if (!session.user) signIn("This cluster wants to know who you are.");
+		document.body.replaceChildren(empty("Not signed in", "Open the latest URL that the console printed. Each URL signs in one browser, once."));
+	} else if (!session.user) signIn("This cluster requires authentication.");
 });
 
-// Another page of this browser has signed in, for all of them.
+// Another tab signed in, and all tabs share the session.
 addEventListener("storage", ({ key, newValue }) => {
-	if (key === "user") greet(newValue);
+	if (key === "user") switchUser(newValue);
 });
 
 addEventListener("unhandledrejection", (event) => {
@@ -142,12 +142,11 @@ addEventListener("unhandledrejection", (event) => {
 	toast(sentence(event.reason.message));
 });
 
-// -- What views begin with
+// -- Page headers
 
-// A title and tools; each view can be had as a command, too.
 export const head = (title, command, ...tools) => h("header", h("h1", title), h("div.row", tools, commandButton(command)));
 
-// The name of a key or level; its parts lead to levels above.
+// Breadcrumbs for a key or level.
 export function path(name, page) {
 	const parts = [];
 	for (let each = name; each; each = parent(each)) {
@@ -160,21 +159,21 @@ export function path(name, page) {
 function commandButton(command) {
 	const copy = async () => {
 		const code = h("code", `${session.command} ${command()}`);
-		// Without permission, the text is there to be selected.
+		// If copying is denied, the text can still be selected.
 		const copied = await navigator.clipboard?.writeText(code.textContent).then(() => "Copied ", () => "");
 		toast(h("output.command", copied, code));
 	};
-	return h("button.copy", { title: "Press c", click: copy }, "Copy as etcdctl");
+	return h("button.copy", { title: "Shortcut: c", click: copy }, "Copy as etcdctl");
 }
 
-// -- Keys that work everywhere
+// -- Keyboard shortcuts
 
 addEventListener("keydown", (event) => {
 	if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, dialog")) return;
 	const names = Object.keys(PAGES);
 	const act = {
 		"?": help,
-		t: turn,
+		t: toggleTheme,
 		c: () => document.querySelector("button.copy")?.click(),
 		"/": () => {
 			const field = document.querySelector("input[type=search]");
@@ -193,10 +192,10 @@ async function start() {
 	try {
 		if (key) {
 			history.replaceState(null, "", "/");
-			// Any website can lead here with a key of its own.
+			// Any website can link here with a forged key.
 			if ((await fetch("api/session", { headers: { "x-console-key": key } })).ok) localStorage.entry = key;
 		}
-		Object.assign(session, await ask("session"));
+		Object.assign(session, await get("session"));
 	} catch (error) {
 		if (!error.answer?.locked) document.body.append(failure(error, () => location.reload()));
 		return;

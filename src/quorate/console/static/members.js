@@ -1,20 +1,20 @@
-// Who belongs to the cluster, and how each member is.
+// The Members page. Overview shares its table and polling.
 
-import { ask, bytes, count, failure, h, seconds, table } from "./dom.js";
+import { bytes, count, failure, get, h, seconds, table } from "./dom.js";
 import { head } from "./main.js";
 
-export const PULSE_MS = 5000;
+export const POLL_MS = 5000;
 const FEW = {
 	"Requests/s": ["requests_s", (number) => count(Math.round(number))],
-	"Slowest 1%": ["request_p99_s", seconds],
-	"In use": ["in_use", bytes],
-	Behind: ["lag", count],
+	"p99 latency": ["request_p99_s", seconds],
+	"DB in use": ["in_use", bytes],
+	"Apply lag": ["lag", count],
 };
 const ALL = {
 	Endpoint: ["endpoint", String],
 	Version: ["version", String],
 	...FEW,
-	File: ["size", bytes],
+	"DB size": ["size", bytes],
 	Quota: ["quota", bytes],
 	Memory: ["memory", bytes],
 	Watchers: ["watchers", count],
@@ -24,28 +24,28 @@ const ALL = {
 export function members(all, columns = FEW) {
 	const rows = all.map((member) => {
 		const { name, endpoint, id, error, down, leads, learner } = member;
-		const who = [h(down ? "i.dot.down" : leads ? "i.dot.lead" : "i.dot"), name || endpoint || id, h("span.note", leads ? " leads" : learner ? " learns" : "")];
+		const label = [h(down ? "i.dot.down" : leads ? "i.dot.lead" : "i.dot"), name || endpoint || id, h("span.note", leads ? " leader" : learner ? " learner" : "")];
 		const cells = Object.values(columns).map(([field, write]) => (member[field] == null ? "–" : write(member[field])));
-		return [who, ...(error ? [h(down ? "td.problem" : "td", { colspan: cells.length }, !down && "Not reachable from here: ", error)] : cells)];
+		return [label, ...(error ? [h(down ? "td.problem" : "td", { colspan: cells.length }, !down && "Unreachable from the console: ", error)] : cells)];
 	});
 	return table("numbers", rows, ["Member", ...Object.keys(columns)]);
 }
 
-// Show how the cluster is, again and again for as long as a part of the page is there.
+// Poll the metrics while `part` is in the document.
 export async function follow(part, show) {
 	try {
-		show(await ask("pulse"));
+		show(await get("pulse"));
 	} catch (error) {
 		part.replaceChildren(failure(error));
 	}
-	setTimeout(() => part.isConnected && follow(part, show), PULSE_MS);
+	setTimeout(() => part.isConnected && follow(part, show), POLL_MS);
 }
 
 class Members extends HTMLElement {
 	show() {
 		const all = h("div.wide");
 		this.replaceChildren(head("Members", () => "endpoint status --cluster -w table"), all);
-		follow(all, (pulse) => all.replaceChildren(members(pulse.members, ALL)));
+		follow(all, (metrics) => all.replaceChildren(members(metrics.members, ALL)));
 	}
 }
 

@@ -1,6 +1,6 @@
-// What takes the space below a prefix: a map whose tiles are as large as the levels, and the same as a table.
+// The Space page: a treemap and a table.
 
-import { ask, bytes, clock, count, facts, failure, h, plural, quoted, readable, table } from "./dom.js";
+import { bytes, clock, count, facts, failure, get, h, plural, quoted, readable, table } from "./dom.js";
 import { head, link, path } from "./main.js";
 
 const POLL_MS = 400;
@@ -22,7 +22,7 @@ class Space extends HTMLElement {
 		this.level = params.in ?? "";
 		const level = this.level;
 		try {
-			const found = await ask("space", { in: level, again });
+			const found = await get("space", { in: level, again });
 			if (this.level !== level || !this.isConnected) return;
 			if (found.problem) throw new Error(found.problem);
 			this.found = found;
@@ -36,7 +36,7 @@ class Space extends HTMLElement {
 
 	head() {
 		const title = this.level ? [h("a", { href: "#/space" }, "Space"), " ", path(this.level, "space")] : "Space";
-		return head(title, () => `du ${quoted(this.level)}`, h("button", { click: () => this.show({ in: this.level }, 1) }, "Count again"));
+		return head(title, () => `du ${quoted(this.level)}`, h("button", { click: () => this.show({ in: this.level }, 1) }, "Rescan"));
 	}
 
 	draw() {
@@ -45,19 +45,19 @@ class Space extends HTMLElement {
 		const sum = facts(
 			[h("b", bytes(size)), " in ", h("b", plural(keys, "key"))],
 			!done && [h("progress", { max: total || 1, value: keys }), total > 0 && ` of ${count(total)}`],
-			history > 0 && h("span", { title: "What keys were before, until that is compacted" }, `${bytes(history)} of history`),
+			history > 0 && h("span", { title: "Old revisions, kept until compaction" }, `${bytes(history)} of history`),
 			done && `as of ${clock(top.at)}`,
-			!top.below.length && keys > 0 && h("a", { href: link("keys", { in: top.name }) }, "Show them"),
+			!top.below.length && keys > 0 && h("a", { href: link("keys", { in: top.name }) }, "Show keys"),
 		);
 		if (!top.below.length) return this.replaceChildren(this.head(), sum);
-		const map = h("div.map", { role: "img", "aria-label": "Levels by size; the table below has the same" });
+		const map = h("div.map", { role: "img", "aria-label": "Treemap of the table below" });
 		this.replaceChildren(this.head(), sum, map, this.table(top));
 		const { width, height } = map.getBoundingClientRect();
 		map.append(...tiles(top, 0, 0, width, height, 2));
 	}
 
 	table(top) {
-		// Where few levels have it all, those below them tell more.
+		// If there are few levels, list their children too.
 		const shown = top.below.length > 3 ? top.below : top.below.flatMap((level) => [level, ...level.below]);
 		const rows = shown.map((level) => [
 			h("a.key", { href: link("space", { in: level.name }) }, readable(level.name)),
@@ -72,11 +72,10 @@ class Space extends HTMLElement {
 	}
 }
 
-// Bytes with their history.
-const whole = ({ size, history }) => size + history;
+const totalSize = ({ size, history }) => size + history;
 
 function share(level, top) {
-	const part = (100 * whole(level)) / (whole(top) || 1);
+	const part = (100 * totalSize(level)) / (totalSize(top) || 1);
 	return `${part.toFixed(part < 10 ? 1 : 0)}%`;
 }
 
@@ -97,12 +96,12 @@ function tiles(level, left, top, width, height, depth) {
 	});
 }
 
-// Lay rows of levels, each so that its tiles are as square as can be: Bruls, Huizing, van Wijk, "Squarified Treemaps".
+// See Bruls, Huizing, van Wijk, "Squarified Treemaps".
 function squarify(levels, x, y, width, height) {
 	const sum = (row) => row.reduce((all, [, area]) => all + area, 0);
-	const scale = (width * height) / (levels.reduce((all, level) => all + whole(level), 0) || 1);
+	const scale = (width * height) / (levels.reduce((all, level) => all + totalSize(level), 0) || 1);
 	const placed = [];
-	let rest = levels.map((level) => [level, whole(level) * scale]).filter(([, area]) => area >= 1);
+	let rest = levels.map((level) => [level, totalSize(level) * scale]).filter(([, area]) => area >= 1);
 	while (rest.length) {
 		const side = Math.min(width, height);
 		const worst = (row) => {

@@ -1,16 +1,16 @@
-// Who may do what.
+// The Users page.
 
-import { ask, failure, h, readable, table } from "./dom.js";
+import { failure, get, h, readable, table } from "./dom.js";
 import { head } from "./main.js";
 
 class Users extends HTMLElement {
 	async show() {
 		const top = head("Users and roles", () => "user list");
 		try {
-			const { enabled, users, roles } = await ask("users");
-			const open = enabled === false && h("p.note", "Whoever reaches this cluster may read and change everything. To change that: ", h("code", "etcdctl user add root"), ", then ", h("code", "etcdctl auth enable"));
-			const of = ({ name, permissions }) => (name === "root" ? "everything" : permissions.length ? permissions.map(told) : "nothing");
-			this.replaceChildren(top, open || "", h("div.halves", list("Users", users, ({ roles }) => roles.join(", ") || "no role"), list("Roles", roles, of)));
+			const { enabled, users, roles } = await get("users");
+			const open = enabled === false && h("p.note", "Authentication is not enabled: any client can read and write all keys. To enable it, run ", h("code", "etcdctl user add root"), ", then ", h("code", "etcdctl auth enable"));
+			const of = ({ name, permissions }) => (name === "root" ? "all permissions" : permissions.length ? permissions.map(permission) : "no permissions");
+			this.replaceChildren(top, open || "", h("div.halves", list("Users", users, ({ roles }) => roles.join(", ") || "no roles"), list("Roles", roles, of)));
 		} catch (error) {
 			this.replaceChildren(top, failure(error, () => this.show()));
 		}
@@ -22,7 +22,7 @@ function list(title, all, of) {
 	return h("section", h("h2", title), rows.length ? table("plain", rows) : h("p.note", `No ${title.toLowerCase()}`));
 }
 
-function told({ kind, scope, key, end }) {
+function permission({ kind, scope, key, end }) {
 	const [from, to] = [key, end].map((name) => h("code", readable(name ?? "")));
 	const where = { all: "all keys", key: from, prefix: [from, "…"], range: [from, " up to ", to] };
 	return h("div", `${kind} `, where[scope]);

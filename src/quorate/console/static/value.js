@@ -1,6 +1,6 @@
-// One key: its value as people read it, what it was before, and the ways to change it. Or a level, and all below it.
+// The detail pane of the Keys page, for a key or a level.
 
-import { ask, bytes, count, dialog, empty, encode, facts, failure, h, parent, plural, quoted, readable, seconds, sentence, table, tell, toast } from "./dom.js";
+import { bytes, count, dialog, empty, encode, facts, failure, get, h, parent, plural, post, quoted, readable, seconds, sentence, table, toast } from "./dom.js";
 import { go, head, link, path, session } from "./main.js";
 
 class KeyValue extends HTMLElement {
@@ -10,10 +10,10 @@ class KeyValue extends HTMLElement {
 		this.key = key;
 		this.level = level;
 		if (!key && !level) {
-			this.replaceChildren(empty("Choose a key", ["Or press ", h("kbd", "/"), " to search."], session.write && h("button", { click: () => create("/") }, "New key")));
+			this.replaceChildren(empty("Select a key", ["Or press ", h("kbd", "/"), " to search."], session.write && h("button", { click: () => create("/") }, "New key")));
 			return;
 		}
-		this.replaceChildren(this.head(), h("p.note", "Reading…"));
+		this.replaceChildren(this.head(), h("p.note", "Loading…"));
 		try {
 			await (key ? this.showKey(options) : this.showLevel());
 		} catch (error) {
@@ -28,10 +28,10 @@ class KeyValue extends HTMLElement {
 	}
 
 	async showKey(options) {
-		const found = await ask("value", { key: this.key, ...options }, this.asked.signal);
+		const found = await get("value", { key: this.key, ...options }, this.asked.signal);
 		const body = found.missing || options.past ? await this.history() : this.value(found, options);
 		if (found.missing) {
-			this.replaceChildren(this.head(), empty("There is no such key", "What is left of its history:"), body);
+			this.replaceChildren(this.head(), empty("Key not found", "Its retained history:"), body);
 			return;
 		}
 		const tab = (title, past) => h("button", { role: "tab", "aria-selected": `${past === options.past}`, click: () => this.show(this.key, "", { past }) }, title);
@@ -41,35 +41,35 @@ class KeyValue extends HTMLElement {
 				session.write && h("button.danger", { click: () => remove(this.key, false) }, "Delete"),
 			),
 			facts(
-				plural(found.version, "version"),
+				`version ${count(found.version)}`,
 				`revision ${count(found.mod)}`,
 				bytes(found.size),
-				found.ttl && h("span", { title: `Lease ${found.lease}, which holds ${plural(found.lease_keys, "key")}` }, `goes in ${seconds(found.ttl)} unless renewed`),
+				found.ttl && h("span", { title: `Lease ${found.lease}, attached to ${plural(found.lease_keys, "key")}` }, `lease expires in ${seconds(found.ttl)} unless renewed`),
 			),
 			h("div.tabs", { role: "tablist" }, tab("Value"), tab("History", 1)),
 			body,
 		);
 	}
 
-	value({ text, form, note, veiled, cut }, options) {
+	value({ text, form, note, veiled: redacted, cut }, options) {
 		const again = (more) => () => this.show(this.key, "", { ...options, ...more });
 		return h(
 			"div.value",
 			note && h("p.note", sentence(note)),
-			veiled && h("p.note", "Secrets are hidden. ", h("button.link", { click: again({ reveal: 1 }) }, "Show them")),
+			redacted && h("p.note", "Secrets are hidden. ", h("button.link", { click: again({ reveal: 1 }) }, "Show secrets")),
 			text ? h(`pre.${form}`, { tabindex: 0 }, paint(text)) : h("p.note", "The value is empty."),
-			cut && h("button.link", { click: again({ whole: 1 }) }, "Show all of it"),
+			cut && h("button.link", { click: again({ whole: 1 }) }, "Show the full value"),
 		);
 	}
 
 	async history() {
-		const { revisions, now, before } = await ask("history", { key: this.key }, this.asked.signal);
+		const { revisions, now, before } = await get("history", { key: this.key }, this.asked.signal);
 		const steps = revisions.map((step, at) => {
 			const restore = session.write && at > 0 && step.kind !== "deleted" && h("button.link", { click: () => this.restore(step, now) }, "Restore");
 			return h(
 				"li",
 				facts(h("b", step.kind), step.at && when(step.at), `revision ${count(step.mod)}`, step.size > 0 && bytes(step.size), restore),
-				step.diff && (step.diff.length ? diff(step.diff) : h("p.note", "Written again without a change that shows.")),
+				step.diff && (step.diff.length ? diff(step.diff) : h("p.note", "Rewritten with no visible change.")),
 			);
 		});
 		return h("ol.history", steps, h("li.note", sentence(before)));
@@ -77,9 +77,9 @@ class KeyValue extends HTMLElement {
 
 	async restore(step, now) {
 		try {
-			await tell("restore", { key: this.key, at: step.mod, mod: now });
-			toast(`Restored what revision ${count(step.mod)} had`);
-			if (!now) changed();
+			await post("restore", { key: this.key, at: step.mod, mod: now });
+			toast(`Restored the value from revision ${count(step.mod)}`);
+			if (!now) reloadTree();
 		} finally {
 			this.show(this.key);
 		}
@@ -87,23 +87,23 @@ class KeyValue extends HTMLElement {
 
 	async edit() {
 		const { key } = this;
-		const { text, mod } = await ask("raw", { key });
+		const { text, mod } = await get("raw", { key });
 		edit(key, text, mod, () => document.querySelector("key-value")?.show(key));
 	}
 
 	async showLevel() {
-		const found = await ask("doomed", { key: this.level, prefix: 1 }, this.asked.signal);
+		const found = await get("doomed", { key: this.level, prefix: 1 }, this.asked.signal);
 		this.replaceChildren(
 			this.head(session.write && found.count > 0 && h("button.danger", { click: () => remove(this.level, true) }, "Delete all")),
-			facts(`${plural(found.count, "key")} below`),
-			h("div.row", h("a.button", { href: link("space", { in: this.level }) }, "What takes the space"), h("a.button", { href: link("live", { in: this.level }) }, "Watch changes"), session.write && h("button", { click: () => create(this.level) }, "New key")),
+			facts(`${plural(found.count, "key")} under this prefix`),
+			h("div.row", h("a.button", { href: link("space", { in: this.level }) }, "Show space usage"), h("a.button", { href: link("live", { in: this.level }) }, "Watch changes"), session.write && h("button", { click: () => create(this.level) }, "New key")),
 		);
 	}
 }
 
 const when = (time) => new Date(time * 1000).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 
-// Set the names of fields apart from what they have.
+// Highlight field names.
 function paint(text) {
 	return text.split(/^([ ]*(?:- )*(?:"(?:[^"\\]|\\.)*"|[\w./$-]+):)(?=\s|$)/m).map((part, at) => (at % 2 ? h("i", part) : part));
 }
@@ -113,20 +113,19 @@ export function diff(lines) {
 	return h("pre.diff", lines.map((line) => (line[0] === "@" ? h("hr") : h(kinds[line[0]] ?? "span", `${line}\n`))));
 }
 
-// -- Changes, all of which are looked at before they happen
+// -- Edits and deletions, each with a preview
 
-// Let the tree be read anew.
-const changed = () => dispatchEvent(new Event("changed"));
+const reloadTree = () => dispatchEvent(new Event("changed"));
 
 function create(level) {
 	const name = h("input", { value: readable(level), "aria-label": "Key" });
 	const submit = (event) => {
 		event.preventDefault();
 		box.close();
-		const above = readable(level); // which may stand for bytes that are no text
+		const above = readable(level); // may escape non-text bytes
 		const key = name.value.startsWith(above) ? level + encode(name.value.slice(above.length)) : encode(name.value);
 		edit(key, "", 0, () => {
-			changed();
+			reloadTree();
 			go("keys", { key });
 		});
 	};
@@ -140,11 +139,11 @@ function edit(key, text, seen, done) {
 	const changes = h("div");
 	let now;
 	const review = async () => {
-		field.readOnly = true; // so that what is saved is what was looked at
-		const { lines, same, mod, problem: others } = await tell("preview", { key, text: field.value, mod: seen }).finally(() => (field.readOnly = false));
+		field.readOnly = true; // save only what was reviewed
+		const { lines, same, mod, problem: others } = await post("preview", { key, text: field.value, mod: seen }).finally(() => (field.readOnly = false));
 		problem.textContent = others && sentence(others);
 		now = mod;
-		changes.replaceChildren(lines.length ? diff(lines) : h("p.note", same ? "Nothing has changed." : "The value is empty."));
+		changes.replaceChildren(lines.length ? diff(lines) : h("p.note", same ? "No changes." : "The value is empty."));
 		field.hidden = true;
 		buttons.replaceChildren(h("button", { click: back }, "Back"), same ? "" : h("button.main", { click: save }, now ? "Save" : "Create"));
 	};
@@ -156,7 +155,7 @@ function edit(key, text, seen, done) {
 	const save = async () => {
 		buttons.inert = true;
 		try {
-			const { revision } = await tell("save", { key, text: field.value, mod: now });
+			const { revision } = await post("save", { key, text: field.value, mod: now });
 			box.close();
 			toast(`Saved as revision ${count(revision)}`);
 			done();
@@ -168,19 +167,19 @@ function edit(key, text, seen, done) {
 	};
 	const buttons = h("div.row");
 	const box = dialog(readable(key), field, problem, changes, buttons);
-	box.addEventListener("cancel", (event) => field.value === text || confirm("Throw away what you have typed?") || event.preventDefault());
+	box.addEventListener("cancel", (event) => field.value === text || confirm("Discard your changes?") || event.preventDefault());
 	back();
 	field.focus();
 }
 
 async function remove(key, prefix, problem) {
-	const found = await ask("doomed", { key, prefix: prefix || null });
+	const found = await get("doomed", { key, prefix: prefix || null });
 	const act = async () => {
 		box.close();
 		try {
-			const gone = await tell("delete", found.what);
+			const gone = await post("delete", found.what);
 			toast(`Deleted ${plural(gone.count, "key")}`, gone.count && "Undo", () => undo(gone.id));
-			changed();
+			reloadTree();
 			go("keys", { in: parent(key) });
 		} catch (error) {
 			if (error.status !== 409) throw error;
@@ -191,12 +190,11 @@ async function remove(key, prefix, problem) {
 		`Delete ${plural(found.count, "key")}?`,
 		problem && h("p.problem", problem),
 		names(found),
-		h("p.note", "“Deletions” can undo this until the cluster compacts its history, or this console ends."),
-		h("div.row", h("button", { click: () => box.close() }, "Keep"), h("button.danger.main", { click: act }, "Delete")),
+		h("p.note", "You can undo this from “Deletions” until the history is compacted or the console exits."),
+		h("div.row", h("button", { click: () => box.close() }, "Cancel"), h("button.danger.main", { click: act }, "Delete")),
 	);
 }
 
-// The first keys, and how many more there are.
 const names = ({ keys, count: all }) =>
 	h("ul.keys", keys.map((name) => h("li", readable(name))), all > keys.length && h("li.note", `and ${count(all - keys.length)} more`));
 
@@ -204,24 +202,24 @@ async function undo(id) {
 	try {
 		let back;
 		do {
-			back = await tell("bring-back", { id });
-			toast(`Brought back ${plural(back.written, "key")}${back.more ? " so far…" : ""}`);
+			back = await post("bring-back", { id });
+			toast(`Restored ${plural(back.written, "key")}${back.more ? " so far…" : ""}`);
 		} while (back.more);
-		const { away } = back;
-		if (away.count) dialog("Not brought back", h("p", "Their leases have ended or are not yours, or they are too large."), names(away));
+		const { away: skipped } = back;
+		if (skipped.count) dialog("Some keys were not restored", h("p", "These keys are too large to write, or their lease has expired or is shared with keys that you cannot access."), names(skipped));
 	} finally {
-		changed();
+		reloadTree();
 	}
 }
 
 export async function deletions() {
-	const rows = (await ask("deletions")).map((each) => [
+	const rows = (await get("deletions")).map((each) => [
 		when(each.time),
 		h("span.key", readable(each.key), each.prefix && "…"),
-		each.sure ? plural(each.count, "key") : "may have happened",
+		each.sure ? plural(each.count, "key") : "outcome unknown",
 		h("button.link", { click: () => (box.close(), undo(each.id)) }, "Undo"),
 	]);
-	const box = dialog("Deleted from here", rows.length ? table("plain", rows) : h("p.note", "Nothing yet."));
+	const box = dialog("Deletions in this browser", rows.length ? table("plain", rows) : h("p.note", "No deletions to undo."));
 }
 
 customElements.define("key-value", KeyValue);

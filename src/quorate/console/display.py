@@ -1,0 +1,92 @@
+"""Render values and diffs for the pages. These functions do no I/O, and can run in worker threads."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any
+
+from quorate.client import KeyValue
+from quorate.console.escaping import escape_stacked_marks
+from quorate.console.redact import masked, redact, with_repeated
+from quorate.console.urls import quote_key
+from quorate.ops.keys.kubernetes import ENCRYPTED, read_json
+from quorate.ops.keys.linediff import changes
+from quorate.ops.keys.rendering import HEX, JSON, TEXT, Rendered, hex_lines, in_order, render
+
+SHOWN_CHARACTERS = 200_000  # of a value, unless the request asks for the whole value
+CONTEXT_LINES = 2
+
+
+def metadata(pair: KeyValue) -> dict[str, Any]:
+    """Return a key's metadata for JSON."""
+    return {
+        "key": quote_key(pair.key),
+        "size": len(pair.value),
+        "version": pair.version,
+        "created": pair.create_revision,
+        "mod": pair.mod_revision,
+        "lease": f"{pair.lease & (1 << 64) - 1:x}" if pair.lease else "",
+    }
+
+
+def render_value(key: bytes, data: bytes, reveal: bool) -> Rendered:
+    """Render a value. If rendering raises, fall back to hex or a mask, so that the other values are still shown."""
+    try:
+        found = _readable(key, data, reveal)
+        return replace(found, text=escape_stacked_marks(found.text))
+    except Exception as error:
+        note = f"failed to render this value: {type(error).__name__}"
+        return Rendered(HEX, hex_lines(data), note) if reveal else Rendered(TEXT, masked(data) + "\n", note)
+
+
+def _readable(key: bytes, data: bytes, reveal: bool) -> Rendered:
+    def hide(found: Any) -> Any:
+        return found if reveal else redact(found, key.decode(errors="replace"))
+
+    found = render(data, hide)
+    # the value could not be parsed, so its secrets cannot be located
+    if found.note and not reveal and not data.startswith(ENCRYPTED):
+        return Rendered(TEXT, masked(data) + "\n", found.note)
+    plain = render(data).text
+    if found.form != JSON or _exact(data.decode()) == _exact(plain):
+        return found
+    every = read_json(data.decode(), with_repeated)
+    if found.text == plain and hide(every) == every:
+        return Rendered(JSON, in_order(data.decode().strip()) + "\n")
+    return replace(
+        found, note="while secrets are hidden, numbers or duplicate fields may look different from the stored value"
+    )
+
+
+def _exact(text: str) -> Any:
+    """Parse JSON, keeping duplicate fields and the exact spelling of numbers."""
+    return json.loads(text, parse_int=str, parse_float=str, parse_constant=str, object_pairs_hook=tuple)
+
+
+def shown(pair: KeyValue, reveal: bool, whole: bool) -> dict[str, Any]:
+    """Render a value for JSON. Secrets are masked unless `reveal` is set; long text is cut unless `whole` is set."""
+    found = render_value(pair.key, pair.value, reveal)
+    return {
+        "form": found.form,
+        "text": found.text if whole else found.text[:SHOWN_CHARACTERS],
+        "cut": not whole and len(found.text) > SHOWN_CHARACTERS,
+        "note": found.note,
+        "veiled": not reveal and found.text != render_value(pair.key, pair.value, reveal=True).text,
+        "editable": is_text(pair.value),
+    }
+
+
+def is_text(data: bytes) -> bool:
+    """Return whether a browser's text field can display a value quickly and return it unchanged."""
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        return False
+    return "\r" not in text and "\0" not in text and escape_stacked_marks(text) == text
+
+
+def difference(old: str, new: str, limit: int) -> list[str]:
+    """Return the lines of a unified diff, without the header. Lines beyond `limit` are replaced by their count."""
+    lines = changes(old, new, CONTEXT_LINES)
+    return lines if len(lines) <= limit else [*lines[:limit], f" ... and {len(lines) - limit} more lines"]
