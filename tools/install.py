@@ -1,4 +1,4 @@
-"""Install the package into this Python's environment as any user would, and say how far it is: `make build`."""
+"""Install the package into this Python's environment with pip, and print the progress: `make build`."""
 
 import subprocess
 import sys
@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-TOLD = ("quorate: ", "Collecting ", "Building ", "Successfully ")
+PROGRESS_PREFIXES = ("quorate: ", "Collecting ", "Building ", "Successfully ")
 
 
 def main() -> int:
@@ -17,7 +17,7 @@ def main() -> int:
         assert pip.stdout is not None
         for line in pip.stdout:
             log.append(line)
-            if line.strip().startswith(TOLD):
+            if line.strip().startswith(PROGRESS_PREFIXES):
                 print(f"{time.monotonic() - start:4.0f} s  {line.strip()}", flush=True)
     if pip.returncode:
         print("".join(log), file=sys.stderr)

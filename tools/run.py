@@ -1,7 +1,7 @@
-"""Serve from the first minute: `make run` where the package is not compiled yet.
+"""`make run` before the package is compiled: start a member without waiting for the compiler.
 
-A member starts from the sources as they are, interpreted; beside it the compiler works, at the lowest priority. When
-that is done the member is stopped and started again, compiled, on the same data.
+The member runs interpreted from the source tree, while the package compiles at the lowest priority. Then the member is
+restarted, compiled, on the same data.
 """
 
 import contextlib
@@ -17,23 +17,23 @@ ETCD = str(Path(sys.executable).parent / "etcd")
 
 def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    # The commands are there at once, too.
+    # Install the package uncompiled first, so that the commands are available immediately.
     subprocess.run([sys.executable, "tools/install.py"], cwd=ROOT, env=os.environ | {"QUORATE_PURE": "1"}, check=True)
-    tell("a member starts, interpreted; when the package is compiled, in a few minutes, it starts again")
+    log("starting an interpreted member; it restarts in a few minutes, when the package is compiled")
     member = subprocess.Popen([ETCD], env=os.environ | {"PYTHONPATH": str(ROOT / "src")}, process_group=0)
     try:
-        if not compiled_beside(member):
+        if not compile_in_background(member):
             sys.exit(member.wait())
     except KeyboardInterrupt:
-        end(member)
+        stop(member)
         return
-    tell("compiled: the member starts again")
-    end(member)
+    log("compiled; restarting the member")
+    stop(member)
     os.execv(ETCD, [ETCD])
 
 
-def compiled_beside(member: subprocess.Popen[bytes]) -> bool:
-    """Compile the package while a member runs; False when that fails, or the member ends."""
+def compile_in_background(member: subprocess.Popen[bytes]) -> bool:
+    """Compile the package while the member runs. Return False if the build fails or the member exits."""
     compiling = subprocess.Popen(["nice", "-n", "19", "make", "build"], cwd=ROOT, process_group=0)
     try:
         while compiling.poll() is None:
@@ -41,20 +41,20 @@ def compiled_beside(member: subprocess.Popen[bytes]) -> bool:
                 member.wait(timeout=1)
                 return False
     finally:
-        end(compiling)
+        stop(compiling)
     if compiling.returncode:
-        tell("the package could not be compiled; the member goes on interpreted")
+        log("failed to compile the package; the member keeps running interpreted")
     return compiling.returncode == 0
 
 
-def end(process: subprocess.Popen[bytes]) -> int:
-    """Stop what runs in a process group of its own, and return how it ended."""
+def stop(process: subprocess.Popen[bytes]) -> int:
+    """Stop a process and its process group, and return its exit status."""
     if process.poll() is None:
         os.killpg(process.pid, signal.SIGTERM)
     return process.wait()
 
 
-def tell(text: str) -> None:
+def log(text: str) -> None:
     print(f"quorate: {text}", flush=True)
 
 

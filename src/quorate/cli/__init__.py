@@ -1,5 +1,6 @@
-"""The commands. `framework` is how all of them are declared and run.
+"""The command-line programs, one package each.
 
-Reading order for `etcd`: `etcd` (the command), `flags` (the one table of settings), `configfile` (what may take their
-place), `settings` (checks, and the way to a member's configuration).
+Reading order: `framework` (how commands are declared, parsed and run), `etcd` (the server and its proxies), `etcdctl`
+(the client), `etcdutl` (offline tools), `quorate` (the entry point for everything that Quorate adds), `certs` and
+`benchmark`. The module `srv` finds endpoints through DNS SRV records, for etcdctl and the proxies.
 """

@@ -86,12 +86,12 @@ def test_errors_say_what_to_try(twins: Twins) -> None:
     warning, error, advice = text.splitlines()
     assert json.loads(warning)["msg"] == "retrying of unary invoker failed"
     assert error == "Error: failed to revoke lease (etcdserver: requested lease not found)"
-    assert advice == "  Try: `etcdctl lease list` shows those that live"
-    assert "  Try: `etcdctl endpoint health --cluster`; the old form" in shown(twins, "cluster-health", env=V3)[0]
-    assert "for the old forms set ETCDCTL_API=2" in shown(twins, "--ca-file=x", "member", "list", env=V3)[0]
+    assert advice == "  Try: list the active leases with `etcdctl lease list`"
+    assert "  Try: use `etcdctl endpoint health --cluster`, or set" in shown(twins, "cluster-health", env=V3)[0]
+    assert "set ETCDCTL_API=2 for the v2 flags" in shown(twins, "--ca-file=x", "member", "list", env=V3)[0]
     dead = [*OURS, f"--endpoints=127.0.0.1:{free_port()}", "--command-timeout=200ms", "get", "k"]
     terminal = Terminal(dead, twins.ours.member.owned)
-    assert "  Try: is the server running" in terminal.read()
+    assert "  Try: check that the member is running" in terminal.read()
     terminal.close()
     piped = twins.ours.run(["lease", "revoke", "1234"])
     assert "Try" not in piped.stderr

@@ -176,7 +176,7 @@ def test_words_and_help(both: Twins) -> None:
         ("ls /", "ETCDCTL_API=3 etcdctl get --prefix --keys-only /"),
         ("rm /a", "ETCDCTL_API=3 etcdctl del /a"),
         ("watch /a", "ETCDCTL_API=3 etcdctl watch /a"),
-        ("mkdir /d", "v3 has no directories, a key may hold slashes"),
+        ("mkdir /d", "keys that contain slashes (v3 has no directories)"),
         ("backup --data-dir d --backup-dir b", "etcdutl backup --data-dir d --backup-dir b"),
         ("user list", "ETCDCTL_API=3 etcdctl user list"),
     ],

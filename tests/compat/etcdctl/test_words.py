@@ -73,7 +73,7 @@ def test_words(twins: Twins) -> None:
 
 
 def test_what_may_have_been_meant(twins: Twins) -> None:
-    for word in ("nope", "gett", "zzz", "pot", "dul", "tpo", "foo", "qq"):
+    for word in ("nope", "gett", "zzz", "pot", "dul", "tpo", "foo", "qq", "hepl", "ger"):
         real = subprocess.run([real_release("3.7", "etcdctl"), word], capture_output=True, text=True, check=False)
         assert twins.ours.run([word], endpoint=False).stderr == real.stderr, word
 
@@ -145,21 +145,11 @@ def test_start_up_loads_nothing_heavy(twins: Twins) -> None:
     loaded = set(ast.literal_eval(done.stdout.splitlines()[-1]))
     assert "quorate.cli.etcdctl.kv" in loaded
     assert not loaded & {"asyncio", "uvloop", "ssl", "grpc", "grpclib", "dns", "cryptography", "subprocess", "email"}
-    rooms = {name.split(".")[1] for name in loaded if name.startswith("quorate.")}
-    assert "quorate.sched.scheduler" not in loaded
-    assert rooms <= {
-        "cli",
-        "client",
-        "errors",
-        "gotext",
-        "hints",
-        "proto",
-        "protowire",
-        "sched",
-        "units",
-        "version",
-        "wire",
-    }, rooms
+    packages = {name.split(".")[1] for name in loaded if name.startswith("quorate.")}
+    assert packages <= {"_typing", "base", "cli", "client", "errors", "proto", "sched", "version", "wire"}
+    base = {name.removeprefix("quorate.base.") for name in loaded if name.startswith("quorate.base.")}
+    assert base <= {"gotext", "protowire", "units"}
+    assert not loaded & {"quorate.sched.scheduler", "quorate.cli.quorate", "quorate.cli.framework.guide"}
 
 
 @today_only("3.5.1 has no such command")

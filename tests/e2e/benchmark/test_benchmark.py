@@ -146,7 +146,7 @@ def test_errors_are_counted(bench: Bench, client: BlockingClient) -> None:
     ("words", "text"),
     [
         (["put", "--key-space-size=0"], "expected positive --key-space-size, got (0)\n"),
-        (["put", "--key-size=1", "--key-space-size=1000"], "keys of --key-size=1 cannot number 1000 keys\n"),
+        (["put", "--key-size=1", "--key-space-size=1000"], "--key-size=1 is too small for --key-space-size=1000\n"),
         (["range", "k", "--paginate", "--limit=3"], "--paginate and --limit are mutually exclusive\n"),
         (["txn-put", "--txn-ops=2"], "expected --txn-ops no larger than --key-space-size, got "),
         (["stm", "--stm-locker=x"], 'unexpected stm locker "x"\n'),

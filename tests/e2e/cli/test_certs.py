@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from quorate.cli.certs.command import CertsError, make, parse, told
+from quorate.cli.certs.command import CertsError, as_text, make, parse
 
 LOOPBACK = ["localhost", "127.0.0.1", "::1"]
 
@@ -19,7 +19,7 @@ def in_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def certs(*words: str) -> str:
     wanted = parse(words)
-    return told(wanted, make(wanted))
+    return as_text(wanted, make(wanted))
 
 
 def load(path: str) -> x509.Certificate:

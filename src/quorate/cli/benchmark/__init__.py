@@ -1,7 +1,8 @@
-"""`benchmark`: load for any etcd and the report of etcd's own tool of this name (etcd: tools/benchmark).
+"""A load generator for any etcd, with the flags and reports of upstream's tools/benchmark.
 
-Reading order: `commands` (the table of sub-commands and flags), `main`, `report`, `pool` (connections), `load` (closed
-loops, rates), `unary` (put, range, txn-put, txn-mixed, lease-keepalive), `watch`, `stm`.
+Reading order: `commands` (declarations), `main` (`quorate-benchmark`), `subcommand` (`quorate benchmark`), `context`,
+`report`, `pool` (connections), `load` (closed loops and rate limits), then the benchmarks: `unary` (put, range,
+txn-put, txn-mixed, lease-keepalive), `watch` and `stm`.
 
-Left out: `mvcc`, which runs etcd's storage inside the tool and speaks to no server, and range's `--stream`, 3.7's call.
+Not implemented: `mvcc`, which runs etcd's storage inside the tool without a server, and `range --stream`.
 """

@@ -1,4 +1,4 @@
-"""The sub-commands and their flags, by the names and defaults of etcd's tools/benchmark/cmd."""
+"""The benchmarks and their flags, with the names and defaults of etcd's tools/benchmark/cmd."""
 
 from __future__ import annotations
 

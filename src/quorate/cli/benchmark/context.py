@@ -1,4 +1,4 @@
-"""What a sub-command is given: its flags, the connections, and reports in the form that the flags ask for."""
+"""The context of a benchmark: its flags, its connections and its reports."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ DIAL_TIMEOUT_S = 5.0
 
 
 class RefusedError(Exception):
-    """The flags make no sense, or the run cannot go on; the text goes to stderr, the exit status is 1."""
+    """The flags are invalid, or the run cannot continue. The text goes to stderr, and the exit status is 1."""
 
 
 class ShowUsageError(Exception):
-    """The arguments do not fit: the usage goes to stderr, the exit status is 1."""
+    """The arguments are invalid. The usage goes to stderr, and the exit status is 1."""
 
 
 class Context(BaseContext):
-    """One run of a sub-command."""
+    """One run of a benchmark."""
 
     pool: Pool
 
@@ -43,14 +43,14 @@ class Context(BaseContext):
 
     @property
     def clients(self) -> int:
-        """How many calls are under way at once."""
+        """The number of concurrent requests."""
         return self.number("clients")
 
     def report(self, operation: str = "") -> Report:
         return Report(operation or self.path[-1].name, self.on("precise"), self.on("sample"))
 
     def finished(self, report: Report) -> str:
-        """End a report and return it."""
+        """Finish a report, and return its text."""
         report.finish()
         self.reports.append(report)
         if self.on("report-perfdash"):
@@ -66,11 +66,11 @@ class Context(BaseContext):
         if size <= 0:
             raise RefusedError(f"expected positive --key-space-size, got ({size})")
         if len(numbered_key(size - 1, 0)) > self.number("key-size"):
-            raise RefusedError(f"keys of --key-size={self.number('key-size')} cannot number {size} keys")
+            raise RefusedError(f"--key-size={self.number('key-size')} is too small for --key-space-size={size}")
         return size
 
     def consistency(self) -> bool:
-        """Say how ranges are read; return whether they are serializable. Raises ShowUsageError."""
+        """Print the read consistency, and return whether it is serializable. Raises ShowUsageError."""
         word = self.text("consistency")
         if word not in ("l", "s"):
             raise ShowUsageError
@@ -79,5 +79,5 @@ class Context(BaseContext):
 
 
 def numbered_key(number: int, size: int) -> bytes:
-    """Return the key of a number: what Go's binary.PutVarint (zigzag) makes of it, filled up with zero bytes."""
+    """Return the key for a number: its encoding by Go's binary.PutVarint (zigzag), padded with zero bytes."""
     return varint(number << 1).ljust(size, b"\0")

@@ -1,7 +1,7 @@
-"""Closed loops: each client has one call under way and begins the next when its answer has come.
+"""Closed-loop load: each client has one request in flight, and sends the next when the response arrives.
 
-The calls go straight to the sans-IO connections, without a task or future each; what is sent while one piece of the
-socket's input is worked on leaves in one write.
+Requests go directly to the sans-IO connections, without a task or future each. All requests that are sent while one
+chunk of socket input is processed go out in one write.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from quorate.wire.headers import Field
 
 
 class Rate:
-    """At most so many a second, with no burst but `burst`; 0 means no limit."""
+    """A rate limiter that allows bursts of up to `burst`. A rate of 0 means no limit."""
 
     def __init__(self, per_second: float, burst: int = 1) -> None:
         self._interval = 1.0 / per_second if per_second > 0 else 0.0
@@ -30,7 +30,7 @@ class Rate:
         self.limited = per_second > 0
 
     def wait_s(self) -> float:
-        """Take a place; return how long to wait for it."""
+        """Reserve the next slot, and return the seconds until it is due."""
         if not self.limited:
             return 0.0
         now = perf_counter()
@@ -45,7 +45,7 @@ class Rate:
 
 
 class Call:
-    """A request to make, and the report that counts it; `revision` is that of a list's first page."""
+    """A request, and the report that counts it. In a paginated range, `revision` is that of the first page."""
 
     __slots__ = ("data", "path", "report", "revision")
 
@@ -57,11 +57,11 @@ class Call:
 
 
 Follow = Callable[[Call, bytes], Call | None]
-"""Looks at a call's answer; returns the call that goes on with the same operation, None when it is done."""
+"""Takes a call and its response. Returns the next call of the same operation, or None if the operation is complete."""
 
 
 class Client:
-    """One client: takes calls from the common source until there are none."""
+    """A client that takes calls from the shared iterator until it is exhausted."""
 
     def __init__(self, run: Run, conn: Conn) -> None:
         self._run = run
@@ -73,7 +73,7 @@ class Client:
         self._on_end = self._end
 
     def next(self) -> None:
-        """Begin the next call, when its time has come."""
+        """Start the next call, as soon as the rate limit allows."""
         run = self._run
         self._call = next(run.calls, None)
         if self._call is None:
@@ -144,7 +144,7 @@ class Run:
         self.progress.finish()
 
     def client_done(self) -> None:
-        """A client has found no more calls."""
+        """Record that a client has finished."""
         self._left -= 1
         if self._left == 0 and not self._over.done():
             self._over.set_result(None)

@@ -1,4 +1,4 @@
-"""The command `quorate-benchmark`: connections as the flags say, then one sub-command. It leaves with 0, or 1."""
+"""The entry point of `quorate-benchmark`: connect, then run one benchmark. The exit status is 0, or 1 on an error."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from quorate.errors import RpcError
 
 
 class Benchmark(Program):
-    """The sub-commands, which are coroutines."""
+    """Runs the benchmarks, which are coroutines."""
 
     package = "quorate.cli.benchmark"
     context = Context
 
     def start(self, command: Command, context: Context) -> None:
-        """Run a sub-command on an event loop of its own."""
+        """Run a benchmark on a new event loop."""
         import uvloop
 
         try:

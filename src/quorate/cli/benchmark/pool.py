@@ -1,6 +1,6 @@
-"""Connections for load: as many as `--conns` says, each to every endpoint, used in turn, as etcd's Go client does it.
+"""The connections of a benchmark: `--conns` to each endpoint, used round-robin, as in etcd's Go client.
 
-A connection that breaks fails its calls, once, and is made anew; whoever wants it meanwhile waits for it.
+If a connection breaks, its calls in flight fail and it is reopened. New calls wait for it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ Answer = TypeVar("Answer")
 
 
 class Slot:
-    """One connection to one endpoint, and who waits for it while it is being made anew."""
+    """One connection to one endpoint, and the callbacks that wait while it reconnects."""
 
     def __init__(self, pool: Pool, target: Target, link: Link) -> None:
         self.link = link
@@ -36,13 +36,13 @@ class Slot:
         self._waiting: list[Callable[[], None]] = []
         self._task: asyncio.Task[None] | None = None
 
-    def wait(self, then: Callable[[], None]) -> None:
+    def wait(self, callback: Callable[[], None]) -> None:
         """Call back when the connection can be used again."""
-        self._waiting.append(then)
+        self._waiting.append(callback)
         if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._renew())
+            self._task = asyncio.get_running_loop().create_task(self._reconnect())
 
-    async def _renew(self) -> None:
+    async def _reconnect(self) -> None:
         while not self.link.usable:
             try:
                 self.link = await self._pool.dial(self._target)
@@ -50,8 +50,8 @@ class Slot:
                 await asyncio.sleep(RECONNECT_S)
         self._task = None
         waiting, self._waiting = self._waiting, []
-        for then in waiting:
-            then()
+        for callback in waiting:
+            callback()
 
     def close(self) -> None:
         if self._task is not None:
@@ -60,14 +60,14 @@ class Slot:
 
 
 Conn = Iterator[Slot]
-"""What one etcd client would be: a connection to every endpoint, taken in turn."""
+"""The equivalent of one etcd client: a connection to each endpoint, used round-robin."""
 
 
 class Pool:
-    """All connections of a run. `headers` go with every call: the token of a user."""
+    """All connections of a run. `headers` are sent with every call, and hold the auth token."""
 
     def __init__(self, endpoints: list[str], tls: TlsOptions | None, dial_timeout_s: float, limits: Limits) -> None:
-        """Raises ValueError for endpoints that are none."""
+        """Raises ValueError for an invalid endpoint."""
         self.targets = parse_targets([each.strip() for each in endpoints], tls is not None)
         self.headers: list[Field] = []
         self.user = self.password = ""
@@ -77,7 +77,7 @@ class Pool:
         self._tls = tls
         self._dial_timeout_s = dial_timeout_s
         self._limits = limits
-        # A thousand watchers answer at once; the windows of a server's client would hold them back.
+        # Use large flow-control windows, because the default ones would throttle thousands of watchers.
         self._limits.stream_window = self._limits.connection_window = 16 << 20
 
     async def dial(self, target: Target) -> Link:
@@ -96,7 +96,7 @@ class Pool:
             self.conns.append(cycle(slots))
 
     async def log_in(self) -> None:
-        """Fetch a token. Raises OSError with the server's words."""
+        """Authenticate as `user` and keep the token. Raises OSError with the server's error text."""
         request = pb.AuthenticateRequest(name=self.user, password=self.password)
         try:
             answer = await self.ask(self.conns[0], methods.AUTHENTICATE, request)
@@ -110,7 +110,7 @@ class Pool:
         self.headers = [(b"token", token.encode())]
 
     async def find_leader(self) -> None:
-        """Keep the endpoint of the leader only. Raises OSError."""
+        """Drop all endpoints except the leader's. Raises OSError."""
         for target in self.targets:
             try:
                 link = await self.dial(target)
@@ -122,10 +122,10 @@ class Pool:
             if status.leader == status.header.member_id:
                 self.targets = [target]
                 return
-        raise OSError("no endpoint is the leader's")
+        raise OSError("--target-leader: the leader is not among the endpoints")
 
     async def follow_members(self, interval_s: float) -> None:
-        """Take the client URLs of the member list for endpoints, again and again."""
+        """Replace the endpoints with the members' client URLs at each interval (--auto-sync-interval)."""
         while True:
             await asyncio.sleep(interval_s)
             found = await self.ask(self.conns[0], methods.MEMBER_LIST, pb.MemberListRequest())
@@ -148,7 +148,7 @@ class Pool:
         return method.decode(await one_answer(link, method.path, self.headers, data, timeout_s))
 
     async def link(self, conn: Conn) -> Link:
-        """Return a connection that can be used."""
+        """Return the next connection, waiting if it has to reconnect."""
         slot = next(conn)
         if not slot.link.usable:
             ready = asyncio.get_running_loop().create_future()
@@ -162,4 +162,4 @@ class Pool:
     async def close(self) -> None:
         for slot in self._slots:
             slot.close()
-        await asyncio.sleep(0)  # the goodbyes leave
+        await asyncio.sleep(0)  # let the transports send their last frames

@@ -1,4 +1,4 @@
-"""What a run took, in the words of etcd's tool (etcd: pkg/report). Times are seconds."""
+"""Latency and throughput reports in the format of etcd's pkg/report. Times are in seconds."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ BUCKETS = 10
 
 
 def go_float(value: float, precise: bool) -> str:
-    """Return a number as the report prints it: %4.4f, or Go's %g: all digits, with an exponent from a million on."""
+    """Format a number with %4.4f, or if `precise` with Go's %g: all digits, and an exponent from one million up."""
     if not precise:
         return f"{value:4.4f}"
     for places in range(17):
@@ -30,7 +30,7 @@ def go_float(value: float, precise: bool) -> str:
 
 
 class Report:
-    """Collects the durations and errors of one kind of operation, from now to `finish`."""
+    """Collects the latencies and errors of one kind of operation, from its creation until `finish`."""
 
     def __init__(self, operation: str, precise: bool = False, sample: bool = False) -> None:
         self.operation = operation
@@ -43,7 +43,7 @@ class Report:
         self._clock = time.time() - self._began
 
     def add(self, began: float, ended: float) -> None:
-        """Count a success; both are of time.perf_counter."""
+        """Record a success. Both times come from time.perf_counter."""
         self.latencies.append(ended - began)
         if self._seconds is not None:
             self._seconds.setdefault(int(began + self._clock), []).append(ended - began)
@@ -130,7 +130,7 @@ class Report:
         return out + "\n"
 
     def write_perfdash(self) -> str:
-        """Write the percentiles where perfdash looks for them ($ARTIFACTS, ./_artifacts); return the path."""
+        """Write the percentiles for perfdash into $ARTIFACTS or ./_artifacts, and return the file's path."""
         found = dict(zip(PERCENTILES, percentiles(sorted(self.latencies)), strict=True))
         data = {f"Perc{percent:.0f}": round(found[percent] * 1000, 4) for percent in (50.0, 90.0, 99.0)}
         item = {"data": data, "labels": {"Operation": self.operation.upper()}, "unit": "ms"}
@@ -149,7 +149,7 @@ def _mean_and_stddev(values: list[float]) -> tuple[float, float]:
 
 
 def percentiles(ordered: list[float]) -> list[float]:
-    """Return the values at PERCENTILES as etcd's report takes them; 0 where there are too few values."""
+    """Return the values at PERCENTILES, computed as etcd does. A value is 0 if there are too few samples."""
     found: list[float] = []
     count = len(ordered)
     for at, value in enumerate(ordered):

@@ -1,8 +1,12 @@
-"""stm: optimistic transactions at four levels of isolation, with or without a lock around them.
+"""The stm benchmark: optimistic transactions at four isolation levels, optionally inside a lock.
 
-The levels are those of etcd's client/v3/concurrency/stm.go: `c` checks nothing, `r` checks that what was read is
-unchanged, `s` also reads everything at the revision of the first read, `ss` also checks that what is written was not
-changed since then. A refused commit brings the values for the next attempt with it (`s`, `ss`).
+The levels are those of etcd's client/v3/concurrency/stm.go:
+- `c` checks nothing.
+- `r` checks that the keys it read are unchanged.
+- `s` also reads all keys at the revision of the first read.
+- `ss` also checks that the keys it writes have not changed since that revision.
+
+With `s` and `ss`, a failed commit returns the values for the next attempt.
 """
 
 from __future__ import annotations
@@ -68,7 +72,7 @@ class Attempts:
         self._writes[key] = value
 
     async def commit(self) -> bool:
-        """Do it; False: another attempt is needed, and has begun. Raises RpcError."""
+        """Try to commit. On a conflict, reset for the next attempt and return False. Raises RpcError."""
         compare = []
         if self._isolation != "c":
             compare = [ops.mod_revision(key, "=", kv.mod_revision if kv else 0) for key, kv in self._reads.items()]
@@ -88,7 +92,7 @@ class Attempts:
 
 
 class Locker:
-    """A session with a lease, for the lock around each transaction. This one takes none."""
+    """The lock around each transaction, with its lease. This base class takes no lock."""
 
     leased = False
     lease = 0
@@ -110,10 +114,10 @@ class Locker:
         """Take the lock. Raises RpcError."""
 
     async def unlock(self) -> None:
-        """Give it back. Raises RpcError."""
+        """Release the lock. Raises RpcError."""
 
     async def close(self) -> None:
-        """End the session. Raises RpcError."""
+        """Revoke the lease. Raises RpcError."""
         if self._keeping is not None:
             self._keeping.cancel()
             await self.pool.ask(self.conn, methods.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.lease))
@@ -125,7 +129,7 @@ class Locker:
 
 
 class RpcLocker(Locker):
-    """The lock service of the server."""
+    """Locks through the server's lock service."""
 
     leased = True
 
@@ -138,7 +142,7 @@ class RpcLocker(Locker):
 
 
 class ClientLocker(Locker):
-    """The client library's recipe: a key in a queue, and a watch of the one before."""
+    """Locks as the client library does: put a key in a queue, and watch the key ahead of it."""
 
     leased = True
 

@@ -1,4 +1,4 @@
-"""put, range, txn-put, txn-mixed and lease-keepalive: loops of single calls."""
+"""The benchmarks that repeat a single call: put, range, txn-put, txn-mixed and lease-keepalive."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 
 PAGE: Final = 10_000
-KEPT: Final = 1000  # requests that are made once: making one costs as much as sending it
+CACHED_REQUESTS: Final = 1000  # number of keys whose request is cached: encoding one costs as much as sending it
 LEASE_TTL_S: Final = 100
 
 
@@ -28,7 +28,7 @@ async def put(context: Context) -> None:
     space, total = context.check_key_space(), context.number("total")
     prefix, size = encode(context.text("prefix")), context.number("key-size")
     value = random.randbytes(context.number("val-size"))
-    in_turn = context.on("sequential-keys")
+    sequential = context.on("sequential-keys")
     report = context.report()
 
     made: dict[int, Call] = {}
@@ -36,12 +36,12 @@ async def put(context: Context) -> None:
     def calls() -> Iterator[Call]:
         path = methods.PUT.path
         for at in range(total):
-            number = at % space if in_turn else int(random.random() * space)
+            number = at % space if sequential else int(random.random() * space)
             call = made.get(number)
             if call is None:
                 request = pb.PutRequest(key=prefix + numbered_key(number, size), value=value)
                 call = Call(path, request.SerializeToString(), report)
-                if number < KEPT:
+                if number < CACHED_REQUESTS:
                     made[number] = call
             yield call
 
@@ -66,7 +66,7 @@ async def _compact(context: Context, interval_s: float) -> None:
         try:
             await pool.ask(pool.conn(0), methods.COMPACT, pb.CompactionRequest(revision=revision))
         except RpcError as error:
-            context.warn(f"compaction at {revision}: {error.text}")
+            context.warn(f"failed to compact at revision {revision}: {error.text}")
 
 
 async def _hash_kv(context: Context) -> None:
@@ -183,7 +183,7 @@ async def txn_mixed(context: Context) -> None:
 
 
 async def lease_keepalive(context: Context) -> None:
-    """Renew leases, one for each client, each time on a stream of its own, as KeepAliveOnce does."""
+    """Grant one lease per client, then renew them, each time on a new stream as KeepAliveOnce does."""
     pool, total = context.pool, context.number("total")
     requests = []
     for number in range(context.clients):

@@ -1,6 +1,6 @@
-"""watch, watch-get and watch-latency: many watchers on few streams.
+"""The benchmarks with many watchers on few streams: watch, watch-get and watch-latency.
 
-A watcher's events are counted as they are decoded. It is created when the server says so, as in etcd's client.
+Events are counted when they are decoded. As in etcd's client, a watcher counts as created when the server confirms it.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from quorate.client.link import Stream
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 
-STREAMS_A_CONNECTION = 100
+STREAMS_PER_CONNECTION = 100
 
 
 class WatchStream:
-    """One stream of watchers. `on_events(stream, watcher, count)` is called for what comes."""
+    """One watch stream. `on_events(stream, watch_id, count)` is called for each response with events."""
 
     def __init__(self, stream: Stream, on_events: Callable[[WatchStream, int, int], None]) -> None:
         self.on_events = on_events
@@ -43,7 +43,7 @@ class WatchStream:
         self._stream.send(pb.WatchRequest(create_request=request).SerializeToString())
 
     async def created(self) -> None:
-        """Wait until one more watcher is there."""
+        """Wait until the server confirms one more watcher."""
         await self._created.get()
 
     async def _read(self) -> None:
@@ -55,7 +55,7 @@ class WatchStream:
                 self._created.put_nowait(None)
             elif response.events:
                 self.on_events(self, response.watch_id, len(response.events))
-        raise RefusedError("a watch stream has ended")
+        raise RefusedError("the server closed a watch stream")
 
     def close(self) -> None:
         self.task.cancel()
@@ -63,7 +63,7 @@ class WatchStream:
 
 
 class Expected:
-    """Events that are to come; `over` is done when all have."""
+    """Counts received events. The future `over` completes when `total` have arrived."""
 
     def __init__(self, total: int) -> None:
         self.over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -82,7 +82,7 @@ async def _open(
     context: Context, count: int, on_events: Callable[[WatchStream, int, int], None]
 ) -> AsyncIterator[list[WatchStream]]:
     pool = context.pool
-    # Client i has connection i; streams are dealt to the clients.
+    # Client i uses connection i, and streams are assigned to clients round-robin.
     conns = [pool.conn(number % context.clients) for number in range(count)]
     streams = [WatchStream(await pool.stream(conn, methods.WATCH.path), on_events) for conn in conns]
     try:
@@ -94,7 +94,7 @@ async def _open(
 
 
 async def _during(streams: list[WatchStream], *work: Awaitable[None]) -> None:
-    """Return when all work is done. Raises the first thing that goes wrong with it or with a stream."""
+    """Wait for all the work. Raises the first error of the work or of a stream."""
     working = asyncio.gather(*work)
     ended: set[asyncio.Future[Any]] = {working, *[stream.task for stream in streams]}
     try:
@@ -107,27 +107,27 @@ async def _during(streams: list[WatchStream], *work: Awaitable[None]) -> None:
 
 
 async def watch(context: Context) -> None:
-    """Create watchers, then put what they watch and count the events."""
+    """Create watchers, then write to the watched keys and count the events."""
     space = context.check_key_space()
     total_streams, each = context.number("streams"), context.number("watch-per-stream")
     conns = min(context.clients, len(context.pool.conns))
-    wanted = 1 + total_streams // STREAMS_A_CONNECTION
+    wanted = 1 + total_streams // STREAMS_PER_CONNECTION
     if conns < wanted:
         context.warn(f"warning: grpc limits 100 streams per client connection, have {conns} but need {wanted}")
-    size, in_turn = context.number("key-size"), context.on("sequential-keys")
+    size, sequential = context.number("key-size"), context.on("sequential-keys")
     numbers = range(context.number("watched-key-total"))
-    keys = [numbered_key(number % space if in_turn else random.randrange(space), size) for number in numbers]
+    keys = [numbered_key(number % space if sequential else random.randrange(space), size) for number in numbers]
     if not keys:
         raise RefusedError("expected positive --watched-key-total, got (0)")
 
     made = context.report("watch-make")
     progress = Bar(total_streams * each, sys.stderr)
     watchers = dict.fromkeys(keys, 0)
-    dealt = itertools.cycle(keys)
+    next_keys = itertools.cycle(keys)
 
     async def create(stream: WatchStream) -> None:
         for _ in range(each):
-            key = next(dealt)
+            key = next(next_keys)
             began = time.perf_counter()
             stream.create(key)
             await stream.created()
@@ -201,7 +201,7 @@ async def _read_until(expected: Expected, pool: Pool, report: Report) -> None:
 
 
 async def watch_latency(context: Context) -> None:
-    """Measure from the end of a put to its event at every watcher."""
+    """Measure the time from a put's response to its event at each watcher."""
     pool, total = context.pool, context.number("put-total")
     key, value = random.randbytes(context.number("key-size")), random.randbytes(context.number("val-size"))
     each, count = context.number("watchers-per-stream"), context.number("streams")

@@ -1,4 +1,4 @@
-"""The `quorate-certs` command. It starts in `command`."""
+"""The `quorate certs` command, also installed as `quorate-certs`. Its only module is `command`."""
 
 
 def main() -> int:

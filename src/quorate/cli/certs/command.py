@@ -1,25 +1,25 @@
-"""`quorate-certs`: certificate authorities, and the certificates of all members.
+"""`quorate certs`: create or renew certificate authorities (CAs) and the certificates of all members.
 
-    quorate-certs etcd1=192.0.2.1 etcd2=192.0.2.2 etcd3=192.0.2.3
+    quorate certs etcd1=192.0.2.1 etcd2=192.0.2.2 etcd3=192.0.2.3
 
-Each word is a member: its name, and other names and addresses by which it is reached. Below `--dir` (pki) it gets a
-folder of its name, with its keys, its certificates, those of the authorities, and a client's pair for etcdctl. The
-authorities' keys stay in the folder `ca`. Those that are there sign again; everything else is made anew, so that the
-same command renews. A renewal keeps the member's names and addresses unless the word has `=`, and the client's common
-name unless `--client-cn` is given; whatever it drops is reported. Keys have mode 0600.
+Each argument is a member's name, followed by its other host names and addresses. Each member gets a folder in `--dir`
+(default: pki) with its keys and certificates, the CA certificates, and a client certificate and key for etcdctl. The CA
+keys stay in the folder `ca`. Existing CAs are reused and everything else is generated again, so the same command
+renews. A renewal keeps the member's names and addresses unless the argument has `=`, and keeps the client's common name
+unless `--client-cn` is given. It warns about whatever it drops. Keys have mode 0600.
 
-Without a member word, the files of one member (`--name`, `--hosts`) and the authority's key go directly into `--dir`,
-which then defaults to the current directory, with the layout cfssl. Layouts:
+Without a member argument, the files of one member (`--name`, `--hosts`) and the CA key go directly into `--dir`. The
+defaults are then the current directory and the cfssl layout. The layouts:
 
     separate  ca.pem, server.pem server-key.pem, client.pem client-key.pem, peer-ca.pem, peer.pem peer-key.pem
-    cfssl     the same with one authority for all, as etcd's notes make them with cfssl
+    cfssl     the same with a single CA, as in etcd's guide for cfssl
     kubeadm   ca.crt, server.crt server.key, peer.crt peer.key, healthcheck-client.crt healthcheck-client.key
 
-Who has a certificate that the peer port trusts can do anything, whatever users there are. Where one authority signs for
-members and clients, --peer-cert-allowed-cn or --peer-cert-allowed-hostname must tell them apart.
+Anyone with a certificate that the peer port trusts has full access, even if authentication is enabled. If one CA signs
+for both members and clients, use --peer-cert-allowed-cn or --peer-cert-allowed-hostname to keep clients out.
 
-As in cfssl's profiles of those notes, server and peer may act as either side of a connection, the client only as a
-client.
+As in the cfssl profiles of etcd's guide, server and peer certificates are valid for both server and client
+authentication, and client certificates only for client authentication.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ from quorate.tls.pem import readable_certificates
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 
 _CURVES: Final[dict[str, type[ec.EllipticCurve]]] = {"256": ec.SECP256R1, "384": ec.SECP384R1, "521": ec.SECP521R1}
-_SKEW: Final = datetime.timedelta(minutes=5)  # for machines whose clocks are behind, as in cfssl
+_SKEW: Final = datetime.timedelta(minutes=5)  # backdate certificates for slow clocks, as cfssl does
 _AUTHORITY_LIFE: Final = datetime.timedelta(days=3650)
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 _CLIENT_CN: Final = "client"
@@ -57,7 +57,7 @@ _CLIENT_CN: Final = "client"
 
 @dataclass(frozen=True)
 class Layout:
-    """Where certificates and keys go: `{}` stands for what they are for."""
+    """The file names of certificates and keys. `{}` is replaced by the purpose, such as "server"."""
 
     cert: str
     key: str
@@ -74,7 +74,7 @@ LAYOUTS: Final = {
 
 
 class CertsError(Exception):
-    """What was asked for cannot be done."""
+    """The certificates cannot be created as requested."""
 
 
 @dataclass(frozen=True)
@@ -87,7 +87,7 @@ class Authority:
 
 @dataclass(frozen=True)
 class Made:
-    """What the command has made or kept: an authority, or a member's folder."""
+    """One row of the output: a CA, or a member's folder."""
 
     name: str
     is_ca: bool
@@ -97,12 +97,12 @@ class Made:
     path: Path
     cert: x509.Certificate
     changes: Sequence[str] = ()
-    """What the earlier certificates had and the renewed ones lack."""
+    """Warnings about names that the previous certificates had and the renewed ones lack."""
 
 
 @dataclass(frozen=True)
 class Request:
-    """What a member's certificates are to say."""
+    """The names to put into a member's certificates."""
 
     name: str
     folder: Path
@@ -151,7 +151,7 @@ def main() -> int:
     name = sys.argv[0] if sys.argv[0] == "quorate certs" else ROOT.name
     try:
         wanted = parse(sys.argv[1:], name)
-        print((as_json if wanted.write_out == "json" else told)(wanted, make(wanted)), end="")
+        print((as_json if wanted.write_out == "json" else as_text)(wanted, make(wanted)), end="")
     except (CertsError, OSError, ValueError) as error:
         print(f"Error: {error}", file=sys.stderr)
         return 1
@@ -196,7 +196,7 @@ def parse(words: Sequence[str], name: str = ROOT.name) -> argparse.Namespace:
     if wanted.members and single_given:
         parser.error("--name and --hosts cannot be combined with NAME: write NAME=HOST,...")
     if not wanted.members and not single_given and (Path(wanted.dir or "pki") / "ca").is_dir():
-        parser.error(f"name the members to add or renew in {wanted.dir or 'pki'}")
+        parser.error(f"{wanted.dir or 'pki'} already has a CA: give the names of the members to add or renew")
     wanted.dir = wanted.dir or ("pki" if wanted.members else ".")
     wanted.layout = wanted.layout or _layout_of(Path(wanted.dir), bool(wanted.members))
     return wanted
@@ -219,7 +219,7 @@ def make(wanted: argparse.Namespace) -> list[Made]:
     """Write the files; raises CertsError, OSError, ValueError."""
     hours = re.fullmatch(r"([1-9][0-9]{0,6})h", wanted.expiry)
     if hours is None:
-        raise CertsError(f"--expiry {wanted.expiry!r} is no number of hours, such as 43800h")
+        raise CertsError(f"invalid --expiry {wanted.expiry!r}: expected a number of hours, such as 43800h")
     life = datetime.timedelta(hours=int(hours[1]))
     home, layout = Path(wanted.dir), LAYOUTS[wanted.layout]
     if wanted.members:
@@ -235,8 +235,8 @@ def make(wanted: argparse.Namespace) -> list[Made]:
     return made + [pki.member(request, end) for request in {each.name: each for each in requests}.values()]
 
 
-def told(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
-    """Return what the command says: what there is now, until when, and what to do with it."""
+def as_text(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
+    """Return the text output: the CAs and members with their expiry dates, the warnings, and the next steps."""
     rows = [
         (f"{each.name}, {each.status}", str(each.path), f"until {each.cert.not_valid_after_utc:%Y-%m-%d}")
         for each in made
@@ -249,11 +249,16 @@ def told(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
         columns(rows, "<<<")
         + (changes and f"\n{changes}")
         + f"""
-Copy each member's folder to its machine, as {place}, where only the user that etcd runs as may read the keys.
-Keep {Path(wanted.dir) / "ca"} to yourself: with its keys anybody can make certificates that all members trust.
-To renew, run the same command and copy the folders again: running members take the new files for new connections.
+Copy each member's folder to {place} on its machine.
+Only the user that runs etcd should be able to read the keys.
+Keep {Path(wanted.dir) / "ca"} private: its keys can issue certificates that all members trust.
+To renew, run the same command and copy the folders again. Running members
+use the new files for new connections.
 """
     )
+
+
+told = as_text  # the previous name, which tests/e2e/deploy still imports
 
 
 def as_json(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
@@ -276,7 +281,7 @@ def _request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Re
     """Read NAME[=HOST,...], and take what is not given from the member's earlier certificates."""
     name, replace, others = word.partition("=")
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", name) or name == "ca":
-        raise CertsError(f"{word!r} does not begin with a member's name, such as etcd1")
+        raise CertsError(f"invalid member {word!r}: expected NAME[=HOST,...], with a name such as etcd1 (not 'ca')")
     folder = home / name
     given = [_host(each) for each in (name, *filter(None, others.split(",")), *_LOOPBACK)]
     hosts: dict[str, list[x509.GeneralName]] = {}
@@ -292,13 +297,13 @@ def _single_request(wanted: argparse.Namespace) -> Request:
     """Read --name and --hosts. Nothing is taken from earlier certificates, which may be another member's."""
     hosts = [_host(each) for each in (_LOOPBACK if wanted.hosts is None else wanted.hosts.split(",")) if each]
     if not hosts:
-        raise CertsError("--hosts is empty: clients could not verify the member")
+        raise CertsError("--hosts is empty: give at least one host name or address of the member")
     names = {"server": hosts, "peer": hosts}
     return Request(wanted.name or "etcd", Path(wanted.dir), names, wanted.client_cn or _CLIENT_CN)
 
 
 def _changes(request: Request, layout: Layout) -> list[str]:
-    """Return what the earlier certificates in the request's folder have, and the new ones will lack."""
+    """Return warnings about the names that the member's previous certificates have and the new ones will lack."""
     name, folder = request.name, request.folder
     dropped = []
     for purpose, hosts in request.hosts.items():
@@ -325,7 +330,7 @@ def _earlier_names(path: Path) -> tuple[str, list[x509.GeneralName]]:
 
 
 class Pki:
-    """The authorities in a folder, and the certificates that they sign."""
+    """The CAs in a folder, and the certificates that they sign."""
 
     def __init__(self, folder: Path, layout: Layout, key_type: str) -> None:
         self.folder = folder
@@ -334,15 +339,15 @@ class Pki:
         self.authorities: dict[str, Authority] = {}
 
     def authority(self, purpose: str, ca_cn: str, life: datetime.timedelta) -> Made:
-        """Find an authority, or make it if it is absent."""
+        """Load a CA, or create it if it does not exist."""
         folder = self.folder
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        common_name, what = (ca_cn, "authority") if purpose == "ca" else (f"{ca_cn} peers", "authority for peers")
+        common_name, what = (ca_cn, "CA") if purpose == "ca" else (f"{ca_cn} peers", "peer CA")
         path = folder / self.layout.cert.format(purpose)
         now = datetime.datetime.now(datetime.UTC)
         found = self._load(path, folder / self.layout.key.format(purpose))
         if found is not None and found.cert.not_valid_after_utc <= now:
-            raise CertsError(f"the authority {path} has expired")
+            raise CertsError(f"the CA {path} has expired: use another --dir to create a new CA")
         if found is None:
             key = new_key(self.key_type)
             name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
@@ -356,23 +361,23 @@ class Pki:
     def _load(self, cert_path: Path, key_path: Path) -> Authority | None:
         if cert_path.exists() != key_path.exists():
             missing = key_path if cert_path.exists() else cert_path
-            raise CertsError(f"the authority in {missing.parent} is not complete: {missing.name} is missing")
+            raise CertsError(f"cannot load the CA in {missing.parent}: {missing.name} is missing; restore it")
         if not cert_path.exists():
             return None
         key = serialization.load_pem_private_key(key_path.read_bytes(), None)
         if not isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
-            raise CertsError(f"{key_path}: only RSA and elliptic curve keys can sign here")
+            raise CertsError(f"cannot sign with {key_path}: only RSA and ECDSA keys are supported")
         return Authority(x509.load_pem_x509_certificate(cert_path.read_bytes()), key)
 
     def member(self, request: Request, end: datetime.datetime) -> Made:
-        """Write a member's folder; what is returned has the certificate that ends first."""
+        """Write a member's folder. The result holds the certificate that expires first."""
         name, folder, layout = request.name, request.folder, self.layout
         new = not (folder / layout.cert.format("server")).exists()
         changes = _changes(request, layout)
         folder.mkdir(mode=0o755, parents=True, exist_ok=True)
         if folder != self.folder:
             for purpose, authority in self.authorities.items():
-                trusted = folder / layout.cert.format(purpose)  # during a rotation it holds further CAs, which stay
+                trusted = folder / layout.cert.format(purpose)  # keep the extra CAs that it holds during a rotation
                 known = readable_certificates(trusted.read_bytes()) if trusted.exists() else []
                 if authority.cert.public_bytes(serialization.Encoding.DER) not in [each.raw for each in known]:
                     self._write(folder, purpose, authority.cert, None)
@@ -398,7 +403,7 @@ class Pki:
             secret = key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption())
             files.insert(0, (self.layout.key.format(purpose), secret, 0o600))
         for name, data, mode in files:
-            # Renamed into place: a member that reads certificates at each handshake never finds half of one.
+            # Write and rename, so that a member that reloads the file for a handshake never reads a partial one.
             path = folder / f".{name}.new"
             path.unlink(missing_ok=True)
             with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
@@ -407,20 +412,20 @@ class Pki:
 
 
 def new_key(kind: str) -> PrivateKey:
-    """Return a new private key of a kind as in `ecdsa:256`; raises CertsError."""
+    """Generate a private key of a type such as `ecdsa:256`. Raises CertsError."""
     algorithm, _, size = kind.partition(":")
     if algorithm == "ecdsa" and size in _CURVES:
         return ec.generate_private_key(_CURVES[size]())
     if algorithm == "rsa" and size in ("2048", "3072", "4096"):
         return rsa.generate_private_key(public_exponent=65537, key_size=int(size))
-    raise CertsError(f"--key-type {kind!r} is not known")
+    raise CertsError(f"invalid --key-type {kind!r}: expected one of {', '.join(_KEY_TYPES)}")
 
 
 def _issue(
     authority: Authority, key: PrivateKey, subject: x509.Name, hosts: Sequence[x509.GeneralName], end: datetime.datetime
 ) -> x509.Certificate:
-    """Return a certificate for the names and addresses of a member, or for a client, which has none."""
-    # What outlives its authority is worth nothing from then on.
+    """Issue a certificate for a member's host names and addresses, or a client certificate if `hosts` is empty."""
+    # A certificate is useless after its CA expires, so cap its validity there.
     builder = _builder(subject, authority.cert.subject, key, min(end, authority.cert.not_valid_after_utc))
     usages = [ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []
     builder = builder.add_extension(x509.ExtendedKeyUsage([*usages, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)

@@ -1,8 +1,12 @@
-"""The `etcdctl` command, level 3.7 with the forms of 3.5 and 3.4 that still have a meaning.
+"""The `etcdctl` command: that of etcd 3.7, plus the forms of 3.4 and 3.5 that still have a meaning.
 
-Reading order: `commands` (the one table of commands and flags), `main`, `context` (what a command gets: flags,
-arguments, the cluster), `connect` and `session` (the way there), `printers`, then a module a family of commands.
-Everything is imported late: a `get` must be over before a person notices that it began.
+Reading order:
+- `commands` and `flags` (the declarations), `main`, `context` (the flags, arguments and cluster that a command gets).
+- `connect`, `session` and `session_watch` (the blocking connection), `access` (the asyncio client).
+- `printers` (output formats), `hints` (advice after an error).
+- The commands: `kv`, `txn`, `watch`, `lease`, `lock`, `member`, `endpoint`, `maintenance`, `auth`, `snapshot`,
+  `offline`, `mirror` and `check`; `timespec` (`get --at`); `v2` (ETCDCTL_API=2).
 
-A new command is an entry in `commands` and a function that gets the context.
+Modules are imported late, because imports take most of the time of `etcdctl get`. To add a command, declare it in
+`commands` and write a function that takes the context.
 """

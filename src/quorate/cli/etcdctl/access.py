@@ -1,4 +1,4 @@
-"""From etcdctl's flags to what `insight` needs to reach a cluster."""
+"""Turn etcdctl's connection flags into an `Access` and asyncio clients, for `check` and Quorate's own commands."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Answer = TypeVar("Answer")
 
 
 def access_of(context: Context) -> Access:
-    """Return what the flags say of the cluster; asks for a password that was not given. Raises ExitError."""
+    """Return the connection settings that the flags give. Prompts for a missing password. Raises ExitError."""
     context.prepare()
     endpoints = [each for each in context.endpoints() if each]
     if not endpoints:
@@ -45,12 +45,12 @@ def access_of(context: Context) -> Access:
 
 
 def ask(context: Context, question: Callable[[Client], Awaitable[Answer]]) -> Answer:
-    """Return what a coroutine finds out with a client of the cluster. Raises ExitError."""
+    """Run a coroutine with one client, and return its result. Raises ExitError."""
     return with_clients(context, 1, lambda clients: question(clients[0]))
 
 
 def with_clients(context: Context, count: int, work: Callable[[list[Client]], Awaitable[Answer]]) -> Answer:
-    """Run a coroutine with so many clients. Raises ExitError."""
+    """Run a coroutine with `count` clients, and return its result. Raises ExitError."""
     access = access_of(context)
 
     async def run() -> Answer:
@@ -67,7 +67,7 @@ def with_clients(context: Context, count: int, work: Callable[[list[Client]], Aw
 
 
 def simple_or_json(context: Context) -> bool:
-    """Tell whether JSON is wanted. Raises ExitError for any format but that and the simple one."""
+    """Return whether the output format is json. Raises ExitError unless it is json or simple."""
     context.prepare()
     form = context.text("write-out")
     if form not in ("simple", "json"):

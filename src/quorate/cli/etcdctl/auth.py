@@ -1,4 +1,4 @@
-"""auth, user, role."""
+"""The `auth`, `user` and `role` commands."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PERMISSIONS = {
 
 
 def enable(context: Context) -> None:
-    """Enable authentication; make the root role and give it to root when that is what is missing."""
+    """Enable authentication. If the root role is missing, create it and grant it to the root user."""
     context.expect(0, "auth enable command does not accept any arguments")
     session, limit_s = context.session, context.command_timeout_s
     while True:

@@ -1,4 +1,4 @@
-"""check perf and check datascale: a fixed load for a minute, or a fixed amount of keys, and whether they went well."""
+"""`check perf` (write at a fixed rate for a minute) and `check datascale` (write a fixed number of keys)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ FETCH_S = 10.0
 
 
 class Load:
-    """Puts by many clients at once, and how long each took."""
+    """Concurrent puts from many clients, with their latencies and errors."""
 
     def __init__(self, context: Context, clients: list[Client]) -> None:
         self.context = context
@@ -38,7 +38,7 @@ class Load:
         self.errors: dict[str, int] = {}
 
     async def begin(self, mark: str = "") -> None:
-        """Refuse to work where somebody has keys. `mark` stands around the command that deletes them."""
+        """Fail if the prefix already has keys. `mark` quotes the suggested delete command in the error."""
         if (await self.clients[0].range(self.prefix, prefix=True, limit=1)).kvs:
             hint = f"{mark}etcdctl del --prefix {self.prefix.decode()}{mark}"
             raise ExitError(INVALID_INPUT, f"prefix {quote(self.prefix)} has keys. Delete with {hint} first")
@@ -54,7 +54,7 @@ class Load:
             self.took_s.append(time.perf_counter() - begun_s)
 
     async def finish(self) -> None:
-        """Delete the keys, and leave the databases as small as the flags want them."""
+        """Delete the keys, then compact and defragment if the flags ask for it."""
         context, client = self.context, self.clients[0]
         try:
             deleted = await client.delete(self.prefix, prefix=True, timeout_s=CLEANUP_S)
@@ -104,7 +104,7 @@ async def _perf(load: Load, rate: int) -> Load:
 
 
 def perf(context: Context) -> None:
-    """Write at a fixed rate for a minute and judge throughput, the slowest request and the deviation."""
+    """Write at a fixed rate for a minute, then check the throughput, the slowest request and the deviation."""
     rate, count = _load(context, PERF)
     load = with_clients(context, count, lambda clients: _perf(Load(context, clients), rate))
     good = not load.errors
@@ -128,7 +128,7 @@ def perf(context: Context) -> None:
 
 
 async def _memory(access: Access) -> float:
-    """Return how much memory the first member takes; 0 when it does not say, and why on stdout."""
+    """Return the resident memory of the first endpoint, or 0 if it is unknown. A fetch error goes to stdout."""
     try:
         async with asyncio.timeout(FETCH_S):
             answer = await scrape(access.target(access.endpoints[0]), access.tls)
@@ -139,7 +139,7 @@ async def _memory(access: Access) -> float:
 
 
 def datascale(context: Context) -> None:
-    """Write many keys and say how much memory the server took for them."""
+    """Write many keys, and report how much the server's memory grew."""
     limit, count = _load(context, SCALE)
 
     async def run(clients: list[Client]) -> tuple[Load, float, float]:

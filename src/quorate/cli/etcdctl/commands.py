@@ -1,4 +1,4 @@
-"""The one table of commands: names, help texts, and which function runs each (module:function)."""
+"""The declarations of etcdctl's commands: names, help texts, and the function that runs each (module:function)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from quorate.cli.framework.flags import Flag, number, seconds, switch, text
 
 
 def group(use: str, short: str, commands: Sequence[Command], flags: Sequence[Flag] = ()) -> Command:
-    """Return a group of commands, whose line among the root's commands says how to see them."""
+    """Declare a group of commands. Its line in the root's help says how to list them."""
     name = use.partition(" ")[0]
     more = f"{short}. Use `etcdctl {name} --help` to see subcommands"
     return Command(use, more, flags=flags, commands=commands, long=short)
@@ -440,16 +440,35 @@ ROOT = Command(
     sections=GROUPS,
     footer='Use "quorate --help" for the commands that Quorate adds, such as doctor and top.\n',
     commands=[
-        _ALARM,
-        _AUTH,
-        _CHECK,
+        # In the order in which upstream registers them, because that is the order of "Did you mean this?".
+        Command("get [options] <key> [range_end]", "Gets the key or a range of keys", "kv:get", [*GET_FLAGS, AT_FLAG]),
+        Command(
+            "put [options] <key> <value> (<value> can also be given from stdin)",
+            "Puts the given key into the store",
+            "kv:put",
+            PUT_FLAGS,
+            long=_PUT_LONG,
+        ),
+        Command(
+            "del [options] <key> [range_end]",
+            "Removes the specified key or range of keys [key, range_end)",
+            "kv:delete",
+            DEL_FLAGS,
+        ),
+        Command(
+            "txn [options]",
+            "Txn processes all the requests in one transaction",
+            "txn:run",
+            [switch("interactive", "Input transaction in interactive mode", short="i")],
+            long=_TXN_LONG,
+        ),
         Command(
             "compaction [options] <revision>",
             "Compacts the event history in etcd",
             "kv:compaction",
             [switch("physical", "'true' to wait for compaction to physically remove all old revisions")],
         ),
-        COMPLETION,
+        _ALARM,
         Command(
             "defrag",
             "Defragments the storage of the etcd members with given endpoints",
@@ -459,23 +478,28 @@ ROOT = Command(
                 text("data-dir", "Optional. If present, defragments a data directory not in use by etcd."),
             ],
         ),
-        Command(
-            "del [options] <key> [range_end]",
-            "Removes the specified key or range of keys [key, range_end)",
-            "kv:delete",
-            DEL_FLAGS,
-        ),
-        _DOWNGRADE,
-        Command(
-            "elect <election-name> [proposal]",
-            "Observes and participates in leader election",
-            "lock:elect",
-            [switch("listen", "observation mode", short="l")],
-        ),
         _ENDPOINT,
-        Command("get [options] <key> [range_end]", "Gets the key or a range of keys", "kv:get", [*GET_FLAGS, AT_FLAG]),
-        Command("help [command]", "Help about any command", long=_HELP_LONG),
+        Command(
+            "move-leader <transferee-member-id>",
+            "Transfers leadership to another etcd cluster member.",
+            "member:move_leader",
+        ),
+        Command(
+            "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
+            "Watches events stream on keys or prefixes",
+            "watch:run",
+            WATCH_FLAGS,
+        ),
+        Command("version", "Prints the version of etcdctl", ".framework.builtin:version"),
         _LEASE,
+        _MEMBER,
+        _SNAPSHOT,
+        Command(
+            "make-mirror [options] <destination>",
+            "Makes a mirror at the destination etcd cluster",
+            "mirror:run",
+            MIRROR_FLAGS,
+        ),
         Command(
             "lock <lockname> [exec-command arg1 arg2 ...]",
             "Acquires a named lock",
@@ -483,42 +507,19 @@ ROOT = Command(
             [number("ttl", "timeout for session", 10)],
         ),
         Command(
-            "make-mirror [options] <destination>",
-            "Makes a mirror at the destination etcd cluster",
-            "mirror:run",
-            MIRROR_FLAGS,
+            "elect <election-name> [proposal]",
+            "Observes and participates in leader election",
+            "lock:elect",
+            [switch("listen", "observation mode", short="l")],
         ),
-        _MEMBER,
-        Command(
-            "move-leader <transferee-member-id>",
-            "Transfers leadership to another etcd cluster member.",
-            "member:move_leader",
-        ),
-        Command("options", "Show the global command-line flags", ".framework.builtin:options"),
-        Command(
-            "put [options] <key> <value> (<value> can also be given from stdin)",
-            "Puts the given key into the store",
-            "kv:put",
-            PUT_FLAGS,
-            long=_PUT_LONG,
-        ),
-        _ROLE,
-        _SNAPSHOT,
-        Command(
-            "txn [options]",
-            "Txn processes all the requests in one transaction",
-            "txn:run",
-            [switch("interactive", "Input transaction in interactive mode", short="i")],
-            long=_TXN_LONG,
-        ),
+        _AUTH,
         _USER,
-        Command("version", "Prints the version of etcdctl", ".framework.builtin:version"),
-        Command(
-            "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
-            "Watches events stream on keys or prefixes",
-            "watch:run",
-            WATCH_FLAGS,
-        ),
+        _ROLE,
+        _CHECK,
+        COMPLETION,
+        _DOWNGRADE,
+        Command("options", "Show the global command-line flags", ".framework.builtin:options"),
+        Command("help [command]", "Help about any command", long=_HELP_LONG),
         *[command.replace(hidden=True, long="", example="") for command in QUORATE_COMMANDS],
     ],
 )

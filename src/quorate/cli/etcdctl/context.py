@@ -1,7 +1,7 @@
-"""What a command gets: its flags and arguments, and the cluster.
+"""The context of an etcdctl command: its flags, its arguments and its connection to the cluster.
 
-The session (and with it the environment, the TLS files and the output format) is looked at when a command first asks
-for the cluster, which is after it has checked its arguments: so the errors come in etcd's order.
+The environment, the TLS files and the output format are read when the command first uses the cluster, which is after it
+has checked its arguments. This way, errors are reported in the same order as upstream's.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Context(BaseContext):
         self._endpoints: list[str] = []
 
     def endpoints(self) -> list[str]:
-        """Return the endpoints that the SRV records of --discovery-srv name, else those given. Raises ExitError."""
+        """Return the endpoints from the SRV records of --discovery-srv, or else --endpoints. Raises ExitError."""
         if not self._endpoints:
             if domain := self.text("discovery-srv"):
                 from quorate.cli.etcdctl.connect import discovered
@@ -64,7 +64,7 @@ class Context(BaseContext):
 
     @property
     def command_timeout_s(self) -> float:
-        """The limit of calls that have one."""
+        """The timeout for calls that have one."""
         return self.seconds("command-timeout")
 
     @property
@@ -83,7 +83,7 @@ class Context(BaseContext):
         return self._opened[-1]
 
     def prepare(self) -> None:
-        """Take the environment and the output format, once."""
+        """Read the environment and choose the printer, unless that was done before."""
         if self._printer is None:
             from quorate.cli.etcdctl.connect import apply_environment
 
@@ -99,7 +99,7 @@ class Context(BaseContext):
     def call(
         self, method: Method[Answer], request: Message, limited: bool = True, status: int = ERROR, wrap: str = "{}"
     ) -> Answer:
-        """Make a call with the command's limit, or none; a failure ends the command with the status."""
+        """Make a call, with --command-timeout if `limited`. On failure, raise ExitError with `status`."""
         session = self.session
         from quorate.cli.etcdctl.session import CallError
 
@@ -118,7 +118,7 @@ class Context(BaseContext):
         status: int = ERROR,
         wrap: str = "{}",
     ) -> Answer:
-        """Make a call, print the answer, of a kind that printers know, with what else they want, and return it."""
+        """Make a call, print the response and return it. `kind` and `extra` are passed to the printer."""
         answer = self.call(method, request, limited, status, wrap)
         self.printer.show(kind, answer, *extra)
         return answer

@@ -1,4 +1,4 @@
-"""endpoint health, status, hashkv."""
+"""`endpoint health`, `endpoint status` and `endpoint hashkv`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from quorate.proto import rpc_pb2 as pb
 
 
 class Health(NamedTuple):
-    """What `endpoint health` found."""
+    """The result of `endpoint health` for one endpoint."""
 
     endpoint: str
     health: bool
@@ -26,8 +26,8 @@ class Health(NamedTuple):
     error: str
 
 
-def chosen(context: Context) -> list[str]:
-    """Return the endpoints to ask: the given ones, or with --cluster all client URLs of the members."""
+def selected_endpoints(context: Context) -> list[str]:
+    """Return the endpoints to query: the given ones, or with --cluster all client URLs of the members."""
     context.prepare()
     if not context.on("cluster"):
         return context.endpoints()
@@ -37,10 +37,10 @@ def chosen(context: Context) -> list[str]:
 
 
 def health(context: Context) -> None:
-    """Read a key through every endpoint at once; print in the order of the answers."""
+    """Read a key through all endpoints concurrently, and print the results in the order of their arrival."""
     from threading import Thread
 
-    endpoints = chosen(context)
+    endpoints = selected_endpoints(context)
     found: list[Health] = []
     sessions = [context.open([endpoint], "client") for endpoint in endpoints]
     limit_s = context.command_timeout_s
@@ -76,7 +76,7 @@ def health(context: Context) -> None:
 def _each(context: Context, what: str, method: Method[Any], request: Message) -> tuple[list[Any], str]:
     found = []
     problem = ""
-    for endpoint in chosen(context):
+    for endpoint in selected_endpoints(context):
         session = context.open([endpoint])
         try:
             found.append((endpoint, session.call(method, request, context.command_timeout_s)))

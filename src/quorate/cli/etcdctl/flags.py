@@ -1,4 +1,4 @@
-"""Flags for all commands, and those of commands that have many or share them with `txn`, `watch -i` and `etcdutl`."""
+"""etcdctl's global flags, and the flags of commands that have many or share them with `txn`, `watch -i` or etcdutl."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ GET_FLAGS = [
     text("sort-by", "Sort target; CREATE, KEY, MODIFY, VALUE, or VERSION"),
     switch("stream", "Use the RangeStream RPC"),
 ]
-AT_FLAG = text("at", 'read what was there at a time ("10 minutes ago", 14:05)', hidden=True)
+AT_FLAG = text("at", 'read the keys as they were at a given time ("10 minutes ago", 14:05)', hidden=True)
 DEL_FLAGS = [
     switch("from-key", "delete keys that are greater than or equal to the given key using byte compare"),
     switch("prefix", "delete keys with matching prefix"),
@@ -99,7 +99,7 @@ MIRROR_FLAGS = [
 
 
 def restore_flags(target: str) -> list[Flag]:
-    """Return the flags of `snapshot restore`, with what help calls its target."""
+    """Return the flags of `snapshot restore`. `target` is the name of the output directory in help."""
     return [
         number("bump-revision", "How much to increase the latest revision after restore", 0, UINT),
         text("data-dir", f"Path to the {target} directory"),

@@ -1,42 +1,46 @@
-"""What to try after an error: a line that only terminals get."""
+"""Advice that follows an error. It is printed only on a terminal, so scripts see upstream's output."""
 
 from __future__ import annotations
 
-OLD_FLAGS = "v3 calls them --cacert, --cert and --key; for the old forms set ETCDCTL_API=2"
-USER = "give --user NAME, and --password or wait to be asked; $ETCDCTL_USER does the same"
+OLD_FLAGS = "use --cacert, --cert and --key, or set ETCDCTL_API=2 for the v2 flags"
+USER = "authenticate with --user NAME (prompts for the password), or set ETCDCTL_USER"
+REVISION = "omit --rev to read the current revision; `etcdctl get KEY -w json` shows its number"
 HINTS = (
     ("unknown flag: --ca-file", OLD_FLAGS),
     ("unknown flag: --cert-file", OLD_FLAGS),
     ("unknown flag: --key-file", OLD_FLAGS),
-    ('unknown command "cluster-health"', "`etcdctl endpoint health --cluster`; the old form needs ETCDCTL_API=2"),
-    ("unknown flag", "`etcdctl COMMAND --help` lists the flags"),
+    ('unknown command "cluster-health"', "use `etcdctl endpoint health --cluster`, or set ETCDCTL_API=2"),
+    ("unknown flag", "list the flags with `etcdctl COMMAND --help`"),
     (
         "context deadline exceeded",
-        "is the server running, and does --endpoints (or $ETCDCTL_ENDPOINTS) name it? With TLS: https://, --cacert, "
-        "--cert and --key. A longer --command-timeout helps a slow one",
+        "check that the member is running, and that --endpoints (or ETCDCTL_ENDPOINTS) points to it. For TLS, use "
+        "https:// with --cacert, --cert and --key. If the cluster is slow, raise --command-timeout",
     ),
-    ("no available endpoints", "name one with --endpoints"),
-    ("database space exceeded", "`etcdctl compaction REVISION`, `etcdctl defrag --cluster`, `etcdctl alarm disarm`"),
-    ("required revision has been compacted", "leave --rev out, or take one that `etcdctl get -w json` shows"),
-    ("required revision is a future revision", "leave --rev out, or take one that `etcdctl get -w json` shows"),
+    ("no available endpoints", "give a member's client URL with --endpoints"),
+    (
+        "database space exceeded",
+        "free space with `etcdctl compaction REVISION` and `etcdctl defrag --cluster`, then run `etcdctl alarm disarm`",
+    ),
+    ("required revision has been compacted", REVISION),
+    ("required revision is a future revision", REVISION),
     ("user name is empty", USER),
-    ("authentication failed", "check the name and the password; " + USER),
+    ("authentication failed", "check the user name and password in --user and --password, or in ETCDCTL_USER"),
     ("invalid auth token", USER),
-    ("permission denied", "another --user, or `etcdctl role grant-permission` by one who may"),
-    ("root user does not exist", "`etcdctl user add root` first"),
-    ("requested lease not found", "`etcdctl lease list` shows those that live"),
-    ("member not found", "`etcdctl member list` shows the ids"),
-    ("unhealthy cluster", "`etcdctl endpoint status --cluster` shows who answers and who leads"),
-    ("no leader", "`etcdctl endpoint health --cluster`; a leader needs more than half of the members"),
-    ("can only promote a learner member which is in sync", "wait until it has caught up, and try again"),
-    ("did you mean --peer-urls", "v3's form is `etcdctl member add NAME --peer-urls=URL`"),
-    ("not empty or could not be read", "name a new folder with --data-dir"),
-    ("missing hash but --skip-hash-check=false", "for a copied database file give --skip-hash-check"),
-    ("KeyFile and CertFile must both be present", "give --cert and --key together"),
-    ("no such host", "check the name, or give an address"),
+    ("permission denied", "use another --user, or ask an administrator to run `etcdctl role grant-permission`"),
+    ("root user does not exist", "run `etcdctl user add root` first"),
+    ("requested lease not found", "list the active leases with `etcdctl lease list`"),
+    ("member not found", "list the member IDs with `etcdctl member list`"),
+    ("unhealthy cluster", "run `quorate doctor`, or `etcdctl endpoint status --cluster` for each member's state"),
+    ("no leader", "run `quorate doctor`; electing a leader needs a quorum (more than half of the voting members)"),
+    ("can only promote a learner member which is in sync", "wait until the learner has caught up, then retry"),
+    ("did you mean --peer-urls", "use `etcdctl member add NAME --peer-urls=URL`"),
+    ("not empty or could not be read", "give a new or empty directory with --data-dir"),
+    ("missing hash but --skip-hash-check=false", "if the file was copied from a data directory, add --skip-hash-check"),
+    ("KeyFile and CertFile must both be present", "give both --cert and --key"),
+    ("no such host", "check the host name, or use an IP address"),
 )
 
 
 def hint(text: str) -> str:
-    """Return what to try after an error; "" when nobody knows."""
+    """Return the advice for an error text, or "" if there is none."""
     return next((advice for part, advice in HINTS if part in text), "")

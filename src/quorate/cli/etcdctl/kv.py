@@ -1,4 +1,4 @@
-"""put, get, del, compaction."""
+"""The `put`, `get`, `del` and `compaction` commands."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _TARGETS = {"KEY": 0, "VERSION": 1, "CREATE": 2, "MODIFY": 3, "VALUE": 4}
 
 
 def hex_id(word: str, text: str) -> int:
-    """Return a lease's id, written in hexadecimal."""
+    """Parse a hexadecimal lease ID. `text` is the format of the error."""
     try:
         return parse_int64(word, 16)
     except ValueError as error:
@@ -33,7 +33,7 @@ def hex_id(word: str, text: str) -> int:
 
 
 def put_request(flags: FlagSet, stdin: bytes | None) -> Request:
-    """Return the request of a put; `stdin` is what to read the value from, None for the real one."""
+    """Build a put request. A missing value is taken from `stdin`, or from the process's stdin if that is None."""
     args = flags.args
     if not args:
         raise bad_args(NEEDS_VALUE)
@@ -60,7 +60,7 @@ def put_request(flags: FlagSet, stdin: bytes | None) -> Request:
 
 
 def serializable(consistency: str) -> bool:
-    """Tell whether a --consistency wants any member's view."""
+    """Return whether a --consistency value asks for a serializable read."""
     if consistency not in ("s", "l"):
         raise ExitError(BAD_FEATURE, f"unknown consistency flag {quote(consistency)}")
     return consistency == "s"
@@ -75,7 +75,7 @@ def get_request(flags: FlagSet) -> Request:
         raise bad_args("`--prefix` and `--from-key` cannot be set at the same time, choose one")
     if flags.on("keys-only") and flags.on("count-only"):
         raise bad_args("`--keys-only` and `--count-only` cannot be set at the same time, choose one")
-    any_member = serializable(flags.text("consistency"))
+    is_serializable = serializable(flags.text("consistency"))
     if len(args) > 1 and (prefix or from_key):
         raise bad_args("too many arguments, only accept one argument when `--prefix` or `--from-key` is set")
     order, target = _sorting(flags.text("order"), flags.text("sort-by"))
@@ -94,7 +94,7 @@ def get_request(flags: FlagSet) -> Request:
         revision=max(flags.number("rev"), 0),
         sort_order=order,
         sort_target=target,
-        serializable=any_member,
+        serializable=is_serializable,
         keys_only=flags.on("keys-only"),
         count_only=flags.on("count-only"),
         min_create_revision=bounds["Create"][0],
@@ -111,14 +111,14 @@ def _sorting(order: str, target: str) -> tuple[int, int]:
     by = _TARGETS.get(target.upper() or "KEY")
     if by is None:
         raise ExitError(BAD_FEATURE, f"bad sort target {target}")
-    # Keys come in ascending order anyhow; etcd's client leaves that sort out.
+    # Keys are returned in ascending order anyway, so etcd's client omits this sort.
     if by == _TARGETS["KEY"] and chosen == _ORDERS["ASCEND"]:
         chosen = _ORDERS[""]
     return chosen, by
 
 
 def delete_request(flags: FlagSet) -> Request:
-    """Return the request of a del, after the warning that a range deserves."""
+    """Build a delete request. For a range without --range, first warn and wait, as upstream does."""
     args = flags.args
     if not args or len(args) > 2:
         raise bad_args("del command needs one argument as key and an optional argument as range_end")
@@ -140,7 +140,7 @@ def delete_request(flags: FlagSet) -> Request:
 
 
 def _method(context: Context, name: str) -> Method[Any]:
-    """Return one of KV's methods, with such answers as the output format needs."""
+    """Return a KV method. The simple and json formats use `kv_codec`, which avoids importing protobuf."""
     if context.printer.name in ("simple", "json") and hasattr(kv_codec, name):
         found: Method[Any] = getattr(kv_codec, name)
     else:

@@ -1,4 +1,4 @@
-"""lease grant, revoke, timetolive, list, keep-alive; and the renewal that lock and elect need."""
+"""The `lease` commands, and the lease renewal that `lock` and `elect` also use."""
 
 from __future__ import annotations
 
@@ -50,21 +50,22 @@ def list_all(context: Context) -> None:
 
 
 class Renewal:
-    """Keeps a lease alive on a session; whoever waits on the session calls `step` now and then.
+    """Keeps a lease alive on a session. The code that waits on the session must call `step` regularly.
 
-    The lease is lost when the server says so, and a TTL after the last answered renewal, or the grant, was sent.
+    The lease is lost when the server reports it gone, or one TTL after the last acknowledged renewal (or the grant) was
+    sent.
     """
 
     def __init__(self, session: Session, number: int, ttl_s: float, granted_s: float) -> None:
-        """`granted_s`: what clock_s() said when the lease was asked for."""
+        """`granted_s` is the value of clock_s() when the grant request was sent."""
         self._lost = False
         self._session = session
         self._request = pb.LeaseKeepAliveRequest(ID=number)
         self._call: DirectCall | None = None
         self._next_s = clock_s()
         self._until_s = granted_s + ttl_s
-        self._failures = 0  # of streams, since the last answer
-        self._sent_s: deque[float] = deque()  # when the renewals left that are not answered yet
+        self._failures = 0  # stream failures since the last response
+        self._sent_s: deque[float] = deque()  # send times of the renewals that have no response yet
 
     @property
     def lost(self) -> bool:
@@ -74,7 +75,7 @@ class Renewal:
         return self._lost
 
     def step(self) -> pb.LeaseKeepAliveResponse | None:
-        """Renew when it is time; return an answer that has come."""
+        """Send a renewal if one is due. Return a response if one has arrived."""
         if self.lost:
             return None
         now_s = clock_s()
@@ -92,7 +93,7 @@ class Renewal:
             except CallError:
                 self._pause()
                 return None
-            self._next_s = now_s + 0.5  # asked again if no answer comes
+            self._next_s = now_s + 0.5  # retry then if no response has arrived
         if self._call is not None and self._call.messages:
             answer = methods.LEASE_KEEP_ALIVE.decode(self._call.messages.popleft())
             if answer.TTL <= 0:
@@ -110,7 +111,7 @@ class Renewal:
 
 
 def keep_alive(context: Context) -> None:
-    """Renew a lease, once or until it is gone."""
+    """Renew a lease once, or until it expires or is revoked."""
     context.expect(1, "lease keep-alive command needs lease ID as argument")
     number = hex_id(context.args[0], BAD_ID)
     session = context.session

@@ -1,6 +1,6 @@
-"""lock and elect: a place in the queue under a name, held by a lease that this command renews.
+"""`lock` and `elect`: queue under a name, with a key whose lease this command renews.
 
-Everything runs on one thread: while it waits for a watch or for a command, it serves the lease.
+Everything runs on one thread, which renews the lease while it waits for a watch event or a child process.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event
 
 ELECT_TTL_S = 60
-STEP_S = 0.1
-LEAVE_S = 5  # how long a server may take to hear that we leave; the end of the lease says the same
+POLL_INTERVAL_S = 0.1
+LEAVE_TIMEOUT_S = 5  # timeout for deleting the key; if that fails, the key expires with its lease
 
 
 class Stopped(BaseException):
-    """SIGINT or SIGTERM has come."""
+    """SIGINT or SIGTERM was received."""
 
 
 def _interrupt(_: int, __: FrameType | None) -> None:
-    _on_signals(signal.SIG_IGN)  # what follows is not interrupted again
+    _on_signals(signal.SIG_IGN)  # do not interrupt the cleanup
     raise Stopped
 
 
@@ -45,7 +45,7 @@ def _on_signals(handler: object) -> None:
 
 
 class QueueEntry:
-    """Our place in the queue. `expired` is what we say when the lease ends while we wait."""
+    """This command's key in the queue. `expired` is the error text if the lease expires while it waits."""
 
     def __init__(self, session: Session, name: str, ttl_s: int, expired: str) -> None:
         granted = session.call(methods.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl_s))
@@ -59,7 +59,7 @@ class QueueEntry:
         self._expired = expired
 
     def take(self, value: bytes) -> None:
-        """Queue up and wait until we are first."""
+        """Join the queue, and wait until this entry is first."""
         answer = self.session.call(methods.TXN, join_request(self.key, value, self.lease))
         self.revision, self.header_revision = joined_at(answer), answer.header.revision
         before = before_request(self.prefix, self.revision)
@@ -70,19 +70,19 @@ class QueueEntry:
             )
             self.wait_for(watch, deleted=True)
             self.header_revision = 0
-        # Nobody is before us; whether we are still there ourselves is another question.
+        # No key is ahead of this entry, but its own key may have been deleted meanwhile.
         own = self.session.call(methods.RANGE, pb.RangeRequest(key=self.key))
         self.header_revision = self.header_revision or own.header.revision
         if not own.kvs or own.kvs[0].create_revision != self.revision or self.renewal.lost:
             raise ExitError(ERROR, self._expired)
 
     def wait_for(self, watch: Watch, deleted: bool) -> list[Event]:
-        """Return the events that a watch brings, or those up to a deletion."""
+        """Return the watch's next events. If `deleted`, skip responses until one contains a deletion."""
         while True:
             self.renewal.step()
             if self.renewal.lost:
                 raise ExitError(ERROR, self._expired)
-            response = watch.take(time.monotonic() + STEP_S)
+            response = watch.take(time.monotonic() + POLL_INTERVAL_S)
             if response is None:
                 continue
             events = list(response.events)
@@ -91,85 +91,85 @@ class QueueEntry:
                 return events
 
     def leave(self) -> None:
-        """Delete our key. Raises CallError."""
-        self.session.call(methods.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key), LEAVE_S)
+        """Delete this entry's key. Raises CallError."""
+        self.session.call(methods.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key), LEAVE_TIMEOUT_S)
 
-    def leave_anew(self) -> None:
-        """Do that on a new connection, because a signal has come in the middle of something on this one."""
+    def leave_after_signal(self) -> None:
+        """Delete the key on a new connection, because a signal may have interrupted a call on the current one."""
         self.session.leave()
         self.leave()
 
 
 def lock(context: Context) -> None:
-    """Hold a lock until a signal comes or a command has ended."""
+    """Hold a lock until a signal arrives or the given command exits."""
     args = context.args
     if not args:
         raise bad_args("lock takes a lock name argument and an optional command to execute")
 
-    def work(place: QueueEntry) -> None:
-        place.take(b"")
+    def work(entry: QueueEntry) -> None:
+        entry.take(b"")
         if args[1:]:
-            _locked_command(place, args[1:])
+            _locked_command(entry, args[1:])
         else:
-            _hold(context, place, "session expired")
+            _hold(context, entry, "session expired")
 
-    _in_place(lambda: QueueEntry(context.session, args[0], context.number("ttl"), "mutex: session is expired"), work)
+    _with_entry(lambda: QueueEntry(context.session, args[0], context.number("ttl"), "mutex: session is expired"), work)
 
 
-def _in_place(make: Callable[[], QueueEntry], work: Callable[[QueueEntry], None]) -> None:
-    """Do some work with a place in a queue. A signal until the work says otherwise gives it back."""
-    place: QueueEntry | None = None
+def _with_entry(make: Callable[[], QueueEntry], work: Callable[[QueueEntry], None]) -> None:
+    """Run `work` with a queue entry. A signal deletes the entry, unless `work` handles the signal itself."""
+    entry: QueueEntry | None = None
     try:
         _on_signals(_interrupt)
         hold_signals(False)
-        place = make()
-        work(place)
+        entry = make()
+        work(entry)
     except Stopped:
-        if place is not None:
-            place.leave_anew()
+        if entry is not None:
+            entry.leave_after_signal()
         raise ExitError(ERROR, "context canceled") from None
 
 
-def _hold(context: Context, place: QueueEntry, expired: str) -> None:
-    """Show our key, and keep it until a signal comes."""
-    found = place.session.call(methods.RANGE, pb.RangeRequest(key=place.key))
+def _hold(context: Context, entry: QueueEntry, expired: str) -> None:
+    """Print the entry's key, and keep it until a signal arrives."""
+    found = entry.session.call(methods.RANGE, pb.RangeRequest(key=entry.key))
     if not found.kvs:
         raise ExitError(ERROR, "lock lost on init")
     try:
         context.printer.show("get", found)
-        while not place.renewal.lost:
-            place.renewal.step()
-            place.session.pump(STEP_S)
+        while not entry.renewal.lost:
+            entry.renewal.step()
+            entry.session.pump(POLL_INTERVAL_S)
     except Stopped:
-        place.leave_anew()
+        entry.leave_after_signal()
     else:
         raise ExitError(ERROR, expired)
 
 
-def _locked_command(place: QueueEntry, command: list[str]) -> None:
-    _on_signals(lambda *_: None)  # the command gets them too, and its end ends the lock
-    env = {**os.environ, "ETCD_LOCK_REV": str(place.header_revision)}
-    env["ETCD_LOCK_KEY"] = place.key.decode("utf-8", "surrogateescape")
+def _locked_command(entry: QueueEntry, command: list[str]) -> None:
+    _on_signals(lambda *_: None)  # the child gets the signals too; its exit releases the lock
+    env = {**os.environ, "ETCD_LOCK_REV": str(entry.header_revision)}
+    env["ETCD_LOCK_KEY"] = entry.key.decode("utf-8", "surrogateescape")
     try:
         process = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL)
     except OSError as error:
-        place.leave()
+        entry.leave()
         raise ExitError(ERROR, start_text(command[0], error)) from None
     while (status := process.poll()) is None:
-        if not place.renewal.lost:
-            place.renewal.step()
-        place.session.pump(0.02)
+        if not entry.renewal.lost:
+            entry.renewal.step()
+        entry.session.pump(0.02)
     try:
-        place.leave()
+        entry.leave()
     except CallError:
-        if status == 0:  # else there is something more important to say
+        if status == 0:  # otherwise the command's failure is the more important error
             raise
     if status:
         raise ExitError(status if status > 0 else 255, end_text(status))
 
 
 def elect(context: Context) -> None:
-    """Campaign, or with -l follow who leads."""
+    """Campaign in an election, or with -l print each leader."""
     args = context.args
     if len(args) not in (1, 2):
         raise bad_args("elect takes one election name argument and an optional proposal argument")
@@ -178,47 +178,47 @@ def elect(context: Context) -> None:
     if len(args) == 2 and context.on("listen"):
         raise bad_args("proposal given but -l is set")
 
-    def work(place: QueueEntry) -> None:
+    def work(entry: QueueEntry) -> None:
         if len(args) == 1:
-            _observe(context, place)
+            _observe(context, entry)
         else:
-            place.take(encode(args[1]))
-            _hold(context, place, "elect: session expired")
+            entry.take(encode(args[1]))
+            _hold(context, entry, "elect: session expired")
 
-    _in_place(lambda: QueueEntry(context.session, args[0], ELECT_TTL_S, "elect: session expired"), work)
+    _with_entry(lambda: QueueEntry(context.session, args[0], ELECT_TTL_S, "elect: session expired"), work)
 
 
-def _observe(context: Context, place: QueueEntry) -> None:
-    end = prefix_end(place.prefix)
-    oldest = ops.range_request(place.prefix, prefix=True, order="ascend", sort_by="create", limit=1)
+def _observe(context: Context, entry: QueueEntry) -> None:
+    end = prefix_end(entry.prefix)
+    oldest = ops.range_request(entry.prefix, prefix=True, order="ascend", sort_by="create", limit=1)
     try:
         while True:
-            found = place.session.call(methods.RANGE, oldest)
+            found = entry.session.call(methods.RANGE, oldest)
             after = found.header.revision + 1
             if not found.kvs:
                 watch = Watch(
-                    place.session,
+                    entry.session,
                     pb.WatchCreateRequest(
-                        key=place.prefix,
+                        key=entry.prefix,
                         range_end=end,
                         start_revision=after,
                         filters=[pb.WatchCreateRequest.NODELETE],
                     ),
                 )
-                place.wait_for(watch, deleted=False)
+                entry.wait_for(watch, deleted=False)
                 continue
             leader = found.kvs[0]
             context.printer.show("get", pb.RangeResponse(header=found.header, kvs=[leader]))
-            _follow(context, place, Watch(place.session, pb.WatchCreateRequest(key=leader.key, start_revision=after)))
+            _follow(context, entry, Watch(entry.session, pb.WatchCreateRequest(key=leader.key, start_revision=after)))
     except Stopped:
         return
 
 
-def _follow(context: Context, place: QueueEntry, watch: Watch) -> None:
-    """Print what the leader says until it leads no more."""
+def _follow(context: Context, entry: QueueEntry, watch: Watch) -> None:
+    """Print the leader's proposals until its key is deleted."""
     while not watch.ended:
-        place.renewal.step()
-        response = watch.take(time.monotonic() + STEP_S)
+        entry.renewal.step()
+        response = watch.take(time.monotonic() + POLL_INTERVAL_S)
         for event in response.events if response is not None else ():
             if event.type == Event.DELETE:
                 watch.close()

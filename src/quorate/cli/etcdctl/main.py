@@ -1,4 +1,4 @@
-"""The command `etcdctl`. Where words are v2's, `v2` takes over."""
+"""The entry point of `etcdctl`. A command line for the v2 API is passed to the `v2` package."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorate.cli.framework.command import Command, word_index
 from quorate.cli.framework.process import hold_signals, run_process
 from quorate.cli.framework.program import Program
 
-HOLDERS: Final = ("lock", "elect")  # they say themselves what a signal ends, once they are loaded
+HANDLE_SIGNALS: Final = ("lock", "elect")  # signals are blocked until these have installed their handlers
 V2_FLAGS: Final = ("ca-file", "cert-file", "key-file")
 
 
@@ -24,8 +24,8 @@ class Etcdctl(Program):
     suggested_hidden = QUORATE_COMMANDS
 
     def start(self, command: Command, context: Context) -> None:
-        """Run a command's function, and close what it has opened."""
-        if command.name in HOLDERS:
+        """Run a command's function, then close the sessions that it opened."""
+        if command.name in HANDLE_SIGNALS:
             hold_signals(True)
         try:
             super().start(command, context)
@@ -34,7 +34,7 @@ class Etcdctl(Program):
             context.close()
 
     def say_error(self, text: str) -> None:
-        """Print an error on stderr; on a terminal also what to try."""
+        """Print an error on stderr. On a terminal, also print a hint."""
         super().say_error(text)
         if sys.stderr.isatty():
             from quorate.cli.etcdctl.hints import hint
@@ -56,7 +56,7 @@ def run(words: Sequence[str]) -> int:
 
 
 def has_v2_flags(words: Sequence[str]) -> bool:
-    """Tell whether there is a flag that only v2's commands have: etcdctl up to 3.3 spoke v2 when it was not told."""
+    """Return whether a flag that only v2 has is given. Up to 3.3, etcdctl used the v2 API by default."""
     own = words[: words.index("--")] if "--" in words else words
     return any(word.partition("=")[0].lstrip("-") in V2_FLAGS for word in own if word.startswith("-"))
 

@@ -1,4 +1,4 @@
-"""alarm, defrag, downgrade."""
+"""The `alarm`, `defrag` and `downgrade` commands."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import time
 
 from quorate.base.gotext import format_duration
 from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdctl.endpoint import chosen
+from quorate.cli.etcdctl.endpoint import selected_endpoints
 from quorate.cli.etcdctl.session import CallError
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
@@ -20,7 +20,7 @@ def alarm_list(context: Context) -> None:
 
 
 def alarm_disarm(context: Context) -> None:
-    """Take back every alarm, one by one."""
+    """Disarm all alarms, one at a time."""
     context.expect(0, "alarm disarm command accepts no arguments")
     removed = pb.AlarmResponse()
     for each in context.call(methods.ALARM_LIST, pb.AlarmRequest()).alarms:
@@ -30,14 +30,14 @@ def alarm_disarm(context: Context) -> None:
 
 
 def defrag(context: Context) -> None:
-    """Defragment every endpoint's database, one after the other; or, of a member that does not run, its directory."""
+    """Defragment the endpoints one at a time, or with --data-dir the data directory of a stopped member."""
     if context.text("data-dir"):
         from quorate.cli.etcdctl.offline import defrag as defrag_offline
 
         defrag_offline(context)
         return
     failures = 0
-    for endpoint in chosen(context):
+    for endpoint in selected_endpoints(context):
         session = context.open([endpoint])
         begun_ns = time.monotonic_ns()
         try:
@@ -65,7 +65,7 @@ def _target(context: Context) -> str:
 
 
 def downgrade(context: Context) -> None:
-    """Validate, enable or cancel a downgrade, as the command's name says."""
+    """Validate, enable or cancel a downgrade, depending on the subcommand."""
     kind = context.path[-1].name
     version = "" if kind == "cancel" else _target(context)
     request = pb.DowngradeRequest(action=kind.upper(), version=version)

@@ -1,4 +1,4 @@
-"""member add, remove, update, list, promote; move-leader."""
+"""`member add`, `remove`, `update`, `list` and `promote`, and `move-leader`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorate.proto import rpc_pb2 as pb
 
 
 def add(context: Context) -> None:
-    """Add a member and print what its configuration needs."""
+    """Add a member, and print the settings to start it with."""
     args = context.args
     if not args:
         raise bad_args("member name not provided")
@@ -33,13 +33,13 @@ def add(context: Context) -> None:
 
 
 def initial_cluster(answer: pb.MemberAddResponse, name: str) -> str:
-    """Return the new member's --initial-cluster, in which it has a name already."""
+    """Return the new member's --initial-cluster. The response lacks that member's name, so `name` is used."""
     names = {member.ID: member.name for member in answer.members} | {answer.member.ID: name}
     return ",".join([f"{names[member.ID]}={url}" for member in answer.members for url in member.peerURLs])
 
 
 def check_urls(urls: list[str]) -> None:
-    """Refuse what etcd's client refuses before it asks the server."""
+    """Reject the URLs that etcd's client rejects before it sends the request."""
     from quorate.base.urls import UrlError, parse_urls
 
     try:
@@ -81,7 +81,7 @@ def promote(context: Context) -> None:
 
 
 def move_leader(context: Context) -> None:
-    """Find the leader among the endpoints and have it hand over."""
+    """Find the leader among the endpoints, and ask it to transfer leadership."""
     context.expect(1, "move-leader command needs 1 argument")
     try:
         target = parse_uint64(context.args[0], 16)

@@ -1,4 +1,4 @@
-"""make-mirror: copy all keys under a prefix to another cluster, then follow what changes."""
+"""`make-mirror`: copy all keys under a prefix to another cluster, then keep copying changes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ REPORT_S = 30.0
 
 
 class Mirror:
-    """One run."""
+    """The state of one `make-mirror` run."""
 
     def __init__(self, context: Context, source: Session, target: Session) -> None:
         self.context = context
@@ -45,7 +45,7 @@ class Mirror:
         return key.replace(self.prefix, self.target_prefix, 1)
 
     def base(self) -> int:
-        """Copy what is there; return the revision that was copied."""
+        """Copy the existing keys, and return the revision at which they were read."""
         revision = self.source.call(methods.RANGE, pb.RangeRequest(key=self.prefix or b"foo")).header.revision
         start = self.start
         while True:
@@ -60,7 +60,7 @@ class Mirror:
             start = page.kvs[-1].key + b"\0"
 
     def follow(self, revision: int) -> None:
-        """Repeat every change after the revision, a transaction for each revision."""
+        """Copy every change after the revision, in one transaction per revision (split at --max-txn-ops)."""
         request = pb.WatchCreateRequest(key=self.start, range_end=self.end, start_revision=revision + 1)
         watch = Watch(self.source, request)
         while not watch.ended:

@@ -1,6 +1,7 @@
-"""3.5's forms of what `etcdutl` does: snapshot status and restore, defrag --data-dir. They ask no server.
+"""The offline commands of etcdctl 3.5: `snapshot status`, `snapshot restore` and `defrag --data-dir`.
 
-3.6 has them in `etcdutl` only; here they stay, with 3.5's notice on stderr, and take 3.6's flags too.
+Since 3.6 upstream has them only in etcdutl. Here they run etcdutl's code, print 3.5's deprecation notice on stderr, and
+also accept 3.6's flags.
 """
 
 from __future__ import annotations

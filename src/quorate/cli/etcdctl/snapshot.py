@@ -1,4 +1,4 @@
-"""snapshot save: one member's database in a file, with the digest the server sends (etcd: client/v3/snapshot)."""
+"""`snapshot save`: write a member's database and the server's checksum to a file (etcd: client/v3/snapshot)."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def save(context: Context) -> None:
 
 
 def _file_problem(error: OSError) -> str:
-    """Return why there is no file, in etcd's words."""
+    """Return etcd's error text for a failure to write or rename the snapshot file."""
     if error.filename2 is None:
         return f"could not write snapshot: {path_error('write', '', error)}"
     old, new = error.filename, error.filename2

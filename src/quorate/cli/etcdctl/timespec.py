@@ -1,4 +1,4 @@
-"""Times as people write them: "10 minutes ago", 90m, 14:05, 2026-12-21T14:05:00Z."""
+"""Parse the time of `get --at`, such as "10 minutes ago", 90m, 14:05 or 2026-12-21T14:05:00Z."""
 
 from __future__ import annotations
 
@@ -15,14 +15,15 @@ FORMS = '"10 minutes ago", 90m, 14:05, "2026-12-21 14:05" or 2026-12-21T14:05:00
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _PART = re.compile(r"(\d+)\s*(seconds?|minutes?|mins?|hours?|days?|[smhd])(?=\W|\d|$)\s*")
 _CLOCK = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d))?")
-_WRITTEN = re.compile(r"(^|[ T])\d{1,2}:\d\d(?P<second>:\d\d)?(?P<fraction>[.,]\d)?")  # how exact a time is
+_WRITTEN = re.compile(r"(^|[ T])\d{1,2}:\d\d(?P<second>:\d\d)?(?P<fraction>[.,]\d)?")  # finds a time's precision
 
 
 def parse_when(text: str, now: datetime) -> datetime:
-    """Return the time that is meant, in this machine's zone where the text has none. Raises ValueError, OverflowError.
+    """Parse a time, in the local zone unless the text has one. Raises ValueError or OverflowError.
 
-    A time of day is the last one: today's, or yesterday's when that is still to come. One to the second, as `history`
-    shows it, means the end of that second, and one to the minute the end of that minute, but none after `now`.
+    A time of day means today, or yesterday if that would be in the future. A time given to the second, as `history`
+    prints it, means the end of that second, and a time given to the minute means the end of that minute. This rounding
+    never moves a time past `now`.
     """
     text = text.strip()
     ago = text.removesuffix("ago").strip()
@@ -47,22 +48,22 @@ def parse_when(text: str, now: datetime) -> datetime:
 
 
 def revision_then(context: Context, text: str) -> int:
-    """Return the revision that was current at a time, and say on stderr which one that is. Raises ExitError."""
+    """Return the revision that was current at a time, and print it on stderr. Raises ExitError."""
     now = datetime.now().astimezone()
     try:
         when = parse_when(text, now)
     except (ValueError, OverflowError):
-        raise bad_args(f"--at wants a time, like {FORMS}, not {text!r}") from None
+        raise bad_args(f"invalid --at {text!r}: expected a time such as {FORMS}") from None
     if when > now:
-        raise bad_args(f"--at wants a time that has been; {show_time(when.timestamp())} is still to come")
+        raise bad_args(f"invalid --at: {show_time(when.timestamp())} is in the future")
     try:
         found = ask(context, lambda client: revision_at(client, when.timestamp()))
     except UnknownTimeError as error:
         raise ExitError(ERROR, str(error)) from None
-    sys.stderr.write(f"revision {found.revision}, of {show_time(found.at)} (as {found.by} has it)\n")
+    sys.stderr.write(f"revision {found.revision}, written at {show_time(found.at)} (according to {found.by})\n")
     return found.revision
 
 
 def show_time(time_s: float) -> str:
-    """Return a time as people here read it, to the second."""
+    """Format a Unix time as local time, to the second."""
     return datetime.fromtimestamp(time_s).isoformat(" ", "seconds")

@@ -1,4 +1,4 @@
-"""txn: comparisons and requests from stdin, three sections that each end with an empty line."""
+"""`txn`: read comparisons, success requests and failure requests from stdin. An empty line ends each section."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _COMPARISONS: dict[str, Callable[[bytes, Any, Any], pb.Compare]] = {
 
 
 def split_words(line: str) -> list[str]:
-    """Return the words of a line: "double-quoted" with Go's escapes, 'single-quoted' as they are, or plain."""
+    """Split a line into words: "double-quoted" with Go's escapes, 'single-quoted' without escapes, or plain."""
     words = []
     for word in _WORDS.findall(line):
         if word[0] == "'":
@@ -51,7 +51,7 @@ def split_words(line: str) -> list[str]:
 
 
 def panic(text: str) -> ExitError:
-    """End as etcd's command does when Go panics."""
+    """Print a Go panic message, and return the error that exits with status 2, as upstream does for this input."""
     sys.stderr.write(f"panic: {text}\n")
     return ExitError(BAD_CONNECTION)
 
@@ -61,8 +61,8 @@ def parse_compare(line: str) -> pb.Compare:
     target, paren, rest = line.partition("(")
     if not paren:
         raise ExitError(INVALID_INPUT, f"malformed comparison: {line}")
-    key, operator, wanted, whole = _scan(rest)
-    if not whole:
+    key, operator, wanted, complete = _scan(rest)
+    if not complete:
         text = f"malformed comparison: {line}; got {target}({quote(key)}) {operator} {quote(wanted)}"
         raise ExitError(INVALID_INPUT, text)
     if target == "lease":
@@ -81,7 +81,7 @@ def parse_compare(line: str) -> pb.Compare:
 
 
 def _scan(text: str) -> tuple[bytes, str, bytes, bool]:
-    # Go's Sscanf("%q) %s %q"): what was read before the first thing that does not fit.
+    # Like Go's Sscanf("%q) %s %q"): return the fields before the first mismatch, and whether all matched.
     found = scan_quoted(text.lstrip(SPACES))
     if found is None:
         return b"", "", b"", False

@@ -1,4 +1,4 @@
-"""watch: events on stdout until interrupted, with a command a event, or several watches from stdin."""
+"""`watch`: print events until interrupted, and optionally run a command for each. With -i, read watches from stdin."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def run(context: Context) -> None:
 
 
 def split(flags: FlagSet, given: list[str]) -> tuple[list[str], list[str]]:
-    """Return what to watch, and the command that follows "--"; `given` is what the environment names."""
+    """Return the key arguments, and the command that follows "--". `given` holds the keys from the environment."""
     command = flags.after_dashes or []
     if flags.after_dashes is not None and not command:
         raise bad_args("bad number of arguments (found separator --, but no commands)")
@@ -97,7 +97,7 @@ def show(context: Context, response: pb.WatchResponse, command: list[str]) -> No
 
 
 def _run_command(command: list[str], env: dict[bytes, bytes]) -> str:
-    """Return what has gone wrong."""
+    """Run a command, and return its error text, or "" on success."""
     try:
         return end_text(subprocess.run(command, env=env, check=False).returncode)
     except OSError as error:
@@ -105,7 +105,7 @@ def _run_command(command: list[str], env: dict[bytes, bytes]) -> str:
 
 
 def _interactive(context: Context, given: list[str]) -> None:
-    """Serve lines from stdin and all watches they start."""
+    """Read commands from stdin, and print the events of all watches that they start."""
     from queue import Empty, SimpleQueue
     from threading import Thread
 

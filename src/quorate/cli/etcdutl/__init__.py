@@ -1,5 +1,6 @@
-"""The `etcdutl` command: 3.6's commands with 3.5's forms kept, and `verify`, which is ours.
+"""The `etcdutl` command: upstream's commands, those that only 3.5 has, and Quorate's `verify`.
 
-Reading order: `commands` (the one table), `main`, `context` (disk and log), `printer` (output formats), then
-`snapshot`, `directory` (the rest), `verify`. The work itself is in `quorate.ops.offline`.
+Reading order: `commands` (declarations), `main`, `context` (disk and log), `printer` (output formats), `compressed`
+(gzip and zstd snapshots), then the commands in `snapshot`, `directory` and `verify`. They call `quorate.ops.offline`,
+which does the work.
 """

@@ -1,4 +1,4 @@
-"""The one table of commands and flags: names, help texts, and which function runs each (module:function)."""
+"""The declarations of etcdutl's commands: names, flags, help texts, and the function that runs each."""
 
 from __future__ import annotations
 
@@ -82,10 +82,10 @@ _MIGRATE = Command(
 )
 _VERIFY = Command(
     "verify [filename]",
-    "Checks a stopped member's directory, or a snapshot file, and says what is wrong and what can be done",
+    "Checks a stopped member's data directory or a snapshot file for corruption",
     "verify:verify",
     [
-        text("data-dir", "Path to the data directory of a member that does not run"),
+        text("data-dir", "Path to the data directory of a stopped member"),
         text("wal-dir", "Path to the WAL directory (use --data-dir if none given)"),
     ],
 )

@@ -32,8 +32,8 @@ _UNSUPPORTED: Final = (
 class SnapshotDisk(OsDisk):
     """The file system, in which the snapshot file at one path reads as its decompressed content."""
 
-    def __init__(self, snapshot: str, patience_s: float) -> None:
-        super().__init__(patience_s)
+    def __init__(self, snapshot: str, lock_timeout_s: float) -> None:
+        super().__init__(lock_timeout_s)
         self._snapshot = snapshot
         self._decompressed: IO[bytes] | None = None
 

@@ -1,4 +1,4 @@
-"""What a command gets beside its flags: the disk, and a log."""
+"""The context of an etcdutl command: its flags, the disk and a log."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from quorate.runtime.disk import OsDisk
 
 
 class ConsoleLog(Log):
-    """Log lines as zap's console encoder writes them: time, level, caller, message and fields, between tabs."""
+    """Writes the format of zap's console encoder: time, level, caller, message and fields, separated by tabs."""
 
     def debug(self, caller: str, msg: str, **fields: object) -> None: ...
 
@@ -42,7 +42,7 @@ class Context(BaseContext):
 
     @cached_property
     def disk(self) -> OsDisk:
-        """Real files, with the patience of --timeout for locks."""
+        """The file system. Waits up to --timeout for a file lock."""
         return OsDisk(self._lock_timeout_s())
 
     @cached_property

@@ -1,4 +1,4 @@
-"""defrag, migrate, backup, check v2store: work on a member's directory."""
+"""`defrag`, `migrate`, `backup` and `check v2store`: the commands that work on a data directory."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def migrate(context: Context) -> None:
 
 
 def backup(context: Context) -> None:
-    """Copy a directory as a cluster of its own."""
+    """Copy a data directory, so that the copy starts as a separate cluster."""
     from quorate.ops.offline.legacy import backup as run
 
     source = Paths(context.text("data-dir"), context.text("wal-dir"))

@@ -1,4 +1,4 @@
-"""The command `etcdutl`. Errors stand on stderr twice where cobra and etcdutl's main both print them."""
+"""The entry point of `etcdutl`. Usage errors are printed twice, because upstream's cobra and main both print them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from quorate.errors import CorruptError
 
 
 class Etcdutl(Program):
-    """The commands on files."""
+    """The commands that work on files, without a server."""
 
     package = "quorate.cli.etcdutl"
     context = Context
@@ -26,7 +26,7 @@ class Etcdutl(Program):
 
 
 def with_errors_explained(function: Callable[[Context], None], context: Context) -> None:
-    """Run a command's function; what is wrong with files becomes an ExitError."""
+    """Run a command's function, and turn file errors into ExitError."""
     from quorate.ops.offline.files import BackupError, explain
 
     try:

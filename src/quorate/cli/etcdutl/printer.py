@@ -1,4 +1,4 @@
-"""What `-w` chooses: the forms of a status and of a hash (etcd: etcdutl/etcdutl/printer*.go)."""
+"""The output formats of `snapshot status` and `hashkv` (etcd: etcdutl/etcdutl/printer*.go)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ FORMATS = ("simple", "fields", "json", "protobuf", "table")
 
 
 class Cell(NamedTuple):
-    """A value with its names in tables, fields and JSON; `shown` is its form for people."""
+    """A value and its names in the table, fields and json formats. `shown` is its human-readable form."""
 
     column: str
     field: str
@@ -28,15 +28,15 @@ class Cell(NamedTuple):
 
 
 def check_format(name: str) -> None:
-    """Refuse a format that there is not."""
+    """Raise ExitError for an unknown format."""
     if name not in FORMATS:
         raise ExitError(BAD_FEATURE, "unsupported output format")
 
 
 def status_row(status: Status) -> list[Cell]:
-    """Return the columns of `snapshot status`: for a file of 3.6 those of 3.6, for an older one those of 3.5.
+    """Return the columns of `snapshot status`, as 3.6 prints them, or as 3.5 does if the file is older than 3.6.
 
-    3.6 counts the keys that exist, 3.5 all pairs of all buckets.
+    For "total keys", 3.6 counts the live keys, and 3.5 counts all entries of all buckets.
     """
     return [
         Cell("hash", "Hash", "hash", status.hash, f"{status.hash:x}"),

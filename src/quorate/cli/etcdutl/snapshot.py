@@ -1,4 +1,4 @@
-"""snapshot status, snapshot restore, snapshot save (which `etcdctl` has), hashkv."""
+"""`snapshot status`, `snapshot restore`, `snapshot save` (which only points to etcdctl) and `hashkv`."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def _progress() -> Callable[[int, int], None]:
 
 
 def save(context: Context) -> None:
-    """Say where this has gone."""
+    """Fail with a pointer to `etcdctl snapshot save`."""
     del context
     raise bad_args("In order to download snapshot use: `etcdctl snapshot save ...`")
 

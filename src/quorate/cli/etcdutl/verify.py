@@ -1,6 +1,6 @@
-"""verify: what is wrong with a directory or a snapshot file. Ours; etcd has nothing like it.
+"""`etcdutl verify`: check a data directory or a snapshot file for corruption. Upstream has no such command.
 
-Exit status: 0 nothing is wrong; 1 it could not look; 2 something is wrong.
+Exit codes: 0 no problems; 1 the check could not run; 2 problems were found.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from quorate.cli.framework.terminal import GREEN, RED, YELLOW, paint
 from quorate.ops.offline.files import Paths, require_file
 from quorate.ops.offline.findings import Report
 
-DAMAGED = 2
+EXIT_CORRUPT = 2
 _COLOURS = {"bad": RED, "note": YELLOW, "fine": GREEN}
 
 
 def verify(context: Context) -> None:
-    """Check, and say what was found, where, and what can be done."""
+    """Run the check, and print each finding with its location and advice."""
     from quorate.ops.offline.verify import verify_directory, verify_file
 
     data_dir, form = context.text("data-dir"), context.text("write-out")
@@ -37,12 +37,12 @@ def verify(context: Context) -> None:
         report = verify_file(context.snapshot_disk, context.args[0])
     if form == "json":
         findings = [asdict(each) for each in report.findings]
-        told = {"damaged": report.damaged, "facts": dict(report.facts), "findings": findings}
-        context.print(to_json(told) + "\n")
+        result = {"damaged": report.damaged, "facts": dict(report.facts), "findings": findings}
+        context.print(to_json(result) + "\n")
     else:
         context.print(_text(report))
     if report.damaged:
-        raise ExitError(DAMAGED)
+        raise ExitError(EXIT_CORRUPT)
 
 
 def _text(report: Report) -> str:
@@ -53,7 +53,7 @@ def _text(report: Report) -> str:
     for finding in report.findings:
         place = f"{finding.path}, offset {finding.offset}" if finding.offset >= 0 else finding.path
         out.append(f"{painted(finding.level)}: {place}: {finding.text}\n")
-        out.append(f"  what can be done: {finding.advice}\n")
+        out.append(f"  Try: {finding.advice}\n")
     bad = sum(finding.level == "bad" for finding in report.findings)
-    out.append(f"{painted('bad')}: {bad} things are wrong\n" if bad else f"{painted('fine')}: nothing is wrong\n")
+    out.append(f"{painted('bad' if bad else 'fine')}: {bad or 'no'} problem{'s' * (bad != 1)} found\n")
     return "".join(out)

@@ -1,5 +1,9 @@
-"""How commands are declared and run, with the words of etcd's: those of spf13/cobra and spf13/pflag.
+"""Declare and run commands with the behaviour and the texts of spf13/cobra and spf13/pflag, which etcd uses.
 
-A command is a declaration (`command`) and a function that gets a context (`program`). What else there is follows from
-the declaration: `flags` reads the command line, `usage` prints help, `completion` makes the scripts for shells.
+A command is a declaration plus a function that takes a context. Parsing, help and completion follow from the
+declaration.
+
+Reading order: `command` (declarations), `flags` (parsing), `program` (dispatch and exit codes), `usage` (help in
+cobra's layout), `guide` (help for Quorate's own programs), `completion` (shell scripts), `builtin` (`version` and
+`options`), `process` (signals and standard streams), `terminal` (colours, tables, password prompts, progress bars).
 """

@@ -1,4 +1,4 @@
-"""Commands that programs have alike: `version`, `options`."""
+"""The `version` and `options` commands of etcdctl and etcdutl."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from quorate.version import ETCD_VERSION, VERSION
 
 
 def version(context: Context) -> None:
-    """Print etcd's version that we are compatible with, that of its API, and our own."""
+    """Print the etcd version that Quorate is compatible with, its API version, and Quorate's version."""
     api = ETCD_VERSION.rpartition(".")[0]
     name = context.path[0].name
     context.print(f"{name} version: {ETCD_VERSION}\nAPI version: {api}\nQuorate Version: {VERSION}\n")

@@ -1,4 +1,4 @@
-"""Commands as they are declared, and how the words of a command line name one: cobra's rules."""
+"""Command declarations, and cobra's rules for finding the command that a command line names."""
 
 from __future__ import annotations
 
@@ -84,16 +84,16 @@ COMPLETION = Command(
 
 
 def flags_of(path: Sequence[Command]) -> list[Flag]:
-    """Return the flags that a command takes: its own and those of all above it."""
+    """Return the flags that a command accepts: its own, its parents' and --help."""
     return [flag for command in path for flag in command.flags] + [
         switch("help", f"help for {path[-1].name}", short="h")
     ]
 
 
 def find(root: Command, words: Sequence[str], abbreviated: bool = True) -> tuple[list[Command], list[str]]:
-    """Return the path to the command that the words name, and the other words in their order.
+    """Return the path from the root to the command that the words name, and the remaining words in order.
 
-    A word that follows an unknown long flag without "=" is taken for its value, so that a subcommand's flag may stand
+    The word after an unknown long flag without "=" is treated as that flag's value. This lets a subcommand's flag come
     before the subcommand.
     """
     path, rest = [root], list(words)
@@ -108,7 +108,7 @@ def find(root: Command, words: Sequence[str], abbreviated: bool = True) -> tuple
 
 
 def word_index(words: Sequence[str], path: Sequence[Command]) -> int | None:
-    """Return where the first word stands that is no flag and no flag's value."""
+    """Return the index of the first word that is neither a flag nor a flag's value."""
     flags = flags_of(path)
     alone = {f"--{flag.name}" for flag in flags if flag.kind.boolean}
     alone |= {f"-{flag.short}" for flag in flags if flag.kind.boolean}
@@ -125,7 +125,7 @@ def word_index(words: Sequence[str], path: Sequence[Command]) -> int | None:
 
 
 def _choose(command: Command, word: str, abbreviated: bool) -> Command | None:
-    """Return the subcommand with this name, or the only one whose name begins with it; hidden ones come last."""
+    """Return the subcommand with this name, or the only one that it abbreviates. Visible commands take priority."""
     starts = []
     for each in command.commands:
         if each.name == word:

@@ -1,7 +1,7 @@
-"""Flags as Go's programs read them, with Go's error texts. Durations are kept as nanoseconds.
+"""Flag parsing with the syntax and the error texts of Go programs. Durations are stored as nanoseconds.
 
-`FlagSet` is spf13/pflag: `--name value`, `--name=value`, `-n value`, `-nvalue`, `--bool`, anywhere until `--`.
-`GoFlagSet` is Go's own package flag: one dash or two, until `--` or the first word that is no flag.
+`FlagSet` follows spf13/pflag: `--name value`, `--name=value`, `-n value`, `-nvalue` and `--bool`, anywhere before `--`.
+`GoFlagSet` follows Go's flag package: one or two dashes, until `--` or the first word that is not a flag.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ SHADOWED = (
     "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment "
     "variable or disable flag))"
 )
-"""What etcd's programs say of a setting that is given twice."""
+"""etcd's message for a setting that is given both as a flag and as an environment variable."""
 
 REDACTED = "[redacted]"
 
 
 class UsageError(Exception):
-    """Words that do not fit; the text is Go's."""
+    """An invalid command line. The text matches Go's."""
 
 
 class HelpRequestedError(Exception):
@@ -33,7 +33,7 @@ class HelpRequestedError(Exception):
 
 
 def parse_int(text: str, base: int, low: int, high: int, function: str) -> int:
-    """Return what Go's strconv.ParseInt or ParseUint makes of a text. Raises FlagValueError."""
+    """Parse an integer as Go's strconv.ParseInt or ParseUint does. Raises FlagValueError."""
     digits = text[1:] if function == "ParseInt" and text[:1] in ("+", "-") else text
     if "_" in digits and base != 0:
         digits = "_"
@@ -62,7 +62,7 @@ def parse_uint64(text: str, base: int = 0) -> int:
 
 
 def parse_size(text: str) -> int:
-    """Return the bytes of a size: 8GB and 8G are powers of 1000, 8GiB and 8Gi of 1024. Raises FlagValueError."""
+    """Parse a size in bytes. 8GB and 8G use powers of 1000, 8GiB and 8Gi powers of 1024. Raises FlagValueError."""
     import re
     from fractions import Fraction
 
@@ -117,12 +117,12 @@ def parse_bool(text: str) -> bool:
 
 
 def half_pair(cert: str, key: str) -> str:
-    """Return what is wrong when only one file is named of a certificate and its key; "" when nothing is."""
+    """Return etcd's error text if only one of the certificate file and the key file is given, otherwise ""."""
     return "" if bool(cert) == bool(key) else f"KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
 
 
 class Kind:
-    """What a flag holds: its name in help, what makes a value of a text or raises ValueError, whether it needs none."""
+    """The type of a flag: its name in help, its parser (which raises ValueError), and whether it is boolean."""
 
     def __init__(self, name: str, parse: Callable[[str], object], boolean: bool = False) -> None:
         self.name = name
@@ -142,7 +142,7 @@ UNSIGNED_SIZE = Kind(" uint", with_units(parse_uint64, parse_size))
 
 
 class Flag:
-    """A defined flag; help is silent about a `hidden` one, for it is ours."""
+    """The declaration of a flag. Help omits a `hidden` flag, such as one that upstream does not have."""
 
     def __init__(
         self, name: str, kind: Kind, default: object = None, usage: str = "", short: str = "", hidden: bool = False
@@ -195,7 +195,7 @@ def seconds(name: str, usage: str, default: int = 0) -> Flag:
 
 
 def strings(name: str, usage: str, *default: str) -> Flag:
-    """Declare a flag for `context.strings(name)`, which come with commas between them."""
+    """Declare a flag for `context.strings(name)`. Its values are separated by commas."""
     return Flag(name, LIST, list(default), usage)
 
 
@@ -205,10 +205,11 @@ def variable_of(name: str, prefix: str = "ETCD_") -> str:
 
 
 class FlagSet:
-    """The flags of one command, and what was given.
+    """The flags of one command, and the values that were given.
 
-    `values` has what was given by whatever means, `changed` the names of those flags that were on the command line,
-    `args` the words that are no flags, `after_dashes` those of them that follow "--", None without it.
+    - `values` holds the values from the command line and from the environment.
+    - `changed` holds the names of the flags that were on the command line.
+    - `args` holds the positional arguments. `after_dashes` holds those that follow "--", or None if there is no "--".
     """
 
     dashes = "--"
@@ -250,7 +251,7 @@ class FlagSet:
         self.values[name] = self.flags[name].kind.parse(text)
 
     def parse(self, words: Sequence[str]) -> None:
-        """Take the words of a command line. Raises UsageError."""
+        """Parse a command line. Raises UsageError."""
         rest = list(words)
         while rest:
             word = rest.pop(0)
@@ -331,7 +332,7 @@ def redact(name: str, text: str) -> str:
 def take_environment(
     flags: FlagSet, names: Iterable[str], prefix: str, known: Iterable[str] = ()
 ) -> Iterator[tuple[str, str, str]]:
-    """Set flags that were not given from variables. Source: etcd's pkg/flags/flag.go.
+    """Read environment variables for the flags that were not given. Source: etcd's pkg/flags/flag.go.
 
     For each variable with the prefix, yields its status, its name, and a text that is safe to log: its value without
     secrets, or the error. The status is "used", "invalid", "twice" (its flag was given with another value) or "unknown"
@@ -355,13 +356,13 @@ def take_environment(
             yield "used", variable, redact(name, text)
     for variable, text in os.environ.items():
         if variable.startswith(prefix) and variable not in used:
-            # The name does not tell whether the value is a secret: ETCD_ROOT_PW, or a misspelled ETCDCTL_USER.
+            # Any value may be a secret, whatever the name: ETCD_ROOT_PW, or a misspelled ETCDCTL_USER.
             shown = text if text in ("", "true", "false") else REDACTED
             yield "twice" if variables.get(variable) in given else "unknown", variable, shown
 
 
 class GoFlagSet(FlagSet):
-    """The same for Go's package flag: of a flag that is given twice the last one counts."""
+    """A FlagSet with the rules of Go's flag package. If a flag is given twice, the last value wins."""
 
     dashes = "-"
 
@@ -370,7 +371,7 @@ class GoFlagSet(FlagSet):
         self.flags |= {flag.short: flag for flag in self.flags.values() if flag.short}
 
     def parse(self, words: Sequence[str]) -> None:
-        """Take the words of a command line. Raises UsageError or HelpRequestedError at the first that does not fit."""
+        """Parse a command line. Raises UsageError or HelpRequestedError at the first word that is not accepted."""
         rest = list(words)
         while rest and len(rest[0]) > 1 and rest[0][0] == "-":
             word = rest.pop(0)

@@ -1,7 +1,8 @@
-"""A program of commands: from its words to a function, help, errors and the exit status, as cobra has them.
+"""Dispatch a command line to a function, with cobra's help, errors and exit codes.
 
-Exit status: 0; 1 for errors and words that do not fit; 2 no client; 3 bad input on stdin; 4 unsupported output or
-value; 5 interrupted or cancelled; 128 bad arguments; a command's own. Source: etcd's pkg/cobrautl/error.go.
+Exit codes: 0 success; 1 error or invalid usage; 2 cannot create a client; 3 invalid input on stdin; 4 unsupported
+output format or value; 5 interrupted or canceled; 128 invalid arguments. A command may define others. Source: etcd's
+pkg/cobrautl/error.go.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ ERROR, BAD_CONNECTION, INVALID_INPUT, BAD_FEATURE, INTERRUPTED, BAD_ARGS = 1, 2,
 
 
 class ExitError(Exception):
-    """Leave with a status; the text, if any, goes to stderr behind "Error: "."""
+    """Exit with a status. The text, if any, is printed on stderr after "Error: "."""
 
     def __init__(self, status: int, text: str = "") -> None:
         super().__init__(text)
@@ -30,39 +31,39 @@ def bad_args(text: str) -> ExitError:
 
 
 class Context(FlagSet):
-    """One run of one command: what it was told. `path` leads from the root to the command."""
+    """The flags and arguments of one run of a command. `path` leads from the root to the command."""
 
     def __init__(self, path: Sequence[Command]) -> None:
         super().__init__(flags_of(path))
         self.path = path
 
     def expect(self, count: int, wrong: str) -> list[str]:
-        """Return the arguments. Raises ExitError with a text when there are not so many."""
+        """Return the arguments. Raises ExitError with the text `wrong` unless there are exactly `count`."""
         if len(self.args) != count:
             raise bad_args(wrong)
         return self.args
 
     def print(self, text: str) -> None:
-        """Write to stdout at once."""
+        """Write to stdout and flush."""
         sys.stdout.buffer.write(encode(text))
         sys.stdout.flush()
 
 
 class Program:
-    """A tree of commands. Subclasses say in what context commands run, and where their help and errors differ."""
+    """A tree of commands. Subclasses choose the context class, and can change help and error output."""
 
-    package = ""  # where the modules of the commands are
+    package = ""  # the package that holds the commands' modules
     context: type[Context]
-    abbreviates = True  # the beginning of a command's name is enough
-    explains = True  # help begins with what the command is for
-    repeats = ""  # how the text of an error is printed once more, behind the usage
+    abbreviates = True  # accept a unique prefix of a command's name
+    explains = True  # start help with the command's description
+    repeats = ""  # format for printing an error a second time, after the usage
     suggested_hidden: Sequence[Command] = ()  # hidden commands that may be suggested for a mistyped word
 
     def __init__(self, root: Command) -> None:
         self.root = root
 
     def run(self, words: Sequence[str]) -> int:
-        """Do what the words ask for; return the exit status."""
+        """Run the command that the words name, and return the exit status."""
         path, rest = find(self.root, words, self.abbreviates)
         command = path[-1]
         if len(path) == 1 and (at := word_index(rest, path)) is not None:
@@ -143,7 +144,7 @@ class Program:
 
 
 def _check(command: Command, context: Context) -> None:
-    """Raise UsageError where the declaration does not allow what was given."""
+    """Raise UsageError if the arguments or flags violate the command's declaration."""
     if command.exact not in (-1, len(context.args)):
         raise UsageError(f"accepts {command.exact} arg(s), received {len(context.args)}")
     if bad := [word for word in context.args if command.choices and word not in command.choices]:

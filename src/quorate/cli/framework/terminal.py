@@ -1,7 +1,7 @@
-"""What people see and type: colours, columns, passwords, and how far long work has come.
+"""Terminal input and output: colours, tables, password prompts and progress bars.
 
-etcd's own commands say the same everywhere, byte for byte: scripts run them on terminals too (`kubectl exec -it`). So
-colours are for commands that etcd does not have; $NO_COLOR takes them away.
+The commands that upstream etcd has print the same bytes on a terminal as in a pipe, because scripts also run them on
+terminals (`kubectl exec -it`). So only Quorate's own commands use colours. $NO_COLOR turns colours off.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ END_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 
 
 def lively(stream: TextIO) -> bool:
-    """Tell whether somebody looks on who can see more than lines."""
+    """Return whether the stream is a terminal that supports escape sequences."""
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 
@@ -35,12 +35,12 @@ def paint(text: str, colour: str, stream: TextIO) -> str:
 
 
 def clean(text: str) -> str:
-    """Return a text without letters that a terminal obeys: names in a cluster may hold anything."""
+    """Replace unprintable characters with dots. Names from a cluster may contain terminal escape sequences."""
     return text if text.isprintable() else "".join([letter if letter.isprintable() else "." for letter in text])
 
 
 def columns(rows: Sequence[Sequence[str]], sides: str) -> str:
-    """Return a table's lines; `sides` has for each column "<" or ">", as what stands in it is aligned."""
+    """Return the rows in aligned columns. `sides` has "<" (left) or ">" (right) for each column."""
     widths = [max(len(row[column]) for row in rows) for column in range(len(sides))]
     lines = [
         "  ".join([f"{cell:{side}{width}}" for cell, side, width in zip(row, sides, widths, strict=True)]).rstrip()
@@ -50,7 +50,7 @@ def columns(rows: Sequence[Sequence[str]], sides: str) -> str:
 
 
 def grid(header: list[str], rows: list[list[str]]) -> str:
-    """Return a table as tablewriter draws it: with centred titles, and cells to the right."""
+    """Return a table as Go's tablewriter draws it, with centred titles and right-aligned cells."""
     titles = [name.replace("_", " ").upper() for name in header]
     cells = [[cell.rstrip(" ") for cell in row] for row in rows]
     widths = [max([len(row[column]) for row in (titles, *cells)]) for column in range(len(titles))]
@@ -66,7 +66,7 @@ def grid(header: list[str], rows: list[list[str]]) -> str:
 
 @contextmanager
 def restoring(restore: Callable[[], None]) -> Iterator[None]:
-    """Call `restore` at the end of the block, and before a signal ends the process in it: for a terminal's modes."""
+    """Call `restore` when the block ends, or before a signal terminates the process. Used for terminal modes."""
     before = {number: signal.getsignal(number) for number in END_SIGNALS}
 
     def end(number: int, _: object) -> None:
@@ -86,7 +86,7 @@ def restoring(restore: Callable[[], None]) -> Iterator[None]:
 
 
 def ask(prompt: str) -> str:
-    """Ask for a password on stdout without echo; from a pipe, read a line."""
+    """Prompt on stdout and read a password without echo. If stdin is not a terminal, read a line."""
     sys.stdout.write(prompt)
     sys.stdout.flush()
     if sys.stdin.isatty():
@@ -107,17 +107,18 @@ def ask(prompt: str) -> str:
 
 
 def name_and_password(user: str, prompt: str = "Password: ") -> tuple[str, str]:
-    """Return the parts of "name:password"; asks for the password that is not there."""
+    """Split "name:password". Prompts for the password if there is no colon."""
     name, colon, password = user.partition(":")
     return name, password if colon else ask(prompt)
 
 
 class Bar:
-    """A line as etcd's tools draw it (cheggaaa/pb), with a bar on a terminal, at most every 200 ms.
+    """A progress line in the format of etcd's tools (cheggaaa/pb), redrawn at most every 200 ms.
 
         1272 / 10000   12.72% 00m01s        then         10000 / 10000  100.00% 1s
 
-    `amount` shows a number of the work's units. On stderr there is a line only if that is a terminal.
+    On a terminal the line includes a bar. On stderr it is drawn only if stderr is a terminal. `amount` formats a number
+    of work units.
     """
 
     def __init__(self, total: int, stream: TextIO, amount: Callable[[int], str] = str) -> None:
@@ -131,7 +132,7 @@ class Bar:
         self._width = 0
 
     def start(self) -> Bar:
-        """Show that there is something to come."""
+        """Draw the line at 0%."""
         self.show(0)
         return self
 
@@ -162,10 +163,10 @@ class Bar:
         padded = 0
         if self._stream.isatty():
             padded = self._width
-            room = min(shutil.get_terminal_size().columns - len(head) - len(tail) - 4, 60)
-            filled = int(room * min(share, 1.0))
-            if room > 9:
-                head += f"[{'=' * filled}{'>' if filled < room else ''}{' ' * (room - filled - 1)}] "
+            bar_width = min(shutil.get_terminal_size().columns - len(head) - len(tail) - 4, 60)
+            filled = int(bar_width * min(share, 1.0))
+            if bar_width > 9:
+                head += f"[{'=' * filled}{'>' if filled < bar_width else ''}{' ' * (bar_width - filled - 1)}] "
         line = head + tail
         self._stream.write("\r" + line.ljust(padded) + end)
         self._stream.flush()

@@ -37,10 +37,10 @@ def _command_rows(commands: Sequence[Command], names: Sequence[str] = ()) -> str
 
 
 def usage(path: Sequence[Command], flags: Sequence[Flag] | None = None) -> str:
-    """Return how a command is called. `flags` are those to show, of it and those above: all."""
+    """Return a command's usage. `flags` limits the flags that are shown; the default is its own and its parents'."""
     command, root = path[-1], path[0]
     flags = flags_of(path) if flags is None else flags
-    if root.sections:  # `options` shows the root's
+    if root.sections:  # the root's flags are shown by the `options` command
         flags = [] if command is root else [flag for flag in flags if flag not in root.flags]
     full = " ".join([each.name for each in path])
     example = f"\nExamples:\n{indent(command.example, '  ', lambda _: True)}\n" if command.example else ""
@@ -64,7 +64,7 @@ def usage(path: Sequence[Command], flags: Sequence[Flag] | None = None) -> str:
 
 
 def about(path: Sequence[Command]) -> str:
-    """Return what a command does and how it is called."""
+    """Return a command's description, followed by its usage."""
     out = f"{(path[-1].long or path[-1].short).rstrip()}\n\n{usage(path)}"
     if path[0].sections:
         out += f'Use "{path[0].name} options" for a list of global command-line options (applies to all commands).\n'
@@ -78,7 +78,8 @@ def unknown_command(root: Command, word: str, hidden: Sequence[Command] = ()) ->
     upstream command, or an unrelated word, gets upstream's output.
     """
     text = f"unknown command {quote(word)} for {quote(root.name)}"
-    names = [each.name for each in root.commands if not each.hidden and is_similar(word, each.name)]
+    visible = [each.name for each in root.commands if not each.hidden and each.name != "help"]
+    names = [name for name in visible if is_similar(word, name)]
     names = names or [each.name for each in hidden if _edit_distance(word, each.name) <= min(2, len(each.name) // 3)]
     similar = "".join([f"\t{name}\n" for name in names])
     return f"{text}\n\nDid you mean this?\n{similar}" if similar else text

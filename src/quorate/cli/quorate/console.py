@@ -1,4 +1,4 @@
-"""console: the cluster in a browser."""
+"""`quorate console`: serve the web console and open it in a browser."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ REPEATED = ("cacert", "cert", "key", "user", "insecure-transport", "insecure-ski
 
 
 def run(context: Context) -> None:
-    """Serve the console until a signal comes; each address on stdout lets one browser in."""
+    """Serve the console until a signal arrives. Each address printed on stdout signs in one browser."""
     host, colon, port = context.text("listen").rpartition(":")
     if not colon or not port.isdigit() or int(port) > 65535:
         raise bad_args(f"invalid --listen {context.text('listen')!r}: expected host:port (port 0 picks a free port)")
@@ -32,7 +32,9 @@ def run(context: Context) -> None:
     try:
         listener = listen(host, int(port))
     except OSError as error:
-        raise ExitError(ERROR, f"listen {host}:{port}: {reason_of(error)}") from None
+        raise ExitError(
+            ERROR, f"listen {host}:{port}: {reason_of(error)}; choose another address with --listen"
+        ) from None
     opens, page = not context.on("no-browser"), ""
 
     def announce(address: str) -> None:
@@ -50,10 +52,10 @@ def run(context: Context) -> None:
 
 
 def show(address: str) -> str:
-    """Open the browser at a page of this user's own that leads to an address; return the page's path.
+    """Open the browser on a private file that redirects to the address, and return the file's path.
 
-    The address would stand in the browser's command line, which everybody on this machine can read. Browsers that are
-    shut in (snap) see the home folder, and none for temporary files.
+    The address holds a token, so it must not appear in the browser's command line, which every local user can read. The
+    file goes into the home directory if possible, because sandboxed browsers (snap) cannot see the temporary directory.
     """
     try:
         descriptor, path = tempfile.mkstemp(".html", "etcd-console-", os.path.expanduser("~"))
@@ -61,14 +63,14 @@ def show(address: str) -> str:
         descriptor, path = tempfile.mkstemp(".html", "etcd-console-")
     link = html.escape(address)
     with open(descriptor, "w") as file:
-        file.write(f'<meta http-equiv="refresh" content="0;url={link}"><a href="{link}">The console</a>\n')
-    # A browser in the terminal is waited for.
+        file.write(f'<meta http-equiv="refresh" content="0;url={link}"><a href="{link}">Open the console</a>\n')
+    # Use a thread, because webbrowser.open blocks until a text-mode browser exits.
     threading.Thread(target=webbrowser.open, args=[Path(path).as_uri()], daemon=True).start()
     return path
 
 
 def command_of(context: Context) -> str:
-    """Return how etcdctl reaches the same cluster, for commands that people copy."""
+    """Return etcdctl with the flags for the same cluster, as the prefix of the commands that users copy."""
     words = ["etcdctl", f"--endpoints={','.join(context.endpoints())}"]
     for name in REPEATED:
         if name in context.changed:

@@ -1,7 +1,7 @@
-"""The output formats: etcd's five, and yaml.
+"""The output formats: etcd's five (`simple`, `gojson`, `fields`, `table`, `protobuf`), and `yamltext`.
 
-A command hands over a kind ("get", "member-list", ...) and the answer; a format that cannot print a kind fails with
-status 4, as etcd's do, after the call took effect.
+A command passes the kind of the response ("get", "member-list", ...) and the response. If the format cannot print that
+kind, the command exits with status 4. As in upstream, the request has already taken effect by then.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ ALARMS = {0: "NONE", 1: "NOSPACE", 2: "CORRUPT"}
 
 
 class Printer:
-    """Prints answers."""
+    """Prints responses in one format."""
 
     name = ""
-    keys_only = False  # what was asked for: the values are left out
+    keys_only = False  # set by --keys-only: omit the values
 
     def __init__(self, hexadecimal: bool) -> None:
         self.hexadecimal = hexadecimal
 
     def show(self, kind: str, answer: Any, *extra: Any) -> None:
-        """Print an answer; the simple format wants some of the request with it."""
+        """Print a response. `extra` holds the parts of the request that the simple format prints."""
         raise NotImplementedError
 
     def unsupported(self) -> ExitError:
-        """Return the error of a kind this format cannot print."""
+        """Return the error for a kind that this format cannot print."""
         return ExitError(BAD_FEATURE, f"{self.name} not supported as output format")
 
 

@@ -1,4 +1,4 @@
-"""The fields format: a `"Name" : value` a line (etcd: etcdctl/ctlv3/command/printer_fields.go)."""
+"""The fields format: one `"Name" : value` per line (etcd: etcdctl/ctlv3/command/printer_fields.go)."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ class FieldsPrinter(Printer):
         write(encode("".join([line + "\n" for line in lines + KINDS[kind](self, answer)])))
 
     def header(self, answer: Any) -> list[str]:
-        """Return the lines of an answer's header."""
+        """Return the lines of a response's header."""
         revision = " Revision" if answer.header.revision > 0 else ""
         return self.fields(answer.header, f"ClusterID MemberID{revision} RaftTerm")
 
     def fields(self, message: Any, names: str, prefix: str = "") -> list[str]:
-        """Return a line for each of some fields, named as in protobuf but for their case; for lists a line an item."""
+        """Return one line per named field, or per item of a list. Names match protobuf's, ignoring case and "_"."""
         known = {field.name.replace("_", "").lower(): field.name for field in message.DESCRIPTOR.fields}
         lines = []
         for name in names.split():

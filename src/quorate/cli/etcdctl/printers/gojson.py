@@ -1,6 +1,6 @@
-"""The JSON format: Go's encoding/json of the generated structs, on one line.
+"""The json format: one line, as Go's encoding/json prints the generated structs.
 
-Names are the protobuf field names, zero values are left out, bytes are base64, enums and 64-bit integers are numbers.
+Keys are the protobuf field names. Zero values are omitted, bytes are base64, and enums and 64-bit integers are numbers.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ def _value(value: Any) -> Any:
 
 
 def message(value: Any) -> dict[str, Any]:
-    """Return what there is in a message."""
+    """Convert a protobuf message to a dict."""
     out: dict[str, Any] = {}
     for field in value.DESCRIPTOR.fields:
         if field.containing_oneof is not None:
@@ -38,7 +38,7 @@ def message(value: Any) -> dict[str, Any]:
 
 
 def plain(value: Any) -> str:
-    """Return the text for what `client.kv_codec` has read: without the json module, which takes long to load."""
+    """Format a response from `client.kv_codec` as JSON, without the json module, which is slow to import."""
     if isinstance(value, bytes):
         return f'"{_value(value)}"'
     if isinstance(value, list):
@@ -61,13 +61,13 @@ def _watch(answer: Any) -> Any:
 
 
 def _time_to_live(answer: Any) -> Any:
-    told = {"id": answer.ID, "ttl": answer.TTL, "granted-ttl": answer.grantedTTL}
-    return {**message(answer.header), **told, "keys": [_value(key) for key in answer.keys] or None}
+    fields = {"id": answer.ID, "ttl": answer.TTL, "granted-ttl": answer.grantedTTL}
+    return {**message(answer.header), **fields, "keys": [_value(key) for key in answer.keys] or None}
 
 
 def _health(found: Any) -> Any:
-    told = [each._asdict() for each in found]
-    return [{name: each[name] for name in each if name != "error" or each[name]} for each in told]
+    fields = [each._asdict() for each in found]
+    return [{name: each[name] for name in each if name != "error" or each[name]} for each in fields]
 
 
 def _endpoints(name: str) -> Callable[[Any], Any]:
@@ -87,7 +87,7 @@ KINDS: dict[str, Callable[[Any], Any]] = {
 
 
 def _hex_members(answer: Any) -> str:
-    """Return what etcd puts together by hand, names as they are."""
+    """Format `member list --hex`. Upstream builds this text by concatenation, and does not escape the names."""
     header = answer.header
     out = f'{{"header":{{"cluster_id":"{header.cluster_id:x}","member_id":"{header.member_id:x}",'
     out += f'"raft_term":{header.raft_term}}}'
@@ -100,7 +100,7 @@ def _hex_members(answer: Any) -> str:
 
 
 class JsonPrinter(Printer):
-    """One object a line."""
+    """Prints one JSON value per line."""
 
     name = "json"
 

@@ -1,4 +1,4 @@
-"""The protobuf format: the message as it came."""
+"""The protobuf format: the serialized response."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from typing import Any
 from quorate.cli.etcdctl.printers import Printer, write
 from quorate.cli.framework.program import BAD_FEATURE, ExitError
 
-# Kinds whose JSON and protobuf forms etcd's client makes from types of its own, with the header's fields on top.
+# For these kinds etcd's client uses its own types, which embed the header. So only the header is serialized.
 FLAT = ("grant", "keep-alive", "time-to-live", "leases")
 
 
 class ProtobufPrinter(Printer):
-    """The message as it came."""
+    """Prints the serialized response."""
 
     name = "protobuf"
 
     def show(self, kind: str, answer: Any, *extra: Any) -> None:  # noqa: ARG002
-        """Print the encoded message, without a line end."""
+        """Print the serialized message, without a newline."""
         if kind.startswith("endpoint-"):
             raise self.unsupported()
         if kind == "revoke":

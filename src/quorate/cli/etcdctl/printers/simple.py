@@ -18,7 +18,7 @@ def hexed(data: bytes) -> bytes:
 
 
 class SimplePrinter(Printer):
-    """Lines for people and scripts."""
+    """Prints plain lines. This is the default format."""
 
     name = "simple"
 
@@ -33,7 +33,7 @@ class SimplePrinter(Printer):
             write(encode(LINES[kind](answer, *extra) + "\n"))
 
     def pair(self, kv: Any) -> bytes:
-        """Return a key and its value, a line each."""
+        """Return a key and its value on separate lines."""
         key, value = kv.key, kv.value
         if self.hexadecimal:
             key, value = hexed(key), hexed(value)

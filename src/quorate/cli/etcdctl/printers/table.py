@@ -1,4 +1,4 @@
-"""Rows of the kinds that have columns, and the table format (tablewriter: centred headers, cells to the right)."""
+"""The table format, and the rows of the tabular responses, which the simple format also uses."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def member_rows(answer: Any) -> Rows:
 
 
 def status_rows(found: list[tuple[str, Any]]) -> Rows:
-    """Return the columns of `endpoint status`, which are 3.6's."""
+    """Return the columns of `endpoint status`, as etcd has them since 3.6."""
     rows = []
     for endpoint, status in found:
         unused = 100 - status.dbSizeInUse * 100 // status.dbSize if status.dbSize else 0
@@ -78,7 +78,7 @@ TABLES: dict[str, Callable[[Any], Rows]] = {
 
 
 class TablePrinter(Printer):
-    """Tables for what has columns."""
+    """Prints the tabular responses."""
 
     name = "table"
 

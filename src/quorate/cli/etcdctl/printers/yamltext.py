@@ -1,4 +1,4 @@
-"""`get -w yaml`: values as people read them, Kubernetes objects as `kubectl get -o yaml` shows them."""
+"""`get -w yaml`: values in readable form, and Kubernetes objects as `kubectl get -o yaml` shows them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from quorate.ops.keys.rendering import comment, document
 
 
 class YamlPrinter(Printer):
-    """A document for each key, below its name."""
+    """Prints one YAML document per key, after a comment with the key."""
 
     name = "yaml"
 

@@ -1,6 +1,8 @@
-"""`ETCDCTL_API=2`: the forms of operators' notes from before etcd 3.4, spoken to a v3 server.
+"""`ETCDCTL_API=2`: the commands of etcdctl before 3.4, run against a v3 server so that old runbooks keep working.
 
-`cluster-health` and `member` print what the old tool prints, and get it by v3's calls and /health. The v2 store is not
-served: commands on it fail and name v3's command. Reading order: `commands` (the table), `app` (words and help),
-`cluster` (endpoints, TLS, the calls), `members` (what commands do). Source: etcd's etcdctl/ctlv2 (3.5).
+`cluster-health` and `member` print the old tool's output, using v3 calls and /health. The v2 store is not served: a
+command that needs it fails and names the v3 equivalent.
+
+Reading order: `commands` (declarations), `app` (parsing and help), `cluster` (endpoints, TLS and calls), `members` (the
+commands). Source: etcdctl/ctlv2 in etcd 3.5.
 """

@@ -1,7 +1,9 @@
-"""From words to a v2 command, and help, by the rules of the library that the old tool uses (urfave/cli 1.22).
+"""Parse a v2 command line and print help, by the rules of the old tool's library (urfave/cli 1.22).
 
-Flags have one dash or two and stand before the command, the command's own behind it. Exit status: 0; 1 bad usage or a
-server's refusal; 2 nobody answers; 3 unknown command; 4 no answer for `cluster-health`; 5 the cluster is not healthy.
+Flags have one or two dashes. Global flags come before the command, and the command's own flags after it.
+
+Exit codes: 0 success; 1 invalid usage, or the server rejected the request; 2 no endpoint is reachable; 3 unknown
+command; 4 `cluster-health` got no member list, or the command needs the v2 store; 5 the cluster is not healthy.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ def _start(given: GoFlagSet, path: list[Command], words: Sequence[str]) -> None:
         return
     if not command.run:
         raise _not_served(command, words)
-    # Flags may stand behind arguments here, until "--".
+    # Here flags may follow arguments, up to "--".
     end = words.index("--") if "--" in words else len(words)
     flags = [word for word in words[:end] if word[:1] == "-" and len(word) > 1]
     context = _parse(path, command.flags, flags)
@@ -82,7 +84,7 @@ def _choose(command: Command, word: str) -> Command:
 
 
 def _not_served(command: Command, words: Sequence[str]) -> ExitError:
-    hint = "v3 has no directories, a key may hold slashes"
+    hint = "keys that contain slashes (v3 has no directories)"
     if instead := INSTEAD.get(command.name):
         hint = " ".join([instead, *map(shlex.quote, words)])
         hint = hint if hint.startswith("etcdutl") else f"ETCDCTL_API=3 {hint}"
@@ -115,7 +117,7 @@ def _columns(rows: Sequence[tuple[str, str]]) -> str:
 def _flag_rows(flags: Sequence[Flag]) -> str:
     rows = []
     for flag in flags:
-        # What the first backquotes enclose is called so, and loses them.
+        # The first backquoted word in the usage names the flag's value, and is printed without the backquotes.
         before, _, rest = flag.usage.partition("`")
         value, _, after = rest.partition("`")
         shown = "" if flag.kind.boolean else f" {value or 'value'}"

@@ -1,6 +1,6 @@
-"""How a v2 command reaches the cluster: endpoints and files from flags or variables, then v3 calls to whoever answers.
+"""Connect a v2 command to the cluster: read endpoints and TLS files, then make v3 calls to the first reachable member.
 
-v2 asks any member, with a leader or without, so lists are asked for as the member itself knows them.
+The v2 API answers even if the member has no leader, so the member list is read with a serializable request.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from quorate.client.target import TlsOptions
 from quorate.proto import rpc_pb2 as pb
 
 DEFAULT = "http://127.0.0.1:2379,http://127.0.0.1:4001"
-V2_TEXTS = {errors.PEER_URL_EXIST.text: "membership: peerURL exists"}  # what v2 calls some of v3's errors
+V2_TEXTS = {errors.PEER_URL_EXIST.text: "membership: peerURL exists"}  # v2's texts for some v3 errors
 PORTS = {"http": 80, "https": 443}
 Answer = TypeVar("Answer")
 
 
 class FailedError(ExitError):
-    """A call has failed; the text is the server's."""
+    """A call failed. The text is the server's."""
 
     detail = ""
 
@@ -42,7 +42,7 @@ class FailedError(ExitError):
 
 
 class UnavailableError(FailedError):
-    """No endpoint has answered; `detail` has a line for each, `reached` tells whether any was even reached."""
+    """All endpoints failed. `detail` has one line for each, and `reached` is whether any accepted a connection."""
 
     def __init__(self, problems: list[str], reached: bool) -> None:
         lines = [f"error #{number}: {text}\n" for number, text in enumerate(problems)]
@@ -53,10 +53,10 @@ class UnavailableError(FailedError):
 
 
 class Cluster:
-    """The members behind the endpoints."""
+    """The endpoints, TLS options and credentials of a v2 command."""
 
     def __init__(self, flags: GoFlagSet) -> None:
-        """Read flags, variables and files. Raises ExitError with Go's text for a file that is not there."""
+        """Read the flags and variables. Raises ExitError with Go's text if a TLS file is missing."""
         self.endpoints = _endpoints(flags)
         self.tls = _tls(flags)
         self.call_s = flags.seconds("timeout") or None
@@ -69,7 +69,7 @@ class Cluster:
             sys.stderr.write(f"Cluster-Endpoints: {', '.join(self.endpoints)}\n")
 
     def members(self) -> pb.MemberListResponse:
-        """Return the members, by id. Raises FailedError."""
+        """Return the members, sorted by ID. Raises FailedError."""
         answer = self.call(methods.MEMBER_LIST, pb.MemberListRequest())
         answer.members.sort(key=lambda each: each.ID)
         return answer
@@ -82,7 +82,7 @@ class Cluster:
         return status.leader
 
     def call(self, method: Method[Answer], request: Message) -> Answer:
-        """Call the first endpoint that answers. Raises FailedError."""
+        """Try the endpoints in order, and return the first response. Raises FailedError."""
         problems = []
         reached = False
         until_s = None if self.total_s is None else time.monotonic() + self.total_s
@@ -129,18 +129,18 @@ def open_socket(address: tuple[str, int], timeout_s: float | None, _source: obje
 
 
 def host_port(endpoint: str) -> tuple[str, int]:
-    """Return where an http or https URL leads."""
+    """Return the host and port of an http or https URL."""
     parts = urlsplit(endpoint)
     return (parts.hostname or "").removesuffix("."), parts.port or PORTS.get(parts.scheme, 80)
 
 
 def dial_text(url: str, error: OSError) -> str:
-    """Return a failure to connect in Go's words."""
+    """Return Go's text for a connection error."""
     return handshake_text(error) or connect_text(error, join_host_port(*host_port(url)))
 
 
 def variable(flags: GoFlagSet, *names: str) -> str:
-    """Return what the first of some flags says that was given, or its variable."""
+    """Return the value of the first of these flags that is set, on the command line or in the environment."""
     for name in names:
         value = flags.values.get(name) or os.environ.get(variable_of(name, PREFIX))
         if value:

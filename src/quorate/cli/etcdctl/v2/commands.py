@@ -1,4 +1,4 @@
-"""The commands and flags of v2, in its words, and what v3 has for those on the v2 store."""
+"""The commands and flags of etcdctl v2, with upstream's help texts, and the v3 equivalents of the store commands."""
 
 from __future__ import annotations
 

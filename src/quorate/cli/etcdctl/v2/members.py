@@ -1,4 +1,4 @@
-"""cluster-health; member list, add, remove, update."""
+"""The v2 commands `cluster-health` and `member list`, `add`, `remove` and `update`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _say = partial(print, flush=True)
 
 
 def cluster_health(flags: GoFlagSet) -> None:
-    """Ask every member for its health; with --forever again every ten seconds."""
+    """Check the health of every member. With --forever, repeat every ten seconds."""
     try:
         cluster = Cluster(flags)
     except ExitError as error:
@@ -94,7 +94,7 @@ def _get_health(cluster: Cluster, url: str) -> bool:
 
 
 def _open(flags: GoFlagSet) -> Cluster:
-    """Return the cluster, once somebody has answered, unless that is not wanted. Raises ExitError."""
+    """Return the cluster. Unless --no-sync is given, first check that an endpoint is reachable. Raises ExitError."""
     cluster = Cluster(flags)
     if not flags.on("no-sync"):
         try:
@@ -126,7 +126,7 @@ def list_all(flags: GoFlagSet) -> None:
 
 
 def add(flags: GoFlagSet) -> None:
-    """Add a member and print what its configuration needs."""
+    """Add a member, and print the settings to start it with."""
     if len(flags.args) != 2:
         raise ExitError(ERROR, "Provide a name and a single member peerURL")
     cluster = _open(flags)
