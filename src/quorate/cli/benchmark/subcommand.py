@@ -31,12 +31,24 @@ quorate benchmark put --clients=100 --conns=10 --val-size=256
 
 # Linearizable reads of one key, with the report as JSON
 quorate benchmark range greeting --clients=100 -w json"""
+_DESCRIPTIONS = {
+    "put": "Write keys",
+    "range": "Read a key or a range of keys",
+    "txn-put": "Write keys in transactions",
+    "txn-mixed": "Run a mix of read and write transactions",
+    "stm": "Run optimistic transactions, optionally inside a lock",
+    "watch": "Create watchers, and deliver events to them",
+    "watch-get": "Read a key while many watchers catch up",
+    "watch-latency": "Measure the time from a write to its watch event",
+    "lease-keepalive": "Renew leases",
+}
 _CONNECTION_FLAGS = {flag.name for flag in GLOBAL_FLAGS}
 
 ROOT = commands.ROOT.replace(
     name="quorate benchmark",
     long=_ABOUT,
     example=_EXAMPLES,
+    commands=[each.replace(short=_DESCRIPTIONS.get(each.name, each.short)) for each in commands.ROOT.commands],
     flags=[*[flag for flag in commands.GLOBAL_FLAGS if flag.name not in _CONNECTION_FLAGS], *GLOBAL_FLAGS],
 )
 
