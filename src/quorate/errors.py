@@ -1,7 +1,7 @@
-"""The errors that leave the server: a gRPC status code and etcd's exact text.
+"""The errors that the server returns to clients: a gRPC status code and etcd's exact text.
 
-Clients match on the text, so each constant is an interface (etcd: api/v3rpc/rpctypes/error.go). The constants are made
-once and handed about as values; nothing on the hot path raises them.
+Clients match on the text, so each constant is part of the API (etcd: api/v3rpc/rpctypes/error.go). The constants are
+created once and passed as values; nothing on the hot path raises them.
 """
 
 from __future__ import annotations
@@ -48,13 +48,13 @@ _DESCRIPTION: Final = " desc = "
 
 
 def rpc_text(error: RpcError) -> str:
-    """Return an error as grpc-go prints a status."""
+    """Format an error as grpc-go prints a status."""
     code = CODE_NAMES[error.code] if error.code < len(CODE_NAMES) else str(error.code)
     return f"{_STATUS}{code}{_DESCRIPTION}{error.text}"
 
 
 def read_rpc_text(text: str) -> RpcError:
-    """Return the error that grpc-go has printed; any other text is that of one that is not known."""
+    """Parse an error that grpc-go has printed. Any other text becomes an error with the code UNKNOWN."""
     code, found, description = text.removeprefix(_STATUS).partition(_DESCRIPTION)
     if not text.startswith(_STATUS) or not found:
         return RpcError(UNKNOWN, text)
@@ -62,9 +62,9 @@ def read_rpc_text(text: str) -> RpcError:
 
 
 class CorruptError(Exception):
-    """The member's own disk or state cannot be trusted; the member must stop and say why.
+    """The member's own disk or state is corrupt. The member must stop and report this error.
 
-    `path` names the file and `offset` the byte where belief ended (-1 when no single place is to blame).
+    `path` names the file and `offset` the first invalid byte, or -1 if the corruption has no single location.
     """
 
     def __init__(self, path: str, offset: int, text: str) -> None:
@@ -78,16 +78,16 @@ _STORAGE_MARK: Final = "from_storage"
 
 
 def storage_error(error: OSError) -> OSError:
-    """Mark an error as one of the member's own disk, and return it.
+    """Mark an error as coming from the member's own disk, and return it.
 
-    It is a mark and not a class, so that the error stays a FileNotFoundError, a PermissionError and so on.
+    This sets an attribute instead of using a subclass, so that the error stays a FileNotFoundError and so on.
     """
     setattr(error, _STORAGE_MARK, True)
     return error
 
 
 def is_fatal(error: BaseException) -> bool:
-    """Tell whether an error means that the member's disk or state cannot be trusted, so that the member must stop."""
+    """Return whether an error means that the member's disk or state cannot be trusted, so that it must stop."""
     return isinstance(error, CorruptError) or hasattr(error, _STORAGE_MARK)
 
 
@@ -149,7 +149,7 @@ NO_INFLIGHT_DOWNGRADE: Final = _etcd(FAILED_PRECONDITION, "no inflight downgrade
 PERMISSION_DENIED_ERROR: Final = _etcd(PERMISSION_DENIED, "permission denied")
 INVALID_AUTH_TOKEN: Final = _etcd(UNAUTHENTICATED, "invalid auth token")
 
-# These two reach the wire as Unknown although etcd's constants say otherwise.
+# These two are sent with the code Unknown, although etcd's constants declare other codes.
 MEMBER_NOT_ENOUGH_STARTED: Final = _etcd(UNKNOWN, "re-configuration failed due to not enough started members")
 TOO_MANY_REQUESTS: Final = _etcd(UNKNOWN, "too many requests")
 
@@ -167,11 +167,11 @@ UNKNOWN_METHOD: Final = _etcd(UNKNOWN, "unknown method")
 
 
 def reason_of(error: OSError) -> str:
-    """Return why the system has refused something, as Go says it."""
+    """Return the reason of an operating system error, worded as in Go."""
     text = error.strerror or str(error)
     return text[:1].lower() + text[1:]
 
 
 def path_error(verb: str, path: str, error: OSError) -> str:
-    """Return what failed with a file as Go says it: "open x: permission denied"."""
+    """Format a failed file operation as Go does: "open x: permission denied"."""
     return f"{verb} {error.filename or path}: {reason_of(error)}"

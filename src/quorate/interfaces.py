@@ -1,7 +1,8 @@
-"""What the rooms need from the outside world: a clock, a loop, a disk, randomness, and somebody to answer to.
+"""The member's interfaces to the outside world: event loop, clock, randomness, disk, log, and request completion.
 
-Plain base classes. `runtime` implements them on the real machine, `sim` in a virtual one; nothing below `runtime` reads
-a clock, starts a thread, opens a file or draws a random number in any other way. Times are integer nanoseconds.
+These are plain base classes. `runtime` implements them for the real machine and `sim` for the simulator. Code below
+`runtime` uses no other way to read a clock, start a thread, open a file or draw a random number. Times are integer
+nanoseconds.
 """
 
 from __future__ import annotations
@@ -17,28 +18,28 @@ from quorate.sched.scheduler import Scheduler
 P = ParamSpec("P")
 
 Callback = Callable[[RpcError | None], None]
-"""Hears how something ended that has no response: None, or the error."""
+"""Receives the outcome of an operation that has no response: None on success, otherwise the error."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Completion:
-    """Whoever waits for the outcome of one request. Exactly one of the first two methods is called, once, on the loop.
+    """Receives the outcome of one request. Either `complete` or `fail` is called, exactly once, on the loop.
 
-    While a turn is under way they are called through `resolve`, and other callbacks on behalf of a client through
-    `guarded`: what goes wrong in telling a client ends its call, and must not end the member, as errors of disk and
-    state do.
+    While processing Raft output, the member calls them through `resolve`, and wraps other client callbacks with
+    `guarded`. An exception while responding to a client then ends only that call. Errors of the disk or the state still
+    stop the member.
     """
 
     def complete(self, response: bytes) -> None:
-        """Take the encoded response message."""
+        """Finish the request with the encoded response message."""
         raise NotImplementedError
 
     def fail(self, error: RpcError) -> None:
-        """Take the error that ends the request."""
+        """Finish the request with an error."""
         raise NotImplementedError
 
     def on_exception(self, error: Exception) -> None:
-        """Take what `complete`, `fail` or another callback raised. What the member asked for itself may not fail."""
+        """Handle an exception from `complete`, `fail` or a callback. The default, for internal requests, raises it."""
         raise error
 
     def resolve(self, answer: object) -> None:
@@ -54,9 +55,9 @@ class Completion:
             self.on_exception(error)
 
     def guarded(self, callback: Callable[P, None]) -> Callable[P, None]:
-        """Return a callback of this request's as the turn may call it."""
+        """Wrap a callback of this request so that its non-fatal exceptions go to `on_exception`."""
 
-        def tell(*args: P.args, **kwargs: P.kwargs) -> None:
+        def wrapper(*args: P.args, **kwargs: P.kwargs) -> None:
             try:
                 callback(*args, **kwargs)
             except Exception as error:
@@ -64,12 +65,12 @@ class Completion:
                     raise
                 self.on_exception(error)
 
-        return tell
+        return wrapper
 
-    # Who asks. A completion that says nothing of it is nobody's.
+    # The caller's identity. By default the caller is anonymous.
 
     def metadata(self, name: bytes) -> bytes | None:  # noqa: ARG002
-        """Return the first value of a header of the client's call, by its lower-case name; None without one."""
+        """Return the first value of the call's header with this lower-case name, or None."""
         return None
 
     def common_name(self) -> str | None:
@@ -77,7 +78,7 @@ class Completion:
         return None
 
     def as_root(self) -> bool:
-        """Tell whether the member itself asks, which no permission is needed for."""
+        """Return whether this is the member's own request, which needs no permission."""
         return False
 
 
@@ -86,13 +87,13 @@ class Timer:
     """A scheduled call."""
 
     def cancel(self) -> None:
-        """Prevent the call; harmless when it has been made or cancelled already."""
+        """Prevent the call. Does nothing if it has already run or been canceled."""
         raise NotImplementedError
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Loop:
-    """The owner of all state: one thread that calls one function at a time, plus workers for what blocks."""
+    """The event loop, which owns all state: one thread that runs one function at a time, plus worker threads."""
 
     def __init__(self) -> None:
         self.scheduler = Scheduler(self.monotonic_ns, self.soon, self.later, self.fatal)
@@ -106,7 +107,7 @@ class Loop:
         raise NotImplementedError
 
     def soon(self, call: Callable[[], None]) -> None:
-        """Call after the events of this turn have been delivered."""
+        """Call after the events of this iteration have been delivered."""
         raise NotImplementedError
 
     def later(self, delay_ns: int, call: Callable[[], None]) -> Timer:
@@ -121,11 +122,11 @@ class Loop:
         raise NotImplementedError
 
     def sync(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
-        """Run a sync that callers wait for as `work` does, but behind other such syncs alone, if there is a thread."""
+        """Like `work`, for an fsync that clients wait for. In the WAL thread, if any, it waits only for fsyncs."""
         self.work(job, done)
 
     def compute(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
-        """Run a long computation as `work` does, but where it does not hold up the disk, if there is such a place."""
+        """Like `work`, for a long computation. If there is a compute thread, it does not delay disk work."""
         self.work(job, done)
 
     def random_bits(self, bits: int) -> int:
@@ -133,7 +134,7 @@ class Loop:
         raise NotImplementedError
 
     def fatal(self, error: BaseException) -> None:
-        """Stop the member at once: its disk or state cannot be trusted. Says why. Returns only in tests."""
+        """Log the error and stop the member immediately. Returns only in tests."""
         raise NotImplementedError
 
 
@@ -144,15 +145,15 @@ class File:
     path: str
 
     def renamed(self, path: str) -> None:
-        """Take note that the file has another name now."""
+        """Record the file's new path."""
         self.path = path
 
     def named(self) -> bool:
-        """Tell whether `path` leads to this file, and not to another one or nowhere."""
+        """Return whether `path` still refers to this file."""
         raise NotImplementedError
 
     def unshared(self) -> bool:
-        """Tell whether nobody else can see the file: it has no name, and is open only here. False in doubt."""
+        """Return whether the file is unlinked and open only here. Returns False if that cannot be determined."""
         raise NotImplementedError
 
     def size(self) -> int:
@@ -180,11 +181,11 @@ class File:
         raise NotImplementedError
 
     def lock(self, kind: int, wait: bool) -> bool:
-        """Take an exclusive lock, LOCK_FLOCK as bbolt or LOCK_OFD as etcd's WAL; False when another holds it."""
+        """Take an exclusive lock: LOCK_FLOCK as bbolt does, or LOCK_OFD as etcd's WAL does. False if it is taken."""
         raise NotImplementedError
 
     def inherit(self, kind: int) -> bool:
-        """Take a lock as `lock` does, from a process that is ending: wait a few seconds for the system to free it."""
+        """Like `lock`, but wait a few seconds for an exiting process to release the lock."""
         return self.lock(kind, wait=False)
 
     def map(self) -> memoryview:
@@ -206,11 +207,11 @@ class Disk:
     """A file system. Paths are '/'-joined strings. Every failure is an OSError marked by `errors.storage_error`."""
 
     def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
-        """Open a file for reading and writing; with `create`, make it if it is absent."""
+        """Open a file. With `create`, create it if it does not exist."""
         raise NotImplementedError
 
     def read(self, path: str) -> bytes:
-        """Return what is in a file."""
+        """Return the contents of a file."""
         file = self.open(path, read_only=True)
         try:
             return file.read_at(file.size(), 0)
@@ -218,7 +219,7 @@ class Disk:
             file.close()
 
     def make_dirs(self, path: str, mode: int = 0o700) -> None:
-        """Create the directory and its parents where they are absent."""
+        """Create the directory and any missing parents."""
         raise NotImplementedError
 
     def list_dir(self, path: str) -> list[str]:
@@ -226,7 +227,7 @@ class Disk:
         raise NotImplementedError
 
     def exists(self, path: str) -> bool:
-        """Tell whether a file or directory is there."""
+        """Return whether a file or directory exists."""
         raise NotImplementedError
 
     def mode(self, path: str) -> int:
@@ -246,7 +247,7 @@ class Disk:
         raise NotImplementedError
 
     def remove_tree(self, path: str) -> None:
-        """Remove a directory and all in it; nothing happens when it is absent."""
+        """Remove a directory and its contents. Does nothing if it does not exist."""
         raise NotImplementedError
 
     def sync_dir(self, path: str) -> None:
@@ -255,7 +256,7 @@ class Disk:
 
 
 class Moment:
-    """A time of day as a field of a log line, which is written as the line's own time is."""
+    """A timestamp as a log field. It is formatted like the timestamp of the line itself."""
 
     def __init__(self, time_ns: int) -> None:
         self.time_ns = time_ns
@@ -263,13 +264,16 @@ class Moment:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Log:
-    """The member's log. `fields` keep their order; durations are given as etcd prints them ("1.5s").
+    """The server log. `fields` keep their order; durations are given as etcd prints them ("1.5s").
 
-    A field may be any object with a `__str__`, which is asked for only if the line is written.
+    `caller` is a directory and a file name. A line that etcd also writes names etcd's Go file, such as
+    "etcdserver/server.go". Any other line names the closest Go file, or the Python module that writes it.
+
+    A field may be any object that defines `__str__`, which is called only if the line is written.
     """
 
     def debug(self, caller: str, msg: str, **fields: object) -> None:
-        """Write a line at level debug; `caller` is etcd's file:line form, such as "etcdserver/server.go"."""
+        """Write a line at level debug."""
         raise NotImplementedError
 
     def info(self, caller: str, msg: str, **fields: object) -> None:

@@ -1,6 +1,14 @@
-"""The gRPC services: one small module each. They decode and check a request, call the server, and encode the answer.
+"""The gRPC services, one module each. They decode and validate a request, call the server, and encode the response.
 
-Reading order: check.py (what all calls pass, and how methods get into the router), decode_errors.py (etcd's view of the
-bytes of a request), validation.py and kv.py, watch.py, lease.py, cluster.py, maintenance.py and snapshot.py, auth.py,
-health.py; then steps.py, on which lock.py and election.py are built; services.py puts all of them together.
+Reading order:
+
+    services                    registers all services with a router
+    check, decode_errors        the checks that every call passes; etcd's errors for malformed messages
+    kv, validation              the KV service and its request validation
+    watch, lease, cluster, auth, health
+    maintenance, snapshot       the Maintenance service and its Snapshot stream
+    procedures, lock_queue      multi-request procedures and the queue of waiters, for the next two
+    lock, election
+    insight                     Quorate's own service, for `quorate du` and `quorate history`
+    callstats                   the log line for slow calls
 """

@@ -1,14 +1,15 @@
-"""etcdserverpb.Auth: users, roles and permissions are managed, and passwords are exchanged for tokens.
+"""etcdserverpb.Auth: manages users, roles and permissions, and exchanges passwords for tokens.
 
-    Authenticate   read index -> the password's hash is checked, off the loop -> log -> token;
-                   from the start again when users or roles have changed meanwhile
+    Authenticate   read index -> check the password in a worker thread -> Raft log -> token;
+                   repeated if users or roles have changed meanwhile
     UserAdd, UserChangePassword
-                   root? -> the password is hashed, off the loop -> log
-    other changes  log; whether the caller may is decided when the entry is applied
-    UserGet, ...   read index -> answer, from memory
+                   check for the root role -> hash the password in a worker thread -> Raft log
+    other changes  Raft log; the caller's permission is checked when the entry is applied
+    UserGet, ...   read index -> respond from memory
 
-Contract: a password never goes into the log, nor into a line of the member's own. Who may not manage users is refused
-before a password is hashed, since that costs as much as an attacker could wish for.
+Contract: a password never reaches the Raft log or the server log. A caller without the root role is refused before a
+password is hashed, because hashing is expensive enough for a denial of service.
+
 Source: etcd's server/etcdserver/api/v3rpc/auth.go and server/etcdserver/v3_server.go.
 """
 
@@ -36,7 +37,7 @@ M = TypeVar("M", bound=Message)
 
 _CALLER: Final = "etcdserver/v3_server.go"
 _TRIES: Final = 16
-"""How often a password is checked anew because users or roles have changed meanwhile."""
+"""The maximum number of password checks for one login while users or roles keep changing."""
 
 
 class AuthService:
@@ -49,7 +50,7 @@ class AuthService:
         prefix = "/etcdserverpb.Auth/"
 
         def change(name: str, message: type[M], kind: int) -> None:
-            """Add a method whose request goes into the log as it is."""
+            """Add a method whose request goes into the Raft log unchanged."""
             submit = self._server.proposer.submit_auth
             add_raw(router, guard, prefix + name, message, lambda call, request, raw: submit(kind, request, raw, call))
 
@@ -114,86 +115,86 @@ class AuthService:
         request.password = ""
         self._server.passwords.hash(password, call, call.guarded(then))
 
-    # -- Looks
+    # -- Queries
 
-    def _look(self, call: ServerCall, look: Callable[[], Message]) -> None:
-        """Answer a call with what `look` returns, or with the RpcError that it raises, once reads are safe."""
+    def _query(self, call: ServerCall, query: Callable[[], Message]) -> None:
+        """After a read index, respond with what `query` returns, or with the RpcError that it raises."""
         server = self._server
-        server.reads.linearizable(answer(call, lambda: server.current_header() + look().SerializeToString()))
+        server.reads.linearizable(answer(call, lambda: server.current_header() + query().SerializeToString()))
 
-    def _look_as_root(self, call: ServerCall, look: Callable[[], Message]) -> None:
+    def _query_as_root(self, call: ServerCall, query: Callable[[], Message]) -> None:
         def checked() -> Message:
             refused = self._server.authorizer.call_error(NEEDS_ROOT, call)
             if refused is not None:
                 raise refused
-            return look()
+            return query()
 
-        self._look(call, checked)
+        self._query(call, checked)
 
     def status(self, call: ServerCall, _: pb.AuthStatusRequest) -> None:
-        """Serve AuthStatus, for everybody whose token is good or who has none."""
+        """Serve AuthStatus to any caller with a valid token or no token."""
         auth = self._server.auth
 
-        def look() -> Message:
+        def query() -> Message:
             self._allow(call, lambda _: True)
             return pb.AuthStatusResponse(enabled=auth.enabled, authRevision=auth.revision)
 
-        self._look(call, look)
+        self._query(call, query)
 
     def user_list(self, call: ServerCall, _: pb.AuthUserListRequest) -> None:
         auth = self._server.auth
-        self._look_as_root(call, lambda: pb.AuthUserListResponse(users=auth.users()))
+        self._query_as_root(call, lambda: pb.AuthUserListResponse(users=auth.users()))
 
     def role_list(self, call: ServerCall, _: pb.AuthRoleListRequest) -> None:
         auth = self._server.auth
-        self._look_as_root(call, lambda: pb.AuthRoleListResponse(roles=auth.roles()))
+        self._query_as_root(call, lambda: pb.AuthRoleListResponse(roles=auth.roles()))
 
     def user_get(self, call: ServerCall, request: pb.AuthUserGetRequest) -> None:
         """Serve UserGet, for root and for the user itself."""
         auth = self._server.auth
 
-        def look() -> Message:
+        def query() -> Message:
             self._allow(call, lambda username: username == request.name)
             return pb.AuthUserGetResponse(roles=auth.user_roles(request.name))
 
-        self._look(call, look)
+        self._query(call, query)
 
     def role_get(self, call: ServerCall, request: pb.AuthRoleGetRequest) -> None:
-        """Serve RoleGet, for root and for those who have the role."""
+        """Serve RoleGet, for root and for users who have the role."""
         auth = self._server.auth
 
-        def look() -> Message:
+        def query() -> Message:
             self._allow(call, lambda username: auth.has_role(username, request.role))
             return pb.AuthRoleGetResponse(perm=auth.role_permissions(request.role))
 
-        self._look(call, look)
+        self._query(call, query)
 
     def _allow(self, call: ServerCall, own: Callable[[str], bool]) -> None:
-        """Raise what etcd says to callers that are neither root nor ask about what is their own."""
+        """Raise etcd's error unless the caller is root or `own` accepts its user name."""
         server = self._server
         if not server.auth.enabled:
             return
-        who = server.access.authenticated_user(call)
-        if isinstance(who, RpcError):
-            raise who
-        error = server.auth.admin_error(who)
-        if error is not None and not own(who.username):
+        user = server.access.authenticated_user(call)
+        if isinstance(user, RpcError):
+            raise user
+        error = server.auth.admin_error(user)
+        if error is not None and not own(user.username):
             raise error
 
 
 class _Login(Completion):
-    """An Authenticate call under way."""
+    """An Authenticate call in progress."""
 
     def __init__(self, server: Server, call: ServerCall, request: pb.AuthenticateRequest) -> None:
         self._server = server
         self._call = call
         self._name = request.name
-        self._password = request.password[:MAX_BYTES]  # no more of it counts
+        self._password = request.password[:MAX_BYTES]  # bcrypt ignores the rest
         self._revision = 0
         self._tries = 0
 
     def check(self, error: RpcError | None) -> None:
-        """Have the password checked against the hash of now."""
+        """Check the password against the user's current hash."""
         if self._call.ended:
             return
         auth = self._server.auth
@@ -227,7 +228,7 @@ class _Login(Completion):
         self._server.proposer.submit_auth(kinds.AUTHENTICATE, request, request.SerializeToString(), self)
 
     def complete(self, response: bytes) -> None:
-        """Answer with the token, if the password was checked against what still holds."""
+        """Respond with the token, unless users or roles have changed since the password was checked."""
         if self._revision == self._server.auth.revision or self._tries >= _TRIES:
             self._call.complete(response)
         else:

@@ -1,10 +1,12 @@
-"""The line "request stats": a unary call that took longer than --warning-unary-request-duration, or any at level debug.
+"""Logs "request stats" for unary calls slower than --warning-unary-request-duration, or for all at level debug.
 
     {"msg":"request stats","start time":...,"time spent":"310ms","remote":"127.0.0.1:4000",
      "response type":"/etcdserverpb.KV/Put","request count":1,"request size":9,"response count":0,"response size":28,
      "request content":"key:\\"a\\" value_size:3"}
 
-Counts and sizes are -1 for methods that are not KV's. Source: etcd's server/etcdserver/api/v3rpc/interceptor.go.
+Counts and sizes are -1 for methods outside the KV service.
+
+Source: etcd's server/etcdserver/api/v3rpc/interceptor.go.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from quorate.wire.rpc import CallObserver, Method, ServerCall
 
 _CALLER: Final = "v3rpc/interceptor.go"
 
-# Request and response of each method, and before which of its fields a response says all that is counted; 0: of none.
+# For each method: request type, response type, and the response field at which parsing can stop (0: parse it all).
 _MESSAGES: Final[dict[bytes, tuple[type[Message], type[Message], int]]] = {
     b"/etcdserverpb.KV/Range": (pb.RangeRequest, pb.RangeResponse, 0),
     b"/etcdserverpb.KV/Put": (pb.PutRequest, pb.PutResponse, 0),
@@ -36,7 +38,7 @@ _MESSAGES: Final[dict[bytes, tuple[type[Message], type[Message], int]]] = {
 
 
 class CallStats(CallObserver):
-    """Writes the line. `debug`: of every call, at level debug."""
+    """Writes the line. With `debug`, it is written at level debug."""
 
     def __init__(self, loop: Loop, log: Log, debug: bool) -> None:
         self._loop = loop
@@ -62,7 +64,7 @@ class CallStats(CallObserver):
 
 
 def _without_list(response: bytes, number: int) -> bytes:
-    """Return the fields before the first one with a number; they come in order."""
+    """Return the fields before the first one with this number. Fields are in ascending order."""
     fields = FieldScanner(response)
     while number and fields.next():
         if fields.number >= number:
@@ -71,9 +73,9 @@ def _without_list(response: bytes, number: int) -> bytes:
 
 
 def count(path: bytes, request: bytes, response: bytes | None) -> dict[str, object]:
-    """Return what the line says of request and response; -1 where nothing is known.
+    """Return the log fields for a request and its response, with -1 for unknown values.
 
-    `response` is None when the call failed, which etcd sees as an empty one of its type.
+    `response` is None if the call failed. etcd treats that as an empty response.
     """
     types = _MESSAGES.get(path)
     if types is None:

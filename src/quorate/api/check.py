@@ -1,20 +1,21 @@
-"""What every call passes before its service sees it, in etcd's order, and how methods get into the router.
+"""The checks that every call passes before its service, in etcd's order, and the functions that register methods.
 
-    all calls:  learner -> client-api-version is UTF-8 -> hasleader -> parse -> who asks -> the service's own checks
+    learner -> client-api-version is UTF-8 -> hasleader -> parse -> authentication -> the service's own checks
 
-"Who asks" is for methods that need the root role, or any user, whatever they are asked for, while authentication is
-enabled; what depends on keys is checked further in. A call that comes with a token from an entry of the log that this
-member has not applied yet waits for that before anything else, unless nobody asks who calls: after a restore a client
-shows the old cluster's token when it logs in for a new one.
+The authentication step applies to methods that always need a user or the root role. Permissions that depend on keys are
+checked later. If a call's token comes from an entry that this member has not applied yet, the call first waits for that
+entry. Anonymous methods do not wait, because after a restore a client sends the old cluster's token when it logs in
+again.
 
-A stream that came with `hasleader: true` is closed with NO_LEADER once there has been no leader for three election
-timeouts, so that the client looks for a member on the right side of a partition.
+A stream with `hasleader: true` is closed with NO_LEADER after three election timeouts without a leader, so that the
+client fails over to a member on the majority side of a partition.
 
-etcd asks first whether the cluster's version has the capability "v3rpc"; every version from 3.0 to ours has, and a
-member does not run in a newer cluster, so nothing is left to ask.
+etcd first checks that the cluster version has the capability "v3rpc". That check is omitted: every version from 3.0 to
+3.7 has it, and a member does not run in a newer cluster.
 
-Contract: methods are objects made once; no closure or task is made for a call. Bytes that are spliced into the log are
-made canonical first (fields in order, none unknown), since every member must be able to decode them.
+Contract: method objects are created once, and no closure or task is created per call. Bytes that are spliced into the
+Raft log are made canonical first (fields in order, none unknown), because every member must be able to decode them.
+
 Source: etcd's server/etcdserver/api/v3rpc/interceptor.go.
 """
 
@@ -45,7 +46,7 @@ LEARNER_SERIALIZABLE: Final = 2
 
 _MAX_VERSIONS: Final = 64
 _UNKNOWN_VERSION: Final = b"unknown"
-_EARLY_BYTES_MAX: Final = 64 << 10
+_TOKEN_WAIT_BYTES_MAX: Final = 64 << 10
 _SWEEP_MIN: Final = 8
 _LARGE: Final = 64 << 10
 
@@ -54,8 +55,7 @@ class Guard:
     """The checks that all methods share.
 
     `unary_calls` and `stream_calls` count calls by the client's API version, for the metric
-    etcd_server_client_requests_total; versions beyond the first 64 are counted together, so that a client cannot fill
-    our memory.
+    etcd_server_client_requests_total. Versions after the first 64 are counted together, to bound the memory.
     """
 
     def __init__(self, server: Server) -> None:
@@ -67,7 +67,7 @@ class Guard:
         server.no_leader_calls.append(self._close_leaderless)
 
     def refuse(self, call: ServerCall, learner: int, raw: bytes, counts: dict[bytes, int]) -> RpcError | None:
-        """Return why a call must not be served, None when it may."""
+        """Return the error that refuses a call, or None."""
         server = self.server
         if learner != LEARNER_ALWAYS and server.cluster.is_local_learner() and not _learner_may(learner, raw):
             return errors.NOT_SUPPORTED_FOR_LEARNER
@@ -83,7 +83,7 @@ class Guard:
         return None
 
     def refuse_stream(self, call: ServerCall, learner: int) -> RpcError | None:
-        """Return why a stream must not be served; one that may and needs a leader is watched from now on."""
+        """Return the error that refuses a stream, or None. An accepted stream that needs a leader is tracked."""
         error = self.refuse(call, learner, b"", self.stream_calls)
         if error is None and call.metadata(b"hasleader") == b"true":
             if len(self._needing_leader) >= self._sweep_at:
@@ -92,12 +92,12 @@ class Guard:
             self._needing_leader[call] = None
         return error
 
-    def is_early(self, call: ServerCall) -> bool:
-        """Tell whether a call must `wait`: this member does not know its token yet."""
+    def token_pending(self, call: ServerCall) -> bool:
+        """Return whether a call must `wait`, because this member has not applied its token yet."""
         return self.server.access.early_index(call, self.server.applier.applied_index) > 0
 
     def wait(self, call: ServerCall, size: int, then: Callable[[], None]) -> None:
-        """Go on with an early call when its token is known; meanwhile it takes so many bytes."""
+        """Call `then` once the call's token is applied. Until then, `size` bytes are charged to `token_waits`."""
         access = self.server.access
 
         def known(error: RpcError | None) -> None:
@@ -139,8 +139,8 @@ def _count_first(counts: dict[bytes, int], version: bytes) -> bool:
 class UnaryMethod(Generic[M]):
     """A unary method as the router calls it: checks, parses, and calls `serve(call, request, raw)`.
 
-    With `logged` the bytes may go into the log, and are made canonical: parsed, and written again to be compared. That
-    costs a put half a microsecond. `check` says of large requests whether parsing them would take too long.
+    With `logged`, the bytes may go into the Raft log, so they are made canonical by serializing the parsed request
+    again. That adds half a microsecond to a put. `check` rejects large requests that would take too long to parse.
     """
 
     def __init__(
@@ -165,8 +165,8 @@ class UnaryMethod(Generic[M]):
     def handle(self, call: ServerCall, raw: bytes) -> None:
         guard = self.guard
         enabled = guard.server.auth.enabled and self.need != ANONYMOUS
-        if enabled and guard.is_early(call):
-            guard.wait(call, len(raw), partial(self.handle, call, raw))  # no lambda: each call would pay for it
+        if enabled and guard.token_pending(call):
+            guard.wait(call, len(raw), partial(self.handle, call, raw))  # a lambda here would slow down every call
             return
         error = guard.refuse(call, self.learner, raw, guard.unary_calls)
         if error is None and self.check is not None and len(raw) > _LARGE:
@@ -205,7 +205,7 @@ def add_unary(
     learner: int = LEARNER_NEVER,
     need: int = NEEDS_NOTHING,
 ) -> None:
-    """Put a unary method into the router; `need` is what auth.access asks of the caller."""
+    """Register a unary method. `need` is the required authentication (auth.access.NEEDS_...)."""
     add_raw(router, guard, path, message, lambda call, request, _raw: serve(call, request), learner, need=need)
 
 
@@ -220,7 +220,7 @@ def add_raw(
     need: int = NEEDS_NOTHING,
     check: Callable[[bytes], RpcError | None] | None = None,
 ) -> None:
-    """Put a unary method into the router whose service gets the request's bytes as well."""
+    """Register a unary method whose handler also gets the request's bytes."""
     router.unary(path, UnaryMethod(guard, message, serve, learner, logged, need, check).handle)
 
 
@@ -236,8 +236,8 @@ class StreamMethod:
     def handle(self, call: ServerCall) -> None:
         guard = self.guard
         enabled = guard.server.auth.enabled and self.need != ANONYMOUS
-        if enabled and guard.is_early(call):
-            _EarlyStream(guard, call, self.handle)
+        if enabled and guard.token_pending(call):
+            _TokenWaitStream(guard, call, self.handle)
             return
         error = guard.refuse_stream(call, self.learner)
         if error is None and enabled and self.need:
@@ -249,7 +249,7 @@ class StreamMethod:
 
 
 def add_bidi_stream(router: Router, guard: Guard, path: str, serve: Callable[[ServerCall], None]) -> None:
-    """Put a method into the router whose client sends a stream of messages, too; `serve` sees to them."""
+    """Register a bidirectional streaming method. `serve` sets the call's message handler."""
     router.stream(path, "bidi_stream", StreamMethod(guard, serve, LEARNER_NEVER, NEEDS_NOTHING).handle)
 
 
@@ -262,7 +262,7 @@ def add_server_stream(
     learner: int = LEARNER_NEVER,
     need: int = NEEDS_NOTHING,
 ) -> None:
-    """Put a method into the router that answers one request with a stream of messages."""
+    """Register a method that responds to one request with a stream of messages."""
 
     def begin(call: ServerCall) -> None:
         def take(raw: bytes) -> None:
@@ -278,8 +278,8 @@ def add_server_stream(
     router.stream(path, "server_stream", StreamMethod(guard, begin, learner, need).handle)
 
 
-class _EarlyStream:
-    """A stream whose token this member does not know yet: keeps what comes until it does."""
+class _TokenWaitStream:
+    """Buffers a stream's messages until this member has applied the stream's token."""
 
     def __init__(self, guard: Guard, call: ServerCall, handle: Callable[[ServerCall], None]) -> None:
         self._call = call
@@ -289,12 +289,12 @@ class _EarlyStream:
         self._half_closed = False
         call.on_message = self._on_message
         call.on_half_close = self._on_half_close
-        guard.wait(call, _EARLY_BYTES_MAX, self._resume)
+        guard.wait(call, _TOKEN_WAIT_BYTES_MAX, self._resume)
 
     def _on_message(self, raw: bytes) -> None:
         self._messages.append(raw)
         self._bytes += len(raw) + 64
-        if self._bytes > _EARLY_BYTES_MAX:
+        if self._bytes > _TOKEN_WAIT_BYTES_MAX:
             self._messages = []
             self._call.fail(errors.INVALID_AUTH_TOKEN)
 
@@ -313,7 +313,7 @@ class _EarlyStream:
 
 
 def answer(call: ServerCall, response: Callable[[], bytes]) -> Callback:
-    """Return what answers a call when something is done: with what `response` gives then, or raises, or the error."""
+    """Return a callback that completes a call with `response()`, or fails it with the given or raised error."""
 
     def then(error: RpcError | None) -> None:
         made = b""

@@ -1,14 +1,14 @@
-"""etcdserverpb.Cluster: the list of members, and the changes to it.
+"""etcdserverpb.Cluster: lists and changes the members.
 
-Contract: URLs are checked here, before anything else; quorum rules and the configuration change are the server's.
-Headers have no revision. Members are sorted by id.
+Contract: URLs are validated here. The server checks the quorum rules and makes the configuration change. Response
+headers have no revision, and members are sorted by ID.
 
-Checking URLs takes time, and etcd asks only then who the caller is. So a request with more of them than any member has
-(_URLS_BYTES) counts as one with bad URLs, unread.
+As in etcd, MemberAdd validates its URLs before it authenticates the caller. Validation takes time, so a request larger
+than _URLS_BYTES is refused as having bad URLs without being examined.
 
-Real etcd checks the URLs of MemberAdd only. It takes any text for MemberUpdate, and then every other member stops when
-it applies the change and cannot make sense of the URL, again after each restart. So we refuse it, with MemberAdd's
-error.
+Upstream etcd validates the URLs of MemberAdd only. If MemberUpdate has an invalid URL, every other upstream member
+crashes when it applies the change, and again after each restart. Quorate refuses such an update with MemberAdd's error.
+
 Source: etcd's server/etcdserver/api/v3rpc/member.go.
 """
 
@@ -74,7 +74,7 @@ class ClusterService:
             if error is not None or member is None:
                 call.fail(error or errors.MEMBER_NOT_FOUND)
                 return
-            # The new member comes as it was asked for; the list says what has become of it.
+            # `member` echoes the request, and `members` shows the resulting state.
             new = pb.Member(ID=member.id, peerURLs=urls, isLearner=request.isLearner)
             response = pb.MemberAddResponse(member=new, members=self._members())
             call.complete(self._server.header(0) + response.SerializeToString())

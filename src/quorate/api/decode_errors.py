@@ -1,17 +1,18 @@
-"""Why etcd would refuse the bytes of a request: a decoder's errors, in the words of etcd's generated code.
+"""Finds the error that etcd's generated protobuf decoder would report for a request's bytes.
 
-The protobuf library takes a field of a wrong wire type for an unknown one; etcd's generated code refuses the message. A
-request that goes into the log must therefore be looked at by the same rules: a member of real etcd stops when it meets
-an entry that it cannot decode. The services serialize what they parsed, and come here only when that differs from what
-was received, or when the parser has failed; so this is off the hot path and plain. It does not read with `protowire`,
-since what etcd finds wrong first is what it says.
+The Python protobuf library treats a field with the wrong wire type as unknown, but etcd's generated code refuses the
+message. Requests for the Raft log must pass etcd's rules, because an upstream member crashes on an entry that it cannot
+decode. The services call this module only if parsing failed or the re-serialized request differs from the received
+bytes, so it is off the hot path. It does not use `base.protowire`, because it must find errors in the same order as
+etcd.
 
     0a 05 61 62    field 1 announces 5 bytes, 2 follow      unexpected EOF
     08 01          field 1 (bytes) sent as a varint         proto: wrong wireType = 0 for field Key
 
-Contract: `decode_error` walks the message as etcd does and returns the text of the first thing it minds, None when
-there is none. Left out: the UTF-8 of string fields and the numbers at the end of groups, which etcd does not check, and
-what comes behind the first _NUMBERS_MAX numbers: everybody waits meanwhile, and what our parser makes of it is sound.
+Contract: `decode_error` walks the message as etcd does and returns the text of the first error, or None. Like etcd, it
+does not check the UTF-8 of strings or the field numbers that end groups. It stops after _NUMBERS_MAX varints so as not
+to block the loop. That is safe, because only the re-serialized request enters the Raft log.
+
 Source: the generated Unmarshal and skip functions in etcd's api/etcdserverpb/rpc.pb.go.
 """
 
@@ -29,24 +30,24 @@ _EOF: Final = "unexpected EOF"
 _OVERFLOW: Final = "proto: integer overflow"
 _NEGATIVE: Final = "proto: negative length found during unmarshaling"
 _NOT_PARSED: Final = "proto: cannot parse invalid wire-format data"
-"""What only our parser refuses: strings that are not UTF-8, and groups that end with another number."""
+"""For what only the Python parser refuses: strings that are not UTF-8, and groups that end with another number."""
 
 _MAX_DEPTH: Final = 100
-"""As deep as the protobuf library parses."""
+"""The nesting limit of the protobuf library."""
 
 _BYTES_TYPES: Final = (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES, FieldDescriptor.TYPE_MESSAGE)
 
 
 _NUMBERS_MAX: Final = 1 << 15
-"""How many tags, lengths and numbers are looked at; two million take a second."""
+"""The maximum number of tags, lengths and values to examine. Two million would take a second."""
 
 
-class _Complaint(Exception):  # noqa: N818 (it is no error of ours)
-    """The text that ends the walk."""
+class _Complaint(Exception):  # noqa: N818 (control flow, not a failure)
+    """Ends the walk with etcd's error text."""
 
 
 class _Enough(Exception):  # noqa: N818
-    """Ends a walk that finds nothing for too long."""
+    """Ends a walk that has reached _NUMBERS_MAX without finding an error."""
 
 
 def _go_name(name: str) -> str:
@@ -61,7 +62,7 @@ def _field_number(tag: int) -> int:
 
 
 class _Walk:
-    """The walk over a message's bytes. What reads returns the offset behind it."""
+    """A walk over a message's bytes. Methods that read return the offset after what they read."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -90,7 +91,7 @@ class _Walk:
         return length, at
 
     def _skip(self, at: int, end: int) -> int:
-        """Go over an unknown field, groups included."""
+        """Skip an unknown field, which may be a group."""
         depth = 0
         while at < end:
             tag, at = self._varint(at, end)
@@ -158,7 +159,7 @@ class _Walk:
 
 
 def decode_error(message: type[Message], data: bytes) -> str | None:
-    """Return what etcd's decoder would say about the bytes of such a message; None when it would take them."""
+    """Return the error text of etcd's decoder for these bytes, or None if it would accept them."""
     try:
         _Walk(data).message(cast(Descriptor, message.DESCRIPTOR), 0, len(data), 0)
     except _Complaint as found:
@@ -180,6 +181,6 @@ def unary_error(message: type[Message], data: bytes) -> RpcError:
 
 
 def stream_error(message: type[Message], data: bytes) -> RpcError:
-    """Return the error that ends a stream on which such a message came."""
+    """Return the error that ends a stream after a message that could not be parsed."""
     text = decode_error(message, data) or _NOT_PARSED
     return RpcError(INTERNAL, "grpc: failed to unmarshal the received message: " + text)

@@ -1,9 +1,9 @@
-"""v3electionpb.Election: candidates stand in a queue of `claims`; the first leads, and its key's value is what it
-proclaims.
+"""v3electionpb.Election: candidates wait in a `lock_queue`. The first is the leader, and its key holds its value.
 
-Campaign returns when all candidates before the caller are gone; a caller that goes away meanwhile resigns. Proclaim and
-Resign change the caller's own key, guarded by the create revision that Campaign returned. Observe sends the leader,
-each value it proclaims, and the leaders after it.
+Campaign returns when all earlier candidates are gone. A caller that cancels before then leaves the queue. Proclaim and
+Resign change the caller's own key, guarded by the create revision that Campaign returned. Observe streams the leader,
+each value that it proclaims, and the later leaders.
+
 Source: etcd's server/etcdserver/api/v3election/election.go and client/v3/concurrency/election.go.
 """
 
@@ -14,15 +14,15 @@ from typing import Final
 
 from quorate.api.check import Guard, add_server_stream, add_unary
 from quorate.api.kv import KVService
-from quorate.api.lock_queue import Claims
+from quorate.api.lock_queue import LockQueue
 from quorate.api.procedures import (
     Ask,
     Current,
-    NextShown,
+    NextSentEvent,
     Procedure,
+    Scheduled,
     Step,
     Task,
-    Turn,
     counted,
     first_created,
     grant_lease,
@@ -50,7 +50,7 @@ class ElectionService:
     def __init__(self, server: Server, kv: KVService) -> None:
         self._server = server
         self._kv = kv
-        self._claims = Claims(server, kv)
+        self._queue = LockQueue(server, kv)
 
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/v3electionpb.Election/"
@@ -76,7 +76,7 @@ class ElectionService:
         Task(call, counted(self._server, call, request, self._observe(call, request.name + b"/")))
 
     def _session(self, lease: int) -> Generator[Step, None, int]:
-        """Return the lease, a new one instead of 0."""
+        """Return the lease, or grant a new one if it is 0."""
         if lease != 0:
             return lease
         grant = grant_lease(self._server)
@@ -84,9 +84,9 @@ class ElectionService:
         return grant.response.ID
 
     def _campaign(self, call: ServerCall, request: v3election_pb2.CampaignRequest) -> Procedure:
-        claim = yield from self._claims.wait(call, request.name, request.lease, request.value, _NOT_LEADER)
-        leader = v3election_pb2.LeaderKey(name=request.name, key=claim.key, rev=claim.created, lease=claim.lease)
-        call.complete(v3election_pb2.CampaignResponse(header=claim.header, leader=leader).SerializeToString())
+        entry = yield from self._queue.wait(call, request.name, request.lease, request.value, _NOT_LEADER)
+        leader = v3election_pb2.LeaderKey(name=request.name, key=entry.key, rev=entry.created, lease=entry.lease)
+        call.complete(v3election_pb2.CampaignResponse(header=entry.header, leader=leader).SerializeToString())
 
     def _proclaim(self, call: ServerCall, request: v3election_pb2.ProclaimRequest) -> Procedure:
         if not request.HasField("leader"):
@@ -110,7 +110,7 @@ class ElectionService:
         call.complete(v3election_pb2.ResignResponse(header=changed.response.header).SerializeToString())
 
     def _change(self, leader: v3election_pb2.LeaderKey, op: pb.RequestOp) -> Ask[pb.TxnResponse]:
-        """Do something with a key if it is still the one that Campaign returned."""
+        """Run an operation on a key if it is still the key that Campaign returned."""
         same = pb.Compare(
             result=pb.Compare.CompareResult.EQUAL,
             target=pb.Compare.CompareTarget.CREATE,
@@ -129,7 +129,7 @@ class ElectionService:
         )
 
     def _observe(self, call: ServerCall, prefix: bytes) -> Procedure:
-        # As in etcd, what goes wrong here ends the stream without an error.
+        # As in etcd, a failure here ends the stream without an error.
         try:
             while True:
                 key, rev = yield from self._show_leader(call, prefix)
@@ -140,12 +140,12 @@ class ElectionService:
             call.finish()
 
     def _show_leader(self, call: ServerCall, prefix: bytes) -> Generator[Step, None, tuple[bytes, int]]:
-        """Send who leads, if anybody does; return his key and the revision."""
+        """Send the current leader, if there is one. Return its key (or b"") and the revision of the read."""
         request = first_created(prefix)
         request.serializable = True
         yield Current(self._server)
         while True:
-            yield Turn(self._server, call)
+            yield Scheduled(self._server, call)
             first = read_range(self._server, request)
             yield first
             rev = first.response.header.revision
@@ -157,8 +157,8 @@ class ElectionService:
                 return leader.key, rev
 
     def _show_candidate(self, call: ServerCall, prefix: bytes, rev: int) -> Generator[Step, None, tuple[bytes, int]]:
-        """Wait for the next candidate and send him; return his key and its revision."""
-        put = NextShown(self._server, call, prefix, prefix_end(prefix), rev, (FILTER_NO_DELETE,))
+        """Wait for the next candidate and send it. Return its key and revision."""
+        put = NextSentEvent(self._server, call, prefix, prefix_end(prefix), rev, (FILTER_NO_DELETE,))
         try:
             yield put
         finally:
@@ -169,7 +169,7 @@ class ElectionService:
 
     def _follow(self, call: ServerCall, key: bytes, rev: int) -> Procedure:
         """Send what a leader proclaims, until its key is deleted."""
-        change = NextShown(self._server, call, key, b"", rev, ())
+        change = NextSentEvent(self._server, call, key, b"", rev, ())
         try:
             yield change
             while not is_deletion(change.event):
@@ -179,5 +179,5 @@ class ElectionService:
             change.close()
 
     def _show(self, call: ServerCall, rev: int, put: bytes) -> None:
-        """Send the key of a put: its number in an Event and in a LeaderResponse is the same, so the bytes are, too."""
+        """Send the KeyValue of a put event. Its field number is the same in Event and LeaderResponse."""
         call.send(self._server.header(rev) + put)

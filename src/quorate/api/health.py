@@ -1,6 +1,7 @@
-"""grpc.health.v1.Health: the service "" is SERVING as long as the member takes calls; no other name is known.
+"""grpc.health.v1.Health: the service "" is SERVING while the member accepts calls. Other names are unknown.
 
-Watch answers with the present state and stays open; for an unknown name that state is SERVICE_UNKNOWN.
+Watch sends the current state and stays open. For an unknown name that state is SERVICE_UNKNOWN.
+
 Source: google.golang.org/grpc/health and etcd's server/etcdserver/api/v3rpc/health.go.
 """
 

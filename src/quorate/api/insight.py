@@ -1,6 +1,6 @@
-"""quorate.Insight: what takes the space, and when revisions were written. Real etcd has neither.
+"""quorate.Insight: space usage by prefix, and the times of revisions. Upstream etcd has no such service.
 
-Contract: each member answers for itself, from what it has applied. Who may read a prefix may ask what is below it.
+Contract: each member responds from its own applied state. Querying the usage of a prefix needs read permission on it.
 """
 
 from __future__ import annotations
@@ -27,8 +27,10 @@ from quorate.server.core import Server
 from quorate.wire.rpc import CallJob, Router, ServerCall
 
 _NOT_A_LEVEL: Final = RpcError(errors.INVALID_ARGUMENT, "quorate: a prefix must end with a slash")
-_TOO_MANY: Final = RpcError(errors.INVALID_ARGUMENT, "quorate: too many revisions in a request")
-_NOT_KNOWN: Final = RpcError(errors.RESOURCE_EXHAUSTED, "quorate: too many levels")
+_TOO_MANY: Final = RpcError(errors.INVALID_ARGUMENT, f"quorate: too many revisions in a request (limit {TIMES_OF_MAX})")
+_NOT_KNOWN: Final = RpcError(
+    errors.RESOURCE_EXHAUSTED, "quorate: too many prefixes to track the usage of this one; query a shorter prefix"
+)
 
 
 class InsightService:
@@ -45,7 +47,7 @@ class InsightService:
         add_unary(router, guard, prefix + "TimesOf", TimesOfRequest, self.times_of, LEARNER_ALWAYS, NEEDS_USER)
 
     def start_background_refresh(self) -> None:
-        """Keep count of what takes the space from now on, so that questions are answered at once."""
+        """Keep the usage figures up to date from now on, so that requests need not wait for a scan."""
         self._usage.start_background_refresh()
 
     def space(self, call: ServerCall, request: SpaceRequest) -> None:
@@ -53,13 +55,13 @@ class InsightService:
         if prefix and not prefix.endswith(b"/"):
             call.fail(_NOT_A_LEVEL)
             return
-        # What follows "/" is "0".
+        # "0" is the byte after "/".
         refused = self._server.authorizer.read_error(call, prefix or b"\0", prefix[:-1] + b"0" if prefix else b"\0")
         if refused is not None:
             call.fail(refused)
         else:
             self._usage.ask()
-            self._server.loop.scheduler.add(_Question(self._server, self._usage, call, request))
+            self._server.loop.scheduler.add(_SpaceJob(self._server, self._usage, call, request))
 
     def revision_at(self, call: ServerCall, request: RevisionAtRequest) -> None:
         revision, noted_ns = self._server.times.at(request.unix_nanos)
@@ -76,8 +78,8 @@ class InsightService:
         call.complete(self._server.current_header() + response.SerializeToString())
 
 
-class _Question(CallJob):
-    """Brings the tally to the present, then answers."""
+class _SpaceJob(CallJob):
+    """Brings the usage figures up to date, then responds."""
 
     def __init__(self, server: Server, usage: PrefixUsage, call: ServerCall, request: SpaceRequest) -> None:
         super().__init__(call)
@@ -91,15 +93,15 @@ class _Question(CallJob):
         if self._usage.step(STEP):
             return MORE
         levels = self._usage.levels(self._request.prefix, self._request.depth)
-        if levels is None:  # too many below: their sum tells more than nothing
+        if levels is None:  # too many levels below the prefix: return only their total
             levels = self._usage.levels(self._request.prefix, 0)
         if levels is None:
             self._call.fail(_NOT_KNOWN)
             return DONE
-        told = [
+        reported = [
             Level(name=each.name, keys=each.keys, size=each.size, largest=each.largest, history=each.history)
             for each in levels
         ]
         header = self._server.current_header()
-        self._call.complete(header + SpaceResponse(levels=told).SerializeToString())
+        self._call.complete(header + SpaceResponse(levels=reported).SerializeToString())
         return DONE

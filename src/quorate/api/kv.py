@@ -1,10 +1,10 @@
-"""etcdserverpb.KV: checks of a request's form, in etcd's order and words; then the server does the rest.
+"""etcdserverpb.KV: validates requests in etcd's order and with etcd's errors, then passes them to the server.
 
     Put    quota -> empty key -> value with ignore_value -> lease with ignore_lease
     Range  empty key -> sort enums; for RangeStream -> sorted -> filtered
     Txn    quota -> structure, depth first -> puts and deletes of one branch do not touch the same key twice
 
-The call itself is handed to the server as the Completion: a put makes no object here but its parsed request.
+The call itself is passed to the server as the Completion, so a put allocates nothing here except its parsed request.
 
 Source: etcd's server/etcdserver/api/v3rpc/{key,quota}.go.
 """
@@ -45,7 +45,7 @@ class KVService:
     def range(self, call: ServerCall, request: pb.RangeRequest, raw: bytes) -> None:
         error = self._validator.check_range(request)
         if error is not None:
-            # Range skips the strict look at its bytes until something is wrong with it.
+            # A range's bytes are checked strictly only once the request has failed validation.
             call.fail(strict_error(pb.RangeRequest, raw) or error)
             return
         self._server.reads.range(request, call)
@@ -82,7 +82,7 @@ class KVService:
             done.fail(form.error)
         elif form.duplicate:
             done.fail(errors.DUPLICATE_KEY)
-        elif is_read_only(request):  # answered without the log (etcd: isTxnReadonly)
+        elif is_read_only(request):  # served without a Raft entry (etcd: isTxnReadonly)
             self._server.reads.txn(request, done)
         else:
             self._server.proposer.submit(TXN, request, raw, done)

@@ -1,8 +1,9 @@
-"""etcdserverpb.Lease: grants and revocations go through the log, keep-alives are a stream, the rest are looks.
+"""etcdserverpb.Lease: grants and revocations go through the Raft log, keepalives are a stream, the rest are queries.
 
-Contract of the keep-alive stream: one answer a request, in the order of the requests; an unknown or expired lease is
-answered with TTL 0; any other error ends the stream. The header is taken before the renewal, so that a client never
-sees a renewal at a revision at which the lease was gone already.
+Contract of the keepalive stream: each request gets one response, in request order. An unknown or expired lease gets TTL
+0, and any other error ends the stream. The header is taken before the renewal, so that a client never sees a renewal at
+a revision at which the lease was already revoked.
+
 Source: etcd's server/etcdserver/api/v3rpc/lease.go.
 """
 
@@ -27,7 +28,7 @@ from quorate.server.kv.quota import LEASE_COST
 from quorate.server.shared.lease_lists import LeaseView
 from quorate.wire.rpc import Router, ServerCall
 
-_AT_ONCE: Final = 100  # renewals of one stream, before others have their turn
+_BATCH_SIZE: Final = 100  # renewals of one stream per step
 _TOO_MANY_WAITING: Final = RpcError(
     errors.RESOURCE_EXHAUSTED,
     f"etcdserver: more than {KEEPALIVES_MAX} lease keepalive requests are waiting on this stream",
@@ -92,7 +93,7 @@ class LeaseService:
 
 
 class _KeepAlive:
-    """A LeaseKeepAlive call. At most one renewal is under way; further requests wait for it."""
+    """A LeaseKeepAlive call. At most one renewal is in flight, and further requests wait for it."""
 
     def __init__(self, server: Server, call: ServerCall) -> None:
         self._server = server
@@ -132,12 +133,12 @@ class _KeepAlive:
         self._call.fail(error)
 
     def _work(self) -> None:
-        """Renew what waits, one by one. A renewal that is answered at once comes back here as the loop goes round."""
+        """Process waiting renewals one by one. A renewal that completes immediately re-enters here and returns."""
         if self._working:
             return
         self._working = True
         loop = self._server.loop
-        left, end_ns = _AT_ONCE, loop.monotonic_ns() + STEP_NS
+        left, end_ns = _BATCH_SIZE, loop.monotonic_ns() + STEP_NS
         while self._waiting and not self._renewing and self._call.queued_bytes() < BACKLOG_BYTES:
             if left == 0 or loop.monotonic_ns() > end_ns:
                 loop.scheduler.submit(CONSENSUS, self._call.guarded(self._resume))

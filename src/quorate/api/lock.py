@@ -1,7 +1,8 @@
-"""v3lockpb.Lock: a mutex whose waiters stand in a queue of `claims`; the first has the lock.
+"""v3lockpb.Lock: a mutex whose callers wait in a `lock_queue`. The first in the queue holds the lock.
 
-A caller without a lease gets one of 60 s, which nobody keeps alive. One that takes the same lock again with the same
-lease has it already.
+A caller without a lease gets one with a TTL of 60 s, which is not renewed. Locking again with the holder's lease
+succeeds immediately.
+
 Source: etcd's server/etcdserver/api/v3lock/lock.go and client/v3/concurrency/mutex.go.
 """
 
@@ -12,7 +13,7 @@ from typing import Final
 from quorate import errors
 from quorate.api.check import Guard, add_unary
 from quorate.api.kv import KVService
-from quorate.api.lock_queue import Claims
+from quorate.api.lock_queue import LockQueue
 from quorate.api.procedures import Ask, Procedure, Task, counted
 from quorate.errors import UNKNOWN, RpcError
 from quorate.proto.rpc_pb2 import DeleteRangeRequest, DeleteRangeResponse
@@ -29,7 +30,7 @@ class LockService:
 
     def __init__(self, server: Server, kv: KVService) -> None:
         self._server = server
-        self._claims = Claims(server, kv)
+        self._queue = LockQueue(server, kv)
 
     def register(self, router: Router, guard: Guard) -> None:
         add_unary(router, guard, "/v3lockpb.Lock/Lock", LockRequest, self.lock)
@@ -51,5 +52,5 @@ class LockService:
         call.complete(UnlockResponse(header=deleted.response.header).SerializeToString())
 
     def _lock(self, call: ServerCall, request: LockRequest) -> Procedure:
-        claim = yield from self._claims.wait(call, request.name, request.lease, b"", _EXPIRED)
-        call.complete(LockResponse(header=claim.reached, key=claim.key).SerializeToString())
+        entry = yield from self._queue.wait(call, request.name, request.lease, b"", _EXPIRED)
+        call.complete(LockResponse(header=entry.reached, key=entry.key).SerializeToString())

@@ -1,21 +1,21 @@
-"""Keys by which callers stand in a queue: `<name>/<lease in hex>`, ordered by their create revision.
+"""The queue of a lock or election: one key `<name>/<lease in hex>` per caller, ordered by create revision.
 
     | key                   | created | written |
-    | jobs/694d77aa9e38260f | 17      | 17      |   has the lock, or leads
-    | jobs/694d77aa9e382611 | 21      | 30      |   waits for the deletion of the one before
+    | jobs/694d77aa9e38260f | 17      | 17      |   holds the lock, or leads
+    | jobs/694d77aa9e382611 | 21      | 30      |   waits for the deletion of the previous key
 
-A client may give a call up and ask again with the same lease, here or at another member, while the first call is still
-about to clean up. So every call writes the key, also where it finds it, and knows its claim by that revision:
+A client may cancel a call and retry with the same lease, on any member, before the first call has cleaned up. Every
+call therefore writes the key, even if it exists, and identifies its own entry by the revision of that write:
 
-- Who gives up deletes the key only if nobody has written it since.
-- Who has waited has the place only if nobody has written the key since; else it claims the key once more.
-- Who finds the key at the head of the queue may have got it by an earlier call. Given up before it could be told so, it
-  leaves the key alone, unless that earlier call is known to have been given up, too.
+- A canceled call deletes the key only if no other call has written it since.
+- A call that has waited succeeds only if no other call has written the key since. Otherwise it writes the key again.
+- If a call finds its key already at the head of the queue, an earlier call may hold the lock. If the later call is
+  canceled before it responds, it keeps the key, unless the earlier call is known to have been canceled too.
 
-Thousands may give up together. Nobody waits for what they leave to be cleaned up, so that is done by few requests at a
-time, between those of others.
+Thousands of calls may be canceled at once. No client waits for their cleanup, so at most CLEANING_MAX cleanup requests
+are in flight.
 
-Source: etcd's client/v3/concurrency/mutex.go and election.go, which do not write a key that they find.
+Source: etcd's client/v3/concurrency/mutex.go and election.go, which do not rewrite an existing key.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from quorate import errors
 from quorate.api.kv import KVService
 from quorate.api.procedures import (
     Abandoned,
-    Behind,
+    Detached,
     NextEvent,
     Procedure,
     Step,
@@ -49,8 +49,8 @@ from quorate.wire.rpc import ServerCall
 CLEANING_MAX: Final = 16
 
 
-class Claim:
-    """A key as a call has written it, in a transaction that has also looked who is first."""
+class QueueEntry:
+    """A key as one call wrote it, in a transaction that also read the head of the queue."""
 
     def __init__(self, key: bytes, lease: int, response: pb.TxnResponse) -> None:
         put, found = response.responses
@@ -58,32 +58,34 @@ class Claim:
         self.key = key
         self.lease = lease
         self.written = response.header.revision
-        self.replaced = before.mod_revision  # 0: the key was not there
+        self.replaced = before.mod_revision  # 0: the key did not exist
         self.created = before.create_revision or self.written
         self.first = found.response_range.kvs[0].create_revision == self.created
         self.header = response.header
         if self.replaced:
             self.header.revision -= 1  # etcd only reads the key then
-        self.reached: pb.ResponseHeader = self.header  # when it was at the head of the queue
+        self.reached: pb.ResponseHeader = self.header  # from when the key was at the head of the queue
 
 
-class Claims:
-    """Has callers stand in queues."""
+class LockQueue:
+    """Queues the callers of one service."""
 
     def __init__(self, server: Server, kv: KVService) -> None:
         self._server = server
         self._kv = kv
-        self._untold: dict[int, ServerCall] = {}  # by revision, claims by which nobody was told that he is first
-        self._to_clean: deque[Callable[[], None]] = deque()  # what waits while CLEANING_MAX requests are under way
+        self._not_granted: dict[
+            int, ServerCall
+        ] = {}  # by revision: entries whose callers have not been granted the lock
+        self._to_clean: deque[Callable[[], None]] = deque()  # cleanups beyond CLEANING_MAX
         self._cleaning = 0
 
     def wait(
         self, call: ServerCall, name: bytes, lease: int, value: bytes, gone: RpcError
-    ) -> Generator[Step, None, Claim]:
-        """Wait until the lease's key, with this value, is the first in the queue.
+    ) -> Generator[Step, None, QueueEntry]:
+        """Put the lease's key with this value, and wait until it is first in the queue.
 
-        Raises `gone` when the key is not there any more then. Without a lease the caller gets one, which nobody keeps
-        alive, and which ends when he gives up.
+        Raises `gone` if the key no longer exists by then. A caller without a lease gets one, which is not renewed, and
+        is revoked if the call fails or is canceled.
         """
         if lease != 0:
             return (yield from self._wait(call, name + b"/", lease, value, gone))
@@ -97,7 +99,7 @@ class Claims:
 
     def _wait(
         self, call: ServerCall, prefix: bytes, lease: int, value: bytes, gone: RpcError
-    ) -> Generator[Step, None, Claim]:
+    ) -> Generator[Step, None, QueueEntry]:
         key = prefix + b"%x" % lease
         put = pb.PutRequest(key=key, value=value, lease=lease, prev_kv=True)
         request = pb.TxnRequest(
@@ -109,59 +111,61 @@ class Claims:
                 yield written
             except Abandoned:
                 if written.done:
-                    claim = Claim(key, lease, written.response)
-                    if not claim.first or self._is_given_up(claim.replaced):
-                        self._give_up(call, claim)
+                    entry = QueueEntry(key, lease, written.response)
+                    if not entry.first or self._is_abandoned(entry.replaced):
+                        self._leave(call, entry)
                 raise
-            claim = Claim(key, lease, written.response)
-            if claim.first:
-                return claim
-            self._untold[claim.written] = call
+            entry = QueueEntry(key, lease, written.response)
+            if entry.first:
+                return entry
+            self._not_granted[entry.written] = call
             check = read_range(self._server, pb.RangeRequest(key=key))
             try:
-                yield from self._wait_deletes(call, prefix, claim.created - 1)
+                yield from self._wait_deletes(call, prefix, entry.created - 1)
                 yield check
             except (RpcError, Abandoned):
-                self._give_up(call, claim)
+                self._leave(call, entry)
                 raise
-            del self._untold[claim.written]
+            del self._not_granted[entry.written]
             if not check.response.kvs:
                 raise gone
-            if check.response.kvs[0].mod_revision == claim.written:
-                claim.reached = check.response.header
-                return claim
+            if check.response.kvs[0].mod_revision == entry.written:
+                entry.reached = check.response.header
+                return entry
 
-    def _is_given_up(self, revision: int) -> bool:
-        """Tell whether there was no claim of that revision, or its caller is known to have given up."""
-        call = self._untold.get(revision)
+    def _is_abandoned(self, revision: int) -> bool:
+        """Return whether no entry was replaced (revision 0), or the call that wrote that revision is known to have
+        ended.
+        """
+        call = self._not_granted.get(revision)
         return revision == 0 or (call is not None and call.ended)
 
-    def _give_up(self, call: ServerCall, claim: Claim) -> None:
-        """Delete the key unless it was written since. Where that fails, the lease ends its life."""
-        self._untold[claim.written] = call
-        self._clean(call, partial(self._delete, call, claim))
+    def _leave(self, call: ServerCall, entry: QueueEntry) -> None:
+        """Delete the key unless it was written since. If that fails, the key expires with its lease."""
+        self._not_granted[entry.written] = call
+        self._clean(call, partial(self._delete, call, entry))
 
-    def _delete(self, call: ServerCall, claim: Claim) -> None:
+    def _delete(self, call: ServerCall, entry: QueueEntry) -> None:
         unchanged = pb.Compare(
             result=pb.Compare.CompareResult.EQUAL,
             target=pb.Compare.CompareTarget.MOD,
-            key=claim.key,
-            mod_revision=claim.written,
+            key=entry.key,
+            mod_revision=entry.written,
         )
-        deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=claim.key))
+        deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=entry.key))
         request = pb.TxnRequest(compare=[unchanged], success=[deletion])
-        self._kv.txn(Behind(call, partial(self._deleted, claim)), request, request.SerializeToString())
+        self._kv.txn(Detached(call, partial(self._deleted, entry)), request, request.SerializeToString())
 
-    def _deleted(self, claim: Claim) -> None:
-        del self._untold[claim.written]
+    def _deleted(self, entry: QueueEntry) -> None:
+        del self._not_granted[entry.written]
         self._cleaned()
 
     def _revoke(self, call: ServerCall, lease: int) -> None:
         request = pb.LeaseRevokeRequest(ID=lease)
-        self._server.leasing.revoke(request, request.SerializeToString(), Behind(call, self._cleaned))
+        self._server.leasing.revoke(request, request.SerializeToString(), Detached(call, self._cleaned))
 
     def _clean(self, call: ServerCall, start: Callable[[], None]) -> None:
-        """Start a request that ends with `_cleaned`, as soon as there are few of them."""
+        """Start a cleanup request once fewer than CLEANING_MAX are in flight. It must call `_cleaned` at its end."""
         if self._cleaning < CLEANING_MAX:
             self._cleaning += 1
             start()
@@ -169,16 +173,16 @@ class Claims:
             self._to_clean.append(call.guarded(start))
 
     def _cleaned(self) -> None:
-        """One is over: the next one starts when its turn comes."""
+        """Finish one cleanup and schedule the next."""
         if self._to_clean:
             self._server.loop.scheduler.submit(CLIENT, self._to_clean.popleft())
         else:
             self._cleaning -= 1
 
     def _wait_deletes(self, call: ServerCall, prefix: bytes, max_create_rev: int) -> Procedure:
-        """Wait until no key under the prefix is left that was created at or before a revision, one after the other.
+        """Wait until all keys under the prefix that were created at or before a revision are deleted.
 
-        It watches the youngest of them only, so that not all who wait wake up at each deletion.
+        Only the newest of them is watched, so that a deletion wakes one waiter instead of all.
         """
         request = pb.RangeRequest(
             key=prefix,

@@ -1,7 +1,9 @@
-"""etcdserverpb.Maintenance: alarms, status, checksums, defragmentation, backup, leadership, downgrade.
+"""etcdserverpb.Maintenance: alarms, status, hashes, defragmentation, snapshots, leadership transfer and downgrade.
 
-Contract: alarms go through the log and concern all members; everything else concerns the member that is asked. Unknown
-alarm actions and types are refused here: a member of real etcd would stop at such an entry of the log.
+Contract: alarms and downgrades go through the Raft log and affect all members. The other methods act on the member that
+receives the call. Unknown alarm actions and types are refused here, because such an entry would crash an upstream etcd
+member.
+
 Source: etcd's server/etcdserver/api/v3rpc/maintenance.go.
 """
 
@@ -149,6 +151,6 @@ class MaintenanceService:
         self._server.versions.downgrade(request.action, target, answer(call, response))
 
     def snapshot(self, call: ServerCall, _: pb.SnapshotRequest) -> None:
-        # What the file says of itself, which below 3.6 is nothing.
+        # The storage version in the database. Below 3.6 there is none.
         stored = self._server.backend.get(META, STORAGE_VERSION) or b""
         SnapshotCall(self._server, call, stored.decode("utf-8", "replace"), self._pieces)

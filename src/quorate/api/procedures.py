@@ -1,6 +1,6 @@
-"""Procedures of several requests, which the Lock and Election services run on behalf of a client.
+"""Multi-request procedures, which the Lock and Election services run on behalf of a client.
 
-A procedure is a generator that yields what it waits for, a `Step`, and goes on when that has come about:
+A procedure is a generator. It yields a `Step`, and is resumed when that step has finished:
 
     lease = grant_lease(server)
     yield lease                     # raises RpcError here if the lease cannot be granted
@@ -8,12 +8,12 @@ A procedure is a generator that yields what it waits for, a `Step`, and goes on 
     yield put
     if put.response.succeeded: ...
 
-A `Task` runs it on the loop and answers the call when it fails. When the client goes away, the procedure gets
-`Abandoned` raised at its present step: soon if it waits for a key to change, else when the request under way has been
-answered, so that it knows what to clean up. Nobody waits for that: it is done `Behind` the call.
+A `Task` runs the procedure on the loop, and fails the call if the procedure raises an RpcError. If the client cancels,
+`Abandoned` is raised at the current step. A step that waits for an event is interrupted promptly. A request in flight
+finishes first, so that the procedure knows what to clean up. Cleanup requests are `Detached` from the call.
 
-Contract: errors reach the client with code Unknown and their text, as from the etcd client that real etcd runs here;
-cancellation and deadline keep their codes.
+Contract: errors reach the client with their text and the code Unknown, as in upstream etcd, which runs an embedded
+client for these services. Cancellation and deadline errors keep their codes.
 """
 
 from __future__ import annotations
@@ -42,22 +42,22 @@ from quorate.wire.rpc import CallJob, ServerCall
 M = TypeVar("M", bound=Message)
 
 _SESSION_TTL_S: Final = 60
-_QUEUED_MAX: Final = 4  # responses of the hub that a procedure has not taken
+_QUEUED_MAX: Final = 4  # watch responses that a procedure has not consumed
 
 
-class Abandoned(Exception):  # noqa: N818 (no error: the client has gone)
-    """The client has gone; clean up."""
+class Abandoned(Exception):  # noqa: N818 (control flow, not a failure)
+    """The client has canceled or disconnected. The procedure should clean up."""
 
 
 class Step:
     """Something that a procedure waits for."""
 
     def start(self, task: Task) -> None:
-        """Begin; `task.resume` is to be called once, now or later."""
+        """Start the step. It must call `task.resume` exactly once, now or later."""
         raise NotImplementedError
 
     def stop(self) -> None:
-        """The client has gone: have the task resumed soon, if what it waits for may never come."""
+        """Handle a canceled call: resume the task soon if the step might otherwise never finish."""
 
 
 Procedure = Generator[Step, None, None]
@@ -79,11 +79,11 @@ class Task:
 
     @property
     def call(self) -> ServerCall:
-        """The call, in whose name requests are made."""
+        """The call on whose behalf requests are made."""
         return self._call
 
     def resume(self, error: RpcError | None = None) -> None:
-        """Go on with the procedure; with an error, raise it there."""
+        """Continue the procedure, raising `error` in it if one is given."""
         self._waiting = None
         self._resumed = True
         self._error = error
@@ -120,12 +120,12 @@ class Task:
             if error is None:
                 step = next(self._procedure)
             else:
-                # Most errors are constants: what they have passed before would be held for ever, and grow each time.
+                # Most errors are shared constants, whose tracebacks would otherwise grow and keep frames alive.
                 error.__traceback__ = None
                 try:
                     step = self._procedure.throw(error)
                 finally:
-                    del error  # which refers to this frame once it was raised
+                    del error  # breaks the cycle: a raised error refers to this frame
             self._waiting = step
             step.start(self)
             if not self._resumed:
@@ -133,7 +133,7 @@ class Task:
 
 
 def counted(server: Server, call: ServerCall, request: Message, procedure: Procedure) -> Procedure:
-    """Run a procedure that may have to wait for long, with its request counted as a long key meanwhile."""
+    """Run a procedure that may wait indefinitely, and charge its request to the budget `long_keys` meanwhile."""
     budget, held = server.budgets.long_keys, max(0, request.ByteSize() - SHORT_KEY_BYTES)
     if not budget.take(call.peer(), held, budget.limit // 4):
         raise budget.reject()
@@ -150,8 +150,8 @@ def as_client_error(error: RpcError) -> RpcError:
     return RpcError(errors.UNKNOWN, error.text)
 
 
-class Behind(Completion):
-    """The answer to a request in the name of a call that does not wait for it; `then` is called when it has come."""
+class Detached(Completion):
+    """Completes a request that uses a call's credentials but does not respond to it. Calls `then` on any outcome."""
 
     def __init__(self, call: ServerCall, then: Callable[[], None]) -> None:
         self._call = call
@@ -174,7 +174,7 @@ class Behind(Completion):
 
 
 class Ask(Step, Generic[M]):
-    """Makes a request: `begin` is given who takes the answer. That is `response` when it has come: `done`."""
+    """A step that makes a request by calling `begin`. On success, `done` is True and `response` is set."""
 
     def __init__(self, message: type[M], begin: Callable[[Completion], None]) -> None:
         self.response = message()
@@ -190,8 +190,8 @@ class Ask(Step, Generic[M]):
         self.done = True
 
 
-class _Answer(Behind):
-    """The answer to a request that a task waits for."""
+class _Answer(Detached):
+    """Completes a request that a task waits for."""
 
     def __init__(self, task: Task, take: Callable[[bytes], None]) -> None:
         super().__init__(task.call, task.resume)
@@ -230,7 +230,7 @@ def read_range(server: Server, request: pb.RangeRequest) -> Ask[pb.RangeResponse
 
 
 class Current(Step):
-    """Waits until a serializable read here sees everything that was acknowledged before."""
+    """Waits until a serializable read on this member sees everything that was acknowledged before."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -240,10 +240,10 @@ class Current(Step):
 
 
 class NextEvent(Step, WatchSink):
-    """Watches a key, or a range; each time it is yielded, the procedure goes on with the next event.
+    """Watches a key or a range. Each time it is yielded, the procedure resumes with the next event.
 
-    `event` and `rev` are the encoded event and its response's revision. `close` must be called in the end. The hub must
-    not be called back, so the procedure goes on in another turn.
+    `event` is the encoded event and `rev` the revision of its response. The procedure must call `close` at the end. It
+    resumes in a separate callback, because the watch hub is not re-entrant.
     """
 
     def __init__(
@@ -267,17 +267,17 @@ class NextEvent(Step, WatchSink):
         self._wake()
 
     def stop(self) -> None:
-        """Give up waiting, when the client's turn comes: thousands of its calls may end together."""
+        """Stop waiting. This goes through the scheduler, because thousands of a client's calls may end at once."""
         task, self._task = self._task, None
         if task is not None:
-            self._server.loop.scheduler.add(_Place(self._call, task.resume))
+            self._server.loop.scheduler.add(_Continuation(self._call, task.resume))
 
     def close(self) -> None:
         self._task = None
         self._stream.close()
 
     def ready(self) -> bool:
-        """Tell whether the procedure, and the client behind it, keep up."""
+        """Return whether the procedure and its client can take more events."""
         call = self._call
         return len(self._queue) < _QUEUED_MAX and call.queued_bytes() < BACKLOG_BYTES and not call.backpressured()
 
@@ -293,13 +293,13 @@ class NextEvent(Step, WatchSink):
         self._wake()
 
     def _wake(self) -> None:
-        """Have the procedure go on, if it waits and there is something."""
+        """Resume the procedure if it is waiting and there is an event or an error."""
         if self._task is not None and not self._woken and (self._queue or self._error is not None):
             self._woken = True
             self._soon()
 
     def _soon(self) -> None:
-        """Have `_next` called."""
+        """Schedule `_next`."""
         self._server.loop.soon(self._call.guarded(self._next))
 
     def _next(self) -> None:
@@ -317,8 +317,8 @@ class NextEvent(Step, WatchSink):
         task.resume()
 
 
-class _Place(CallJob):
-    """A procedure's place among what its client has asked for."""
+class _Continuation(CallJob):
+    """Continues a procedure as one of its client's jobs, once the call is not backpressured."""
 
     def __init__(self, call: ServerCall, then: Callable[[], None]) -> None:
         super().__init__(call)
@@ -331,22 +331,22 @@ class _Place(CallJob):
         return DONE
 
 
-class Turn(Step):
-    """Waits for the client's turn, and until it reads. Comes before what may be much to read or to send."""
+class Scheduled(Step):
+    """Waits until the client is scheduled and not backpressured. Use it before a potentially large read or send."""
 
     def __init__(self, server: Server, call: ServerCall) -> None:
         self._server = server
         self._call = call
 
     def start(self, task: Task) -> None:
-        self._server.loop.scheduler.add(_Place(self._call, task.resume))
+        self._server.loop.scheduler.add(_Continuation(self._call, task.resume))
 
 
-class NextShown(NextEvent):
-    """The same for events that are sent to the client: each waits for a `Turn`."""
+class NextSentEvent(NextEvent):
+    """Like `NextEvent`, for events that are sent to the client: each one also waits like `Scheduled`."""
 
     def _soon(self) -> None:
-        self._server.loop.scheduler.add(_Place(self._call, self._next))
+        self._server.loop.scheduler.add(_Continuation(self._call, self._next))
 
 
 def prefix_end(prefix: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""All gRPC services of a member, put together: the one call that fills a router."""
+"""Creates all gRPC services of a member and registers them with a router."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Services:
         self.insight = InsightService(server)
 
     def requests(self) -> list[tuple[str, bytes, int]]:
-        """Return the calls of clients that passed the first checks: type, the client's API version, count."""
+        """Return (call type, client API version, count) for the calls that passed the first checks."""
         guard = self.guard
         unary = [("unary", version, count) for version, count in guard.unary_calls.items()]
         return unary + [("stream", version, count) for version, count in guard.stream_calls.items()]

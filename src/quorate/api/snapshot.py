@@ -1,14 +1,15 @@
-"""Maintenance.Snapshot: the db file, streamed from a pinned view of what was committed when the call came.
+"""Maintenance.Snapshot: streams the database from a pinned view of what was committed when the call arrived.
 
-    {remaining_bytes, blob: 32768 bytes, version}   as often as it takes, the last one shorter
-    {blob: SHA-256 of all blobs, version}           then the end
+    {remaining_bytes, blob: 32768 bytes, version}   repeated; the last blob may be shorter
+    {blob: SHA-256 of all blobs, version}           then the stream ends
 
-Contract: memory is bounded by a few pieces, however large the file and however slow the client: the next piece is read,
-in the worker, when the client has taken the ones before, and its connection leaves no more unread than it may. Of all
-snapshots together one piece is read at a time, so that what is under way stays small and the worker has time for
-others. The view is given back when the call is over, in either way. A view that is held for long keeps the file from
-reusing its pages, as in etcd. So a client that takes nothing for PATIENCE_NS, as one that was stopped and forgotten, is
-given up, which etcd never does.
+Contract: memory is bounded by a few pieces, however large the file and however slow the client. The storage thread
+reads the next piece only when the client has read the earlier ones and its connection is not backpressured. Only one
+piece is read at a time across all snapshots, which bounds memory and leaves that thread time for other work.
+
+The view is released when the call ends, whether or not it succeeds. As in etcd, an open view prevents the database from
+reusing pages. Unlike etcd, Quorate therefore fails the call if the client reads nothing for MAX_WAIT_NS.
+
 Source: etcd's server/etcdserver/api/v3rpc/maintenance.go.
 """
 
@@ -37,7 +38,7 @@ _CALLER: Final = "v3rpc/maintenance.go"
 
 
 class Pieces:
-    """Lets one snapshot after the other read a piece."""
+    """Lets snapshot calls read their pieces one at a time."""
 
     def __init__(self) -> None:
         self._waiting: deque[SnapshotCall] = deque()
@@ -48,7 +49,7 @@ class Pieces:
         self._resume()
 
     def have_read(self) -> None:
-        """Take note that a piece has been read."""
+        """Record that a piece has been read, and start the next."""
         self._reading = False
         self._resume()
 
@@ -58,7 +59,7 @@ class Pieces:
 
 
 class SnapshotCall(CallJob):
-    """One Snapshot call. It is a job while its connection has enough to read."""
+    """One Snapshot call. It waits in the scheduler as a job while its connection is backpressured."""
 
     def __init__(self, server: Server, call: ServerCall, version: str, pieces: Pieces) -> None:
         super().__init__(call)
@@ -70,10 +71,10 @@ class SnapshotCall(CallJob):
         self._digest = hashlib.sha256()
         self._remaining = 0
         self._total = 0
-        self._asked = False  # for the next piece
+        self._asked = False  # the next piece has been requested
         self._reading = False
         self._over = False
-        self._timer: Timer | None = None  # while the client has no room
+        self._timer: Timer | None = None  # runs while the client is not reading
         self._started_ns = server.loop.monotonic_ns()
         call.on_end = self._stop
         call.on_drain = self._drained
@@ -91,67 +92,68 @@ class SnapshotCall(CallJob):
         self._resume()
 
     def _stop(self) -> None:
-        """Give the view back, when the worker does not read from it any more."""
+        """End the call, and release the view unless the storage thread is still reading from it."""
         self._over = True
-        self._wait_no_more()
+        self._cancel_stall_timer()
         if not self._reading and self._view is not None:
             self._view.close()
             self._view = None
-            self._blobs = iter(())  # it knows the view, which knows us
+            self._blobs = iter(())  # breaks a reference cycle through the view
 
     def _resume(self) -> None:
-        """Have the next piece read if the client has room for it."""
+        """Request the next piece, unless the client has too much unread data."""
         if self._over or self._asked or self._view is None:
             return
         if self._call.queued_bytes() > _WAITING_BYTES:
-            self._be_patient()
+            self._start_stall_timer()
             return
         self._asked = True
         self._pieces.ask(self)
 
     def read(self) -> bool:
-        """Begin to read the next piece; False: not now."""
+        """Start reading the next piece. Returns False if the call has ended or is backpressured."""
         if self._over:
             return False
         if self._call.backpressured():
-            self._be_patient()
+            self._start_stall_timer()
             self._server.loop.scheduler.add(self)
             return False
-        self._wait_no_more()
+        self._cancel_stall_timer()
         self._reading = True
         self._server.loop.work(self._read_piece, self._call.guarded(self._have_read))
         return True
 
     def step(self) -> int:
-        """Ask again once the connection has room."""
+        """Request the next piece again once the connection is no longer backpressured."""
         if not self._over:
             if self._call.backpressured():
                 return BLOCKED
             self._pieces.ask(self)
         return DONE
 
-    def _be_patient(self) -> None:
+    def _start_stall_timer(self) -> None:
         if self._timer is None:
-            self._timer = self._server.loop.later(MAX_WAIT_NS, self._call.guarded(self._give_up))
+            self._timer = self._server.loop.later(MAX_WAIT_NS, self._call.guarded(self._time_out))
 
     def _drained(self) -> None:
-        """The client has taken all that it was sent."""
-        self._wait_no_more()
+        """Continue after the client has read everything that was sent."""
+        self._cancel_stall_timer()
         self._resume()
 
-    def _wait_no_more(self) -> None:
+    def _cancel_stall_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _give_up(self) -> None:
+    def _time_out(self) -> None:
         self._timer = None
-        self._server.log.warn(_CALLER, "gave up a client that takes nothing of a snapshot")
-        self._call.fail(RpcError(DEADLINE_EXCEEDED, "the client took nothing of the snapshot for too long"))
+        self._server.log.warn(_CALLER, "canceled a snapshot because the client stopped reading")
+        text = f"snapshot canceled because the client read nothing for {MAX_WAIT_NS // SECOND} seconds"
+        self._call.fail(RpcError(DEADLINE_EXCEEDED, text))
         self._stop()
 
     def _read_piece(self) -> list[bytes]:
-        # In the worker; nothing else touches the iterator and the digest while it is there.
+        # Runs in the storage thread. Nothing else uses the iterator or the digest meanwhile.
         piece = list(islice(self._blobs, _BLOBS_A_PIECE))
         for blob in piece:
             self._digest.update(blob)

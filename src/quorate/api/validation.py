@@ -1,8 +1,9 @@
-"""Validation of KV requests: what etcd refuses before it looks at any key, in its order and words.
+"""Validation of KV requests: what etcd refuses before it reads any key, in the same order and with the same errors.
 
-Contract: the answer depends on the parsed request and the member's limits alone. `check_*` return the error or None. A
-transaction is walked once for all that is asked of it, since each access to a nested message costs; the walk is
-O(n log n) in the number of operations, nesting levels apart.
+Contract: the result depends only on the parsed request and the member's limits. `check_*` return the error or None. A
+transaction is walked once for all checks, because accessing a nested message is slow. The walk is O(n log n) in the
+number of operations, per nesting level.
+
 Source: etcd's server/etcdserver/api/v3rpc/key.go.
 """
 
@@ -23,17 +24,17 @@ from quorate.server.shared.entry import MAX_TXN_LEVELS
 
 _SORT_ORDERS: Final = 3
 _SORT_TARGETS: Final = 5
-_OPERATIONS_MAX: Final = 16_384  # and compares of a transaction, on all levels together
+_OPERATIONS_MAX: Final = 16_384  # operations and compares of a transaction, over all nesting levels
 _BRANCHES: Final = (TxnRequest.SUCCESS_FIELD_NUMBER, TxnRequest.FAILURE_FIELD_NUMBER)
 _NESTED: Final = RequestOp.REQUEST_TXN_FIELD_NUMBER
 
-# etcd's client does not know these two, so they are not among the errors.
+# etcd's client does not define these two, so they are not in `quorate.errors`.
 NO_STREAM_SORTED: Final = RpcError(UNIMPLEMENTED, "RangeStream does not support custom sort orders")
 NO_STREAM_FILTERED: Final = RpcError(UNIMPLEMENTED, "RangeStream does not support revision filters")
 
 
 class Validator:
-    """The checks, with the limits that a member's settings have."""
+    """Validates requests against a member's configured limits."""
 
     def __init__(self, config: ServerConfig) -> None:
         self._max_txn_ops = config.max_txn_ops
@@ -47,10 +48,7 @@ class Validator:
         return None
 
     def check_range_stream(self, request: RangeRequest) -> RpcError | None:
-        """Return what is wrong with a range that is to be streamed.
-
-        A sort target without an order is let through, as in etcd, and means nothing.
-        """
+        """Validate a RangeStream request. As in etcd, a sort target without a sort order is accepted."""
         error = self.check_range(request)
         if error is not None:
             return error
@@ -68,13 +66,13 @@ class Validator:
         return None
 
     def check_txn_bytes(self, raw: bytes) -> RpcError | None:
-        """Return TOO_MANY_OPS for a transaction that `examine_txn` would refuse for what it has on all levels together.
+        """Return TOO_MANY_OPS, without parsing, if a transaction exceeds the limit on operations over all levels.
 
-        Parsing a million operations takes long; this stops at the first one too many. Each is two fields, one in the
-        transaction and one in the operation; what nobody knows there counts as well.
+        Parsing a million operations would block the loop, and this scan stops at the limit. Each operation counts as
+        two fields, one in the transaction and one in the operation. Unknown fields count too.
         """
         left = 2 * self._operations_max
-        rest = [FieldScanner(raw)]  # transactions and operations in turn, the innermost last
+        rest = [FieldScanner(raw)]  # alternating transactions and operations, the innermost last
         try:
             while rest:
                 fields = rest[-1]
@@ -92,14 +90,14 @@ class Validator:
         return None
 
     def examine_txn(self, request: TxnRequest) -> TxnCheck:
-        """Look at a whole transaction once. Nested ones may have as many operations as those above them leave.
+        """Validate a whole transaction in one walk. A nested one may use the operations that its parents leave unused.
 
-        They nest MAX_TXN_LEVELS deep at most, since every member must be able to read the entry that this becomes, and
-        have _OPERATIONS_MAX together, since each costs everybody some microseconds, or what --max-txn-ops allows on one
-        level.
+        Nesting is limited to MAX_TXN_LEVELS, because every member must be able to decode the entry. Each operation
+        blocks the loop for some microseconds, so all levels together are limited to _OPERATIONS_MAX, or to what
+        --max-txn-ops allows on one level if that is more.
 
-        Only one of a nested transaction's branches runs, so the same key may be put in both. What counts against a
-        nested put are the deletes of the levels above it and of the nested transactions before it, as in etcd.
+        Only one branch of a nested transaction runs, so both may put the same key. As in etcd, a nested put conflicts
+        with the deletes of the enclosing levels and of earlier nested transactions.
         """
         check = TxnCheck()
         check.left = self._operations_max
@@ -166,7 +164,7 @@ class _Deletes:
         self.ranges = KeyRanges()
 
     def add(self, key: bytes, end: bytes) -> None:
-        """Add a delete. As in etcd, one whose end is not behind its key counts for nothing, even "\\0", from key on."""
+        """Add a delete. As in etcd, a range whose end is not after its key is ignored, even the open end "\\0"."""
         if not end:
             self.keys.add(key)
         elif end > key:
@@ -178,17 +176,17 @@ class _Deletes:
             self.ranges.add(start, other.ranges.ends[index])
 
     def touch(self, key: bytes) -> bool:
-        """Tell whether one of the deletes touches the key."""
+        """Return whether one of the deletes touches the key."""
         return key in self.keys or key in self.ranges
 
 
 class TxnCheck:
-    """What an examination of a transaction found."""
+    """The result of validating a transaction."""
 
     def __init__(self) -> None:
-        self.error: RpcError | None = None  # the first thing wrong with its structure
-        self.left = 0  # operations and compares that it may still have
-        self.duplicate = False  # it puts a key twice, or puts one that it deletes; known when the structure is sound
+        self.error: RpcError | None = None  # the first structural error
+        self.left = 0  # operations and compares that are still allowed
+        self.duplicate = False  # a key is put twice, or put and deleted; valid only if there is no error
 
 
 class _Branch:

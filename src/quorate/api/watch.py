@@ -2,21 +2,21 @@
 
     client                                       server
     create {key, range_end, start_revision ..}   {watch_id, created}, then its events
-                                                 {watch_id -1, created, canceled, cancel_reason}: it could not be
-    cancel {watch_id}                            {watch_id, canceled}; nothing for an unknown id
-    progress                                     {watch_id -1} when every watcher has seen everything, else nothing
-                                                 {watch_id, canceled, compact_revision}: too old to be served
-                                                 {watch_id} without events, from time to time, with progress_notify
+                                                 {watch_id -1, created, canceled, cancel_reason} if it is refused
+    cancel {watch_id}                            {watch_id, canceled}; nothing for an unknown ID
+    progress                                     {watch_id -1} if all watchers are synced, otherwise nothing
+                                                 {watch_id, canceled, compact_revision} if its revision is compacted
+                                                 {watch_id} without events, periodically, with progress_notify
 
-The client's half-close ends nothing: events keep coming until the call is over.
-
-Replies come in the order of the requests, and `created` comes before that watcher's events.
+Events continue after the client half-closes the stream. Replies are sent in request order, and `created` precedes that
+watcher's events.
 
 A slow client costs a bounded amount of memory. While BACKLOG_BYTES are unread the hub delivers nothing, and the
 watchers later read what they missed from the store. Requests are still served then, unless CONTROL_BACKLOG_BYTES of
 replies to them are unread. Long keys are charged to the budget `long_keys`, of which one client may use a quarter.
 
-Permissions are checked when a watcher is created, and not again, as in etcd.
+As in etcd, permissions are checked only when a watcher is created.
+
 Source: etcd's server/etcdserver/api/v3rpc/watch.go.
 """
 
@@ -43,7 +43,7 @@ from quorate.wire.rpc import Router, ServerCall
 
 MIN_PROGRESS_NS: Final = 100 * MILLISECOND
 DEFAULT_PROGRESS_NS: Final = 600 * SECOND
-_FILTERS_MAX: Final = 16  # that are looked at: there are two, and a request can name them two million times
+_FILTERS_MAX: Final = 16  # later ones are ignored: only two exist, but a request can repeat them two million times
 
 _CREATED: Final = b"\x18\x01"
 _CANCELED: Final = b"\x20\x01"
@@ -77,7 +77,7 @@ class _Watch:
         self.id_field = varint_field(2, watch_id)
         self.progress = progress
         self.fragment = fragment
-        self.held = held  # of the budget for long keys
+        self.held = held  # bytes charged to the budget `long_keys`
         self.quiet = True  # no event since the last tick
 
 
@@ -91,7 +91,7 @@ class _WatchCall(WatchSink):
         self._call = call
         self._stream = WatchStream(server.watch_hub, self, call.peer())
         self._watches: dict[int, _Watch] = {}
-        self._held = 0  # of the budget for long keys
+        self._held = 0  # bytes charged to the budget `long_keys`
         self._replies = 0  # an upper bound of the unread bytes that are replies to requests
         self._paused = False  # requests wait until the client has read these
         self._timer: Timer | None = None
@@ -163,7 +163,7 @@ class _WatchCall(WatchSink):
         key = request.key or FROM_KEY
         denied = self._server.authorizer.read_error(self._call, key, request.range_end)
         if denied is not None:
-            # Why a client may not is told in the words of gRPC, since it has no status of its own to tell it.
+            # The response has no status code, so the reason is formatted as a gRPC status.
             self._refuse_create(bytes_field(6, errors.rpc_text(denied).encode()))
             return
         held = max(0, len(key) + len(request.range_end) - SHORT_KEY_BYTES)
@@ -229,14 +229,14 @@ class _WatchCall(WatchSink):
             self._on_end()
 
     def compacted(self, watch_id: int, compact_rev: int) -> None:
-        """Tell that a watcher is over. It stays known until the client cancels it."""
+        """Report that a watcher's revision is compacted. The watcher stays registered until the client cancels it."""
         watch = self._watches[watch_id]
         self._call.send(self._server.header(0) + watch.id_field + _CANCELED + varint_field(5, compact_rev))
 
     # Progress notifications
 
     def _start_ticking(self) -> None:
-        # The ticks are those of a clock that started with the stream, whenever the first watcher asks for them.
+        # Ticks are aligned to the start of the stream, no matter when the first watcher asks for them.
         since = self._server.loop.monotonic_ns() - self._started_ns
         self._timer = self._server.loop.later(self._period_ns - since % self._period_ns, self._call.guarded(self._tick))
 

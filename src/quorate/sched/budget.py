@@ -22,7 +22,7 @@ class Budget:
         self.clients: dict[str, int] = {}  # bytes taken with `take`, by client address
 
     def exhausted(self) -> bool:
-        """Tell whether the limit is reached."""
+        """Return whether the limit is reached."""
         return self.used >= self.limit
 
     def take(self, client: str, size: int, share: int) -> bool:
@@ -72,8 +72,8 @@ class Allocation:
 
     def __init__(self, size: int) -> None:
         self.size = size
-        self.budget: Budget | None = None  # that of its first user
-        self.on_release: Callable[[], None] | None = None  # called once, when the last user lets go
+        self.budget: Budget | None = None  # the budget of its first user
+        self.on_release: Callable[[], None] | None = None  # called once, when the last user is removed
         self._users = 0
 
     def keep(self, budget: Budget) -> None:

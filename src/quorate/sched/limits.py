@@ -1,4 +1,7 @@
-"""The limits on the time and memory that clients can take from a member, each with its reason."""
+"""The limits on the time and memory that clients can take from a member, each with its reason.
+
+tools/gen_limits_doc.py generates docs/limits.md from these values. Run it after a change.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ BULK_WRITE_BYTES: Final = 2 * MIB  # per iteration, to connections with a backlo
 FSYNC_YIELD_NS: Final = 5 * MILLISECOND  # jobs pause this long at most for the WAL thread, which needs the GIL
 RETRY_NS: Final = 10 * MILLISECOND  # a blocked job is tried again after this
 RETRIED_JOBS: Final = 64  # per client and retry, so that a client's thousands of blocked streams cost little
-ACTIVE_JOBS: Final = 8  # of one client run in turn; the rest have not started and hold no memory
+ACTIVE_JOBS: Final = 8  # jobs of one client that run round-robin; the rest have not started and hold no memory
 UNTIMED_STEPS: Final = 16  # end a slice if the clock stands still, as in the simulator
 
 # Memory budgets of a member. --max-client-memory-bytes scales them all; by default they add up to 4 GiB.
@@ -47,7 +50,7 @@ QUEUED_CALL_BYTES: Final = 256  # charged for each queued request, however short
 TOKEN_WAIT_CALL_BYTES: Final = 16 * KIB  # charged for each call that waits for its token: bounds their number
 COUNTED_REQUEST_BYTES: Final = 16 * KIB  # a request this long is charged until its call ends
 DECOMPRESSED_BYTES: Final = 256 * KIB  # per connection and iteration, because gzip can expand 1000:1
-COMPRESSED_BYTES: Final = 256 * KIB  # of responses per listener and iteration, and of one part; the rest is not
+COMPRESSED_BYTES: Final = 256 * KIB  # of responses per listener and iteration; the rest is sent uncompressed
 COMPRESSED_PART_BYTES: Final = 64 * KIB  # of a long response are compressed in one step
 COMPRESSED_RESPONSE_BYTES: Final = 32 * MIB  # a longer response is not compressed, because it would have to be buffered
 
@@ -90,7 +93,7 @@ class Limits:
         self.max_continuations = 80
         self.max_assembly_bytes = REQUESTS_BYTES // 4  # one connection's share of the budget for requests
         self.max_body_bytes = 2 * MIB  # the body of an HTTP request that a handler needs complete
-        self.output_high_bytes = 256 * KIB  # DATA beyond this waits in the streams' queues, where they take turns
+        self.output_high_bytes = 256 * KIB  # DATA beyond this waits in the streams' queues, served round-robin
         self.max_control_bytes = 256 * KIB  # unread replies to control frames
         self.max_queued_bytes = UNSENT_BYTES // 8  # one connection's share of the budget for unsent responses
         self.free_streams = 2  # this many backlogged streams never delay the other streams of their kind
@@ -114,7 +117,7 @@ class Limits:
         self.keepalive_ns = 7200 * SECOND  # 0: no pings
         self.keepalive_timeout_ns = 20 * SECOND
         self.handshake_ns = 10 * SECOND  # preface and first SETTINGS; the header of a first HTTP/1.1 request
-        self.partial_ns = 60 * SECOND  # a frame or header block that is begun and not completed
+        self.partial_ns = 60 * SECOND  # to complete a frame or header block once it has begun
         self.idle_http1_ns = 300 * SECOND
         self.drain_ping_ns = SECOND
 

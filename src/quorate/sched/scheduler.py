@@ -1,7 +1,7 @@
 """The scheduler: divides each event-loop iteration among three priorities, under one deadline.
 
     CONSENSUS    Raft, apply, peer connections, lease timers. Time spent on other priorities never shortens its slices.
-    CLIENT       Requests, TLS handshakes, and jobs for clients. Clients take turns, however many jobs each has.
+    CLIENT       Requests, TLS handshakes, and jobs for clients. Round-robin by client, however many jobs each has.
     BACKGROUND   Database commits, compaction, defragmentation, freeing memory. One step per iteration.
 
 Long work is a `Job`, or a call given to `submit`, that does about STEP_NS of work per step. Work on the hot path runs
@@ -67,18 +67,18 @@ class Scheduler:
         later: Callable[[int, Callable[[], None]], object],
         fatal: Callable[[BaseException], None],
     ) -> None:
-        self.syncing: Callable[[], bool] = bool  # tells whether the WAL thread is in fsync
+        self.syncing: Callable[[], bool] = bool  # returns whether the WAL thread is in fsync
         self._clock = clock
         self._soon = soon
         self._later = later
         self._fatal = fatal
-        self._spent_ns = 0  # of this iteration,
-        self._consensus_ns = 0  # and the part of it that consensus took
+        self._spent_ns = 0  # time spent in this iteration
+        self._consensus_ns = 0  # the part of it that consensus took
         self._worked_ns = 0  # when jobs last ran
         self._backlogged = False  # jobs have been ready to run since then
         self._consensus: deque[Callable[[], None]] = deque()
         self._background: deque[Callable[[], None]] = deque()
-        self._clients: deque[str] = deque()  # those with runnable jobs, in turn
+        self._clients: deque[str] = deque()  # clients with runnable jobs, in round-robin order
         self._jobs: dict[str, deque[Job]] = {}
         self._blocked: dict[str, deque[Job]] = {}
         self._armed = False
@@ -106,7 +106,7 @@ class Scheduler:
     # Jobs
 
     def add(self, job: Job) -> None:
-        """Run a job in its client's turns."""
+        """Queue a job for its client."""
         queue = self._jobs.get(job.client)
         if queue is None:
             queue = deque()
@@ -116,7 +116,7 @@ class Scheduler:
         queue.append(job)
 
     def submit(self, priority: int, call: Callable[[], None]) -> None:
-        """Make one call, a single step of some long work, when its priority has its turn."""
+        """Queue one call, a single step of some long work, at a priority."""
         if priority == CLIENT:
             self.add(_Call(call))
         else:
@@ -124,7 +124,7 @@ class Scheduler:
             self._arm()
 
     def busy(self) -> bool:
-        """Tell whether anything is ready to run."""
+        """Return whether anything is ready to run."""
         return bool(self._jobs or self._consensus or self._background)
 
     def waiting(self) -> int:
@@ -141,7 +141,7 @@ class Scheduler:
         try:
             self._run_steps()
         except OSError:
-            # The loop survives an OSError that is not from storage, so the other jobs must go on.
+            # The loop survives an OSError that is not from storage, so the other jobs must keep running.
             self._soon(self._run)
             raise
 

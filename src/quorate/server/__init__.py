@@ -1,15 +1,19 @@
-"""The node: what one member does with a request, between the services above and the rooms that keep state below.
+"""One member's request processing. It sits between the gRPC services (`api`) and the packages that hold state.
 
-Reading order: `core` puts the parts together and has the node's life. A write goes through `proposer` (may it?),
-`proposals`, `raft_loop` (raft, disk, apply), `apply` and `state_machine`; a read through `reads`, with `read_index`
-where it must wait and `responses` where it is long.
+Reading order:
 
-    the log        entry, proposals, proposer, raft_loop, leadership, durable_log, timeouts, snapshots,
-                   received_snapshot
-    the state      apply, apply_*, state_machine, txn, deleted_keys, writes, alarm, quota, permissions
-    reads          reads, read_index, ranges, listing, range_stream, responses, encode
-    leases         leasing, leaselists, leader_requests
-    the cluster    members, versions, transfer, corruption, peerhash, transport
-    a start        bootstrap, boot*, join, sameurls, raftnode, parts, config
-    all of it      authorizer, compactor, slow, prototext, stats, revision_times
+    core           builds the `Server` from its parts; start, tick and shutdown
+    shared         configuration, `ServerParts`, the formats of entries and responses, the `Transport` interface
+    consensus      drives Raft: proposals, the WAL, read indexes, snapshots, leadership transfer
+    apply          applies committed entries to the state machine
+    kv             executes ranges, writes and transactions; permission and quota checks
+    read           serves reads and sends large responses
+    cluster        leases, membership changes, cluster version
+    maintenance    automatic compaction, corruption checks, revision times
+    logs           log lines for slow and failed requests
+    boot           opens or creates the data directory and produces the `ServerParts`
+
+A write passes through `consensus.proposer`, `apply.proposals`, `consensus.raft_loop`, `apply.applier` and
+`apply.state_machine`. A read passes through `read.reads`, waits in `consensus.read_index` if it is linearizable, and
+continues in `read.responses` if it is large.
 """

@@ -1,14 +1,14 @@
-"""The node: its parts put together, its life, and its clock.
+"""The `Server`: builds a member from its parts, and handles its start, ticks and shutdown.
 
-    raft        who leads, and the way of an entry: proposed, durable, applied
-    applier     up to where entries are applied; with it the state machine and raft's configuration
-    snapshots   of our own, for a follower, from the leader
+    raft        tracks the leader, and takes entries from proposal to the WAL to the applier
+    applier     tracks the applied index; owns the state machine and Raft's configuration
+    snapshots   takes, sends and installs snapshots
     proposer, reads, leasing, members, versions, transfers
-                what services ask for
+                serve the requests of the gRPC services
 
-Contract: every method of these is called on the loop and returns at once. The outcome comes later (or before the call
-returns) through a `Completion` or a callback, exactly once, as the encoded public response or as an RpcError value; a
-response to a write is given only after its entry is durable on a quorum and applied here.
+Contract: every method of these components is called on the loop and returns without blocking. The outcome is delivered
+exactly once, possibly before the call returns, through a `Completion` or a callback. It is the encoded response or an
+RpcError. A write is acknowledged only after its entry is durable on a quorum and applied here.
 """
 
 from __future__ import annotations
@@ -60,9 +60,9 @@ _CALLER: Final = "etcdserver/server.go"
 
 
 class Server(RaftEvents):
-    """One member. Public attributes are read-only for others, but for those that begin with `on_`."""
+    """One member. Other classes only read the public attributes, except those that begin with `on_`."""
 
-    # Long, for it is the one place that names all parts, in the order in which they need each other.
+    # Long, because it is the one place that builds all components, in dependency order.
     def __init__(self, parts: ServerParts) -> None:
         config = parts.config
         self.loop = parts.loop
@@ -121,8 +121,8 @@ class Server(RaftEvents):
         self._notes = RevisionNotes(parts, self.raft, self.reads)
         self.times = self._notes.times
 
-        self.no_leader_calls: list[Callable[[], None]] = []  # after three elections without a leader, and each more
-        self.on_removed: Callable[[], None] | None = None  # the cluster has removed this member: it should stop
+        self.no_leader_calls: list[Callable[[], None]] = []  # after three leaderless election timeouts, then after each
+        self.on_removed: Callable[[], None] | None = None  # called when this member was removed and should stop
         self.left = False
         self._ticks = 0
         self._tick_due_ns = 0
@@ -131,7 +131,7 @@ class Server(RaftEvents):
         self._drain_until_ns = 0
         self._then_stopped: Callable[[], None] | None = None
         self._closing = False
-        self._rejections: dict[str, int] = {}  # by budget, when they were last logged
+        self._rejections: dict[str, int] = {}  # each budget's count when it was last logged
         parts.backend.before_commit = self._before_commit
         self.applier.start(parts.raft_storage.snapshot())
 
@@ -139,10 +139,10 @@ class Server(RaftEvents):
         self.applier.before_commit()
         self.snapshots.before_commit()
 
-    # -- Life
+    # -- Start, tick and shutdown
 
     def start(self) -> None:
-        """Begin to tick, replay what the log holds beyond the state, and publish our attributes."""
+        """Start ticking, replay the entries that are not applied yet, and publish this member's attributes."""
         raft = self.raft
         raft.run()
         if raft.dead:
@@ -150,7 +150,7 @@ class Server(RaftEvents):
         self._auto_compaction.start(self.store.current_rev)
         self._corruption.start()
         if raft.sole_voter:
-            # Nobody else can lead: there is no election timeout to wait for.
+            # No other member can lead, so there is no need to wait for an election timeout.
             raft.campaign()
         elif self.config.initial_election_tick_advance:
             self._advance_until_ns = self.loop.monotonic_ns() + self.config.peer_read_timeout_ns
@@ -161,12 +161,12 @@ class Server(RaftEvents):
         self.members.publish()
         now_ns = self.loop.monotonic_ns()
         self.leasing.last_tick_ns = now_ns
-        # The members' ticks must not fall together, or their elections would tie.
+        # Offset the ticks randomly, or members that start together would tie in their elections.
         self._tick_due_ns = now_ns + self.loop.random_bits(32) % self.config.tick_ns
         self.loop.later(self._tick_due_ns - now_ns, self._tick)
 
     def _advance(self) -> None:
-        """Bring the first election forward, once two others are in touch and nobody leads (etcd: adjustTicks)."""
+        """Bring the first election forward once two peers are connected and there is no leader (etcd: adjustTicks)."""
         if self.raft.stopping or self.raft.dead or self.raft.leader != 0:
             return
         if self._transport.active_peers() > 1:
@@ -182,7 +182,7 @@ class Server(RaftEvents):
     def _tick(self) -> None:
         if self.raft.dead:
             return
-        # On time even when this one is late; whole ticks that were missed are lost.
+        # Keep the schedule even if this tick is late. Ticks that were missed entirely are not made up.
         now_ns = self.loop.monotonic_ns()
         self._tick_due_ns = max(self._tick_due_ns, now_ns - self.config.tick_ns) + self.config.tick_ns
         self.loop.later(max(0, self._tick_due_ns - now_ns), self._tick)
@@ -216,7 +216,7 @@ class Server(RaftEvents):
             self._maybe_stop()
 
     def _log_rejections(self) -> None:
-        """Name the budgets that have rejected something: not every client can be told."""
+        """Log the budgets that have new rejections, because not every client gets an error that names the budget."""
         for budget in self.budgets.all:
             count = budget.rejections - self._rejections.get(budget.name, 0)
             if count:
@@ -225,7 +225,7 @@ class Server(RaftEvents):
                 self.log.warn(_CALLER, text, budget=budget.name, limit=budget.limit, rejections=count)
 
     def _heartbeats_late(self, late_ns: int) -> None:
-        """A leader's loop came late: count it for each member that waits for the heartbeat."""
+        """Count and log a late heartbeat for each follower."""
         tick_ns = self.config.tick_ns
         text = "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk"
         for member_id in self.cluster.members:
@@ -247,9 +247,9 @@ class Server(RaftEvents):
                 call()
 
     def stop(self, then: Callable[[], None] | None = None) -> None:
-        """Refuse new requests (STOPPED), finish what is under way, commit and close the backend and the WAL; then call.
+        """Refuse new requests with STOPPED, finish those in flight, close the backend and the WAL, and call `then`.
 
-        A leader of several voters hands over first.
+        If this member leads other voters, it transfers leadership first.
         """
         if self._drain_until_ns > 0:
             return
@@ -262,15 +262,15 @@ class Server(RaftEvents):
         self._maybe_stop()
 
     def leave(self) -> None:
-        """Fail what waits, and refuse new requests (STOPPED): the others do not count this member among them any more.
+        """Fail waiting and new requests with STOPPED, because this member has been removed from the cluster.
 
-        Whoever calls this should then `stop` it, which takes no time.
+        The caller should then call `stop`, which no longer waits for requests.
         """
         self.raft.stopping = self.left = True
         self._fail_all(errors.STOPPED)
 
     def _maybe_stop(self) -> None:
-        """Stop when nothing is under way, or when that has taken too long."""
+        """Stop once no request is in flight, or the drain timeout has passed."""
         raft = self.raft
         if self._closing:
             return
@@ -289,7 +289,7 @@ class Server(RaftEvents):
             self.backend.commit(self._close)
 
     def _close(self) -> None:
-        """The last commit is done."""
+        """Close the files after the last commit."""
         self.wal.close()
         self.backend.close()
         self._finish_stop()
@@ -306,22 +306,22 @@ class Server(RaftEvents):
         if self._then_stopped is not None:
             self._then_stopped()
 
-    # -- What services ask
+    # -- For the gRPC services
 
     def header(self, revision: int) -> bytes:
         """Return the encoded ResponseHeader as field 1 of a response (tag and length included), ready to splice."""
         return self._headers.header(revision)
 
     def current_header(self) -> bytes:
-        """Return the header of a response at the store's present revision."""
+        """Return a response header with the store's current revision."""
         return self.header(self.store.current_rev)
 
     def long_reads(self) -> int:
-        """Return how much of what takes many steps is under way, watchers aside: they may be late for long."""
+        """Return the number of long operations in progress. Watchers are excluded: they can lag indefinitely."""
         watching = sum([self.store.pins.has(stream.pin) for stream in self.watch_hub.streams.values()])
         return self.loop.scheduler.waiting() + len(self.store.pins) - watching
 
-    # -- What the loop around raft tells
+    # -- Events from the Raft loop
 
     def leader_changed(self) -> None:
         self._notes.pause()

@@ -51,7 +51,7 @@ from tests.support.fakes.memory import MemoryDisk
 PAGE = 4096
 SECTOR = 512
 REFUSED, CLEAN, SHORTENED, UNPROTECTED = "refused", "clean", "shortened", "unprotected"
-SAID = {"repairing", "filled the log up to the database with empty entries"}
+SAID = {"repairing", "padded the WAL with empty entries up to the database index"}
 SILENT, BROKEN, MISSED = "SILENT", "BROKEN", "MISSED"
 BAD = (SILENT, BROKEN, MISSED)
 Damage = Callable[[random.Random, bytes, int], bytes]

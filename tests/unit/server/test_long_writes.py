@@ -326,7 +326,7 @@ def test_a_write_is_done_although_its_response_takes_too_much_memory() -> None:
     node.loop.run_until(lambda: answer.done)
     assert answer.error is not None
     assert answer.error.code == RESOURCE_EXHAUSTED
-    assert "the write is done" in answer.error.text
+    assert "the write was applied" in answer.error.text
     assert node.get(b"x") == b"y"
 
 

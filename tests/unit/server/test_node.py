@@ -537,7 +537,7 @@ def test_a_start_makes_room_before_it_writes(monkeypatch: pytest.MonkeyPatch) ->
 def test_nobody_is_new_where_a_restore_was_cut_short() -> None:
     disk = SimDisk()
     disk.make_dirs("d/member.tmp/snap")
-    with pytest.raises(StartError, match="not restored to its end in d; remove it, and restore again"):
+    with pytest.raises(StartError, match="restore into d was interrupted; remove that directory and restore again"):
         Node(disk=disk)
 
 

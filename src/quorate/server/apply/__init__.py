@@ -1,1 +1,5 @@
-"""Applying committed Raft entries to the state machine."""
+"""Applying committed Raft entries to the state machine.
+
+Reading order: `proposals` (requests that wait for their entry), `applier` (applies each entry once, in order),
+`state_machine` (keys, leases, alarms), `membership` (members and versions), `auth` (users and roles).
+"""

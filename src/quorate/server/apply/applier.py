@@ -1,30 +1,28 @@
-"""Committed entries become state: which entry does what, once, and who gets the answer.
+"""Applies each committed entry exactly once, and returns its result to the client that proposed it.
 
-Contract: `apply` takes entries in the order of the log, each index once a run. There are two positions in the log:
+Contract: `apply` takes entries in log order, each index once per process. It tracks two log positions:
 
-    applied_index       raft's configuration (`conf_state`) is as of this entry, or already as of the other one
-    consistent_index    everything in the backend is: keys, leases, users, membership
+    applied_index       the last entry processed; Raft's `conf_state` is as of this entry or of `consistent_index`
+    consistent_index    the last entry whose effects (keys, leases, users, membership) are in the backend
 
-`consistent_index` and `consistent_term` are stored by the backend's before_commit hook in the transaction of the
-effects that they name. No commit comes between an entry and its index: an entry is applied in one go on the loop, or
-the backend is told to wait with commits.
+The backend's before_commit hook stores `consistent_index` and `consistent_term` in the same transaction as the effects
+of that entry. No commit can separate an entry from its index: either the entry is applied without yielding, or the
+backend postpones its commits.
 
-An entry that changes many keys is applied in parts, between which the loop does other things (`unfinished`, `resume`).
-Those behind it wait, and readers see the state before it.
+An entry that changes many keys is applied in chunks, and the loop does other work in between (`unfinished`, `resume`).
+Later entries wait, and readers see the state before the entry.
 
 Invariants:
-- applied_index <= consistent_index. They are equal but for a while behind a start, or behind a snapshot whose database
-  was further than its index, as a leader may send that has just started. Then this member is `behind`.
-- An entry at or below `consistent_index` is never executed again, whoever proposed it. What it says of members and of
-  raft's configuration is for `apply_membership`.
-- Such an entry answers nobody, as its outcome is not known any more. Who waits for it hears that the request timed out,
-  as from etcd.
-- No snapshot is taken while the member is `behind`: no index would name its state.
+- applied_index <= consistent_index. They differ only for a while after a start, or after a snapshot whose database is
+  ahead of the snapshot's index, which a leader that has just started can send. The applier is then `behind`.
+- An entry at or below `consistent_index` is never executed again, no matter which member proposed it.
+  `apply.membership` still reads its membership and configuration changes.
+- Such an entry produces no response, because its result is no longer known. Its client gets a timeout, as in etcd.
+- No snapshot is taken while the applier is `behind`, because no single index would describe the state.
 
-Answers are given after the last entry of the batch, so that nobody is called while the state is in motion.
-
-An error in an entry that its request explains (RpcError) goes to whoever proposed it. Anything else is fatal.
-While authentication is enabled an entry is executed as the user that its header names (machine.info).
+Responses are sent after the last entry of a batch, so that no callback runs while the state is changing. An RpcError
+from an entry goes to the client that proposed it. Any other exception is fatal. While authentication is enabled, an
+entry is executed as the user in its header (`machine.info`).
 
 Source: etcd server/etcdserver/server.go (applyEntries) and apply/apply.go.
 """
@@ -56,7 +54,7 @@ class Applier:
     """Applies entries to the state of one member."""
 
     on_revoked: Callable[[int], None]
-    """A lease is gone, by its ID."""
+    """Called with the ID of a lease that has been revoked."""
 
     def __init__(
         self,
@@ -68,7 +66,7 @@ class Applier:
         slow: SlowLog,
         deliver: Callable[[Completion, Parts], None],
     ) -> None:
-        """`deliver` gives a long response."""
+        """`deliver` sends a large response."""
         self._loop = parts.loop
         self._backend = parts.backend
         self._cluster = parts.cluster
@@ -87,12 +85,12 @@ class Applier:
         self._stored_index = 0
         self._unsaved = 0  # bytes of the entries applied since the database's last commit began
         self._unfinished: _Unfinished | None = None
-        self._waiting: list[Entry] = []  # behind that one
+        self._waiting: list[Entry] = []  # entries that wait for `resume`
         self._dones: list[Completion] = []
         self._answers: list[object] = []  # bytes, Parts or RpcError, for each of _dones
 
     def start(self, snapshot: Snapshot) -> None:
-        """Begin behind a snapshot: entries come from there, effects are in the backend up to its consistent index."""
+        """Start after a snapshot. The backend may already hold the effects of later entries, up to its own index."""
         self.applied_index = snapshot.index
         self.applied_term = snapshot.term
         try:
@@ -100,7 +98,7 @@ class Applier:
             self.consistent_term = schema.decode_u64(self._backend.get(schema.META, schema.TERM))
         except ValueError as error:
             raise CorruptError("db", -1, f"bucket meta: {error}") from error
-        if self.consistent_index == 0:  # never saved, as in what etcd 3.4 restores from a backup
+        if self.consistent_index == 0:  # never stored, as in a database that etcd 3.4 restored from a backup
             self.consistent_index = snapshot.index
         if self.consistent_index < snapshot.index:
             text = f"index {self.consistent_index} does not match with snapshot (index {snapshot.index})"
@@ -110,7 +108,7 @@ class Applier:
         self._auth.recover()
 
     def behind(self) -> bool:
-        """Tell whether the backend has seen entries that are still to come."""
+        """Return whether the backend already holds the effects of entries that are still to be delivered."""
         return self.applied_index < self.consistent_index
 
     def before_commit(self) -> None:
@@ -127,9 +125,9 @@ class Applier:
     # -- The batch
 
     def apply(self, entries: list[Entry]) -> None:
-        """Apply entries in order, for one time slice, and a bounded number; the others wait for `resume`.
+        """Apply entries in order, up to a time slice and a maximum count. The rest wait for `resume`.
 
-        Their answers wait for `answer`. CorruptError: the member must stop.
+        Responses are held until `answer` is called. Raises CorruptError if the member must stop.
         """
         if self.unfinished() or self.backlogged():
             self._waiting += entries
@@ -163,7 +161,7 @@ class Applier:
                         self._answers.append(answer)
                     begin_ns = self._executed(kind, pending.request, data, answer, pending, begin_ns)
                 else:
-                    begin_ns = self._apply_foreign(entry, data, begin_ns)
+                    begin_ns = self._apply_remote(entry, data, begin_ns)
                     if self._unfinished is not None:
                         self._waiting = entries[place + 1 :]
                         break
@@ -181,20 +179,20 @@ class Applier:
                 break
 
     def unfinished(self) -> bool:
-        """Tell whether an entry is applied in part, or others wait that came behind such a one."""
+        """Return whether an entry is partly applied, or entries are waiting for `resume`."""
         return self._unfinished is not None or bool(self._waiting)
 
     def backlogged(self) -> bool:
-        """Tell whether so much waits for the database's disk that nothing more should be applied until it has that."""
+        """Return whether applying must pause until the database has been committed. If so, request that commit."""
         if self._unsaved <= UNSAVED_BYTES:
             return False
         self._backend.commit()
         return True
 
     def resume(self) -> bool:
-        """Do the next part of the entry that is unfinished, False when it is not over; or apply what waits behind it.
+        """Apply the next chunk of the unfinished entry, or the waiting entries. False if the entry needs more chunks.
 
-        In between the loop has a turn, in which the backend can commit.
+        The loop runs an iteration between two calls, in which the backend can commit.
         """
         unfinished = self._unfinished
         if unfinished is None:
@@ -226,7 +224,7 @@ class Applier:
     def _executed(
         self, kind: int, request: object, data: bytes, answer: object, pending: Pending | None, begin_ns: int
     ) -> int:
-        """Note how long an entry took since `begin_ns`; return when it was over."""
+        """Record how long an entry took since `begin_ns`, and return the current time."""
         end_ns = self._loop.monotonic_ns()
         self._note(kind, request, data, answer, end_ns - begin_ns)
         if pending is not None:
@@ -236,7 +234,7 @@ class Applier:
         return end_ns
 
     def _note(self, kind: int, request: object, data: bytes, answer: object, took_ns: int) -> None:
-        """Count an applied entry; one that was slow or refused is said."""
+        """Count an applied entry, and log it if it was slow or refused."""
         refused = isinstance(answer, RpcError)
         self._stats.applied(kind, not refused or answer is COMPACTED, took_ns)
         if refused or took_ns > self._slow.warning_ns:
@@ -254,7 +252,7 @@ class Applier:
             return error
 
     def answer(self) -> None:
-        """Give the answers of the entries applied since the last call."""
+        """Send the responses of the entries applied since the last call."""
         if not self._dones:
             return
         dones = self._dones
@@ -269,7 +267,7 @@ class Applier:
                 done.resolve(answer)
 
     def _compact(self, pending: Pending) -> object:
-        """Compact for our own client; a physical answer waits until the old revisions are gone from the disk."""
+        """Compact for a client of this member. With `physical`, respond once the old revisions are deleted on disk."""
         request = cast(pb.CompactionRequest, pending.request)
         header = self.machine.current_header()
 
@@ -288,10 +286,10 @@ class Applier:
         self._answers.append(answer)
         return answer
 
-    def _apply_foreign(self, entry: Entry, data: bytes, begin_ns: int) -> int:
-        """Apply an entry of another member, or of an earlier run; its request has passed every check that is ours.
+    def _apply_remote(self, entry: Entry, data: bytes, begin_ns: int) -> int:
+        """Apply an entry proposed by another member or before a restart. Its request has already been validated.
 
-        Returns when it was done, unless it is unfinished.
+        Returns the time at which it finished, or `begin_ns` if it is unfinished.
         """
         parsed = kinds.parse_entry(data, entry.index)
         answer: object = None
@@ -342,7 +340,7 @@ class Applier:
 
 
 class _Unfinished:
-    """An entry that is applied in part. `pending`: who waits for it, None when it is somebody else's."""
+    """A partly applied entry. `pending` is its proposal, or None if this process did not propose it."""
 
     def __init__(self, entry: Entry, kind: int, request: object, pending: Pending | None, begin_ns: int) -> None:
         self.entry = entry

@@ -1,10 +1,11 @@
-"""Entries of the log that concern authentication: what they do, and the response's bytes.
+"""Applies the Raft entries that concern authentication, and encodes their responses.
 
-Contract: deterministic; raises the RpcError that goes to whoever proposed the entry. Who may manage users is checked
-here, as in etcd: at the entry, by the user that its header names.
+Contract: deterministic. An RpcError goes to the client that proposed the entry. As in etcd, the permission to manage
+users is checked at apply time, for the user in the entry's header.
 
-Requests that only look (UserGet, RoleList, AuthStatus, ...) are in the log of real etcd. Ours are answered after a
-read index instead; here they do nothing.
+Upstream etcd also puts read-only requests (UserGet, RoleList, AuthStatus, ...) into the Raft log. They have no effect
+here. Quorate serves such requests after a read index instead.
+
 Source: etcd's server/etcdserver/apply/apply_auth.go (needAdminPermission) and apply.go.
 """
 
@@ -19,7 +20,7 @@ from quorate.base.protowire import bytes_field
 from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from quorate.server.shared import entry as kinds
 
-# What each request changes. Those that are missing only look.
+# The change that each request makes. Requests that are not listed are read-only.
 _CHANGES: Final[dict[int, Callable[[AuthStore, Any], None]]] = {
     kinds.AUTH_ENABLE: lambda auth, _: auth.enable(),
     kinds.AUTH_DISABLE: lambda auth, _: auth.disable(),
@@ -36,7 +37,7 @@ _CHANGES: Final[dict[int, Callable[[AuthStore, Any], None]]] = {
 
 
 class AuthApplier:
-    """Applies entries to the auth store. `header` gives a response's header."""
+    """Applies entries to the auth store. `header` returns a response header."""
 
     def __init__(self, auth: AuthStore, tokens: Tokens, header: Callable[[], bytes]) -> None:
         self._auth = auth
@@ -44,7 +45,7 @@ class AuthApplier:
         self._header = header
 
     def execute(self, kind: int, request: object, info: AuthInfo, index: int, answer: bool) -> bytes:
-        """Execute one request. `answer` is False when nobody waits for the response."""
+        """Execute one request. `answer` is False if no client waits for the response."""
         auth = self._auth
         if kind == kinds.AUTHENTICATE:
             return self._authenticate(cast(InternalAuthenticateRequest, request), index, answer)
@@ -62,6 +63,6 @@ class AuthApplier:
         token = self._auth.authenticate(request.name, request.simple_token, index)
         if not answer:
             return b""
-        # Tokens that no log entry makes are made by the member that is asked, and by no other.
+        # A JWT is not derived from the entry. Only the member that received the request signs one.
         token = token or self._tokens.sign(request.name, self._auth.revision)
         return self._header() + bytes_field(2, token.encode())

@@ -1,9 +1,10 @@
-"""Entries that say who is in the cluster, which version it has, and how raft is configured.
+"""Applies the entries that change the membership, the cluster version or the Raft configuration.
 
-An entry that the database has seen already is not executed again, but a configuration change among such ones still
-counts for raft, unless it was refused. A shadow of the membership tells: it begins with a snapshot's data and follows
-the entries. At the database's index it completes the membership there, of which etcd up to 3.5 does not write
-everything, or writes it too early. A snapshot without data has the database's configuration, and needs no shadow.
+An entry that the database already contains is not executed again. If it is a configuration change, Raft must still
+apply it, unless it was rejected the first time. A shadow membership decides that: it starts from the snapshot's data
+and follows the entries. On reaching the database's index, the shadow completes the stored membership, because etcd up
+to 3.5 stores it incompletely or too early. A snapshot without data has the database's configuration and needs no
+shadow.
 
 Source: etcd server/etcdserver/server.go (applyConfChange) and apply_v2.go.
 """
@@ -41,17 +42,17 @@ _CALLER: Final = "etcdserver/server.go"
 _ATTRIBUTES_PREFIX: Final = "/0/members/"
 _ATTRIBUTES_SUFFIX: Final = "/attributes"
 _VERSION_PATH: Final = "/0/version"
-_V2_ROOT: Final = b"/0/"  # in every entry of the v2 API that counts
+_V2_ROOT: Final = b"/0/"  # occurs in every v2 API entry that has an effect
 
 
 class MembershipApplier:
-    """`conf_state` is raft's configuration as of the last applied entry; `removed`: this member is out of it."""
+    """`conf_state` is Raft's configuration as of the last applied entry. `removed` is set once this member is out."""
 
     on_conf_change: Callable[[int, RpcError | None], None]
-    """A configuration change was applied or refused, by its id."""
+    """Called with the ID of a configuration change and its error, or None if it was applied."""
 
     on_version: Callable[[bool], None]
-    """The cluster has another version; True: a lower one."""
+    """Called when the cluster version is set. The argument is True if the version was lowered."""
 
     def __init__(self, parts: ServerParts) -> None:
         self._log = parts.log
@@ -64,7 +65,7 @@ class MembershipApplier:
         self.removed = False
 
     def start(self, snapshot: Snapshot, seen: int, term: int) -> None:
-        """Begin behind a snapshot; the database has seen entries up to `seen`, of that term (0: it does not say)."""
+        """Start after a snapshot. The database contains the entries up to `seen`, whose term is `term` (0: unknown)."""
         self.conf_state = snapshot.conf_state
         if snapshot.index > 0 and not snapshot.data:
             self._shadow = self._cluster
@@ -76,13 +77,13 @@ class MembershipApplier:
             self._complete(term)
 
     def note_removal(self) -> None:
-        """See whether the cluster that was loaded has removed this member."""
+        """Set `removed` if the loaded membership lists this member as removed."""
         self.removed = self.removed or self._cluster.local_id in self._cluster.removed
 
     # -- New entries
 
     def execute(self, kind: int, request: object, before: int) -> None:
-        """Execute a request that concerns members or versions; `before`: the index of the entry before it."""
+        """Execute a membership or version request. `before` is the index of the previous entry."""
         cluster = self._cluster
         if kind == kinds.CLUSTER_VERSION_SET:
             self._set_version(cast(membership_pb2.ClusterVersionSetRequest, request).ver, cluster, before)
@@ -100,17 +101,17 @@ class MembershipApplier:
             raise CorruptError("raft log", -1, text)
 
     def _execute_v2(self, request: Request, index: int, cluster: Cluster) -> None:
-        """Execute a v2 request: attributes of a member, or the cluster version; other ones had no part in v3."""
+        """Execute a v2 request that sets member attributes or the cluster version. Other ones do not affect v3."""
         path = request.Path
         if request.Method == "PUT" and path == _VERSION_PATH:
             self._set_version(request.Val, cluster, index - 1)
         elif request.Method == "PUT" and path.startswith(_ATTRIBUTES_PREFIX) and path.endswith(_ATTRIBUTES_SUFFIX):
             try:
                 member_id = parse_hex_id(path[len(_ATTRIBUTES_PREFIX) : -len(_ATTRIBUTES_SUFFIX)])
-                told = parse_member_json(request.Val)[0]
+                stored = parse_member_json(request.Val)[0]
             except (ValueError, RecursionError) as error:
                 raise CorruptError("raft log", -1, f"entry {index}: member attributes: {error}") from error
-            cluster.update_attributes(member_id, told.name, told.client_urls)
+            cluster.update_attributes(member_id, stored.name, stored.client_urls)
         else:
             fields = {"method": request.Method, "path": path}
             self._log.debug(_CALLER, "ignored an entry of the v2 API", **fields)
@@ -124,25 +125,25 @@ class MembershipApplier:
         cluster.set_version(version)
         self.on_version(old is not None and version < old)
 
-    # -- Configuration changes, and what the database has seen
+    # -- Configuration changes, and entries that the database already contains
 
     def change(self, entry: Entry, new: bool, term: int) -> None:
-        """Apply a configuration change; `new`: the database has not seen it. `term` is as for `start`."""
+        """Apply a configuration change. `new` is True if the database does not contain it. `term` is as in `start`."""
         if entry.type != ENTRY_CONF_CHANGE:
-            raise CorruptError("raft log", -1, f"entry {entry.index}: a configuration change of an unknown form")
+            raise CorruptError("raft log", -1, f"entry {entry.index}: unsupported type of configuration change")
         try:
             change = decode_conf_change(entry.data or b"")
         except ValueError as error:
             raise CorruptError("raft log", -1, f"entry {entry.index}: configuration change: {error}") from error
         kind, node_id, context = change.type, change.node_id, change.context or b""
         cluster = self._cluster if new else self._shadow
-        # Databases without a term may lack voters that etcd 3.4 kept elsewhere.
+        # A database without a term may lack voters, which etcd 3.4 stored elsewhere.
         additions = (ADD_NODE, ADD_LEARNER_NODE) if term else (ADD_LEARNER_NODE,)
-        known = not new and cluster is self._cluster  # in raft's configuration from the start
-        # 0 names nobody: raft takes such a change for an empty one, and a client has asked for it.
+        known = not new and cluster is self._cluster  # already in the configuration that Raft started with
+        # Raft treats member ID 0 as an empty change, but the client that requested it must get an error.
         refused = MEMBER_NOT_FOUND if node_id == 0 or known else cluster.validate(kind, node_id, context)
         if not new and refused is None and kind in additions and not self._cluster.has_seen(node_id):
-            refused = PEER_URL_EXIST  # or too many learners: for a reason that the shadow may not see any more
+            refused = PEER_URL_EXIST  # or too many learners; the shadow may no longer show the reason
         if refused is not None:
             change.node_id = 0
             self.conf_state = self._node.apply_conf_change(change)
@@ -151,12 +152,12 @@ class MembershipApplier:
             cluster.apply(kind, node_id, context)
             if new:
                 self._backend.put(schema.META, schema.CONF_STATE, schema.encode_conf_state(self.conf_state))
-            self._tell_transport(kind, node_id)
+            self._update_transport(kind, node_id)
         if new:
             self.on_conf_change(change.id, refused)
 
     def follow(self, entry: Entry, seen: int, term: int) -> None:
-        """Take from an entry that the database has seen what it says of members and version; as for `start`."""
+        """Update the shadow from an entry that the database already contains. The arguments are as in `start`."""
         if self._shadow is self._cluster:
             return
         data = entry.data
@@ -168,16 +169,16 @@ class MembershipApplier:
             self._complete(term)
 
     def _complete(self, term: int) -> None:
-        """Complete the database's membership as of its index by what the log has told.
+        """Complete the database's membership from the shadow, which has reached the database's index.
 
-        etcd up to 3.4, which stores no term, writes changes of the membership before the index of their entries.
+        etcd up to 3.4, which stores no term, writes membership changes before it writes the index of their entries.
         """
         if term == 0:
             self._cluster.replace(self._shadow.membership(), self._backend)
         else:
             self._cluster.adopt(self._shadow.membership())
 
-    def _tell_transport(self, kind: int, node_id: int) -> None:
+    def _update_transport(self, kind: int, node_id: int) -> None:
         if node_id == self._cluster.local_id:
             self.removed = self.removed or kind == REMOVE_NODE
             return
@@ -190,8 +191,8 @@ class MembershipApplier:
             self._transport.add_peer(node_id, member.peer_urls)
 
 
-def told_by(snapshot: Snapshot) -> Membership:
-    """Return what a snapshot's data say of the membership, if there are any. CorruptError when they make no sense."""
+def stored_membership(snapshot: Snapshot) -> Membership:
+    """Return the membership in a snapshot's data, if it has any. Raises CorruptError if the data is invalid."""
     try:
         return decode_v2store(snapshot.data) if snapshot.data else Membership({}, set(), None)
     except ValueError as error:
@@ -201,13 +202,14 @@ def told_by(snapshot: Snapshot) -> Membership:
 def membership_at(snapshot: Snapshot) -> Membership:
     """Return the membership as of a snapshot's index.
 
-    The configuration tells who is in it: the data may come from a leader whose state was further than that index.
+    The Raft configuration decides who is a member, because the data may come from a leader whose state was ahead of
+    that index.
     """
-    told = told_by(snapshot)
+    stored = stored_membership(snapshot)
     learners = snapshot.conf_state.learners
     members: dict[int, Member] = {}
     for member_id in [*snapshot.conf_state.voters, *learners]:
-        known = told.members.get(member_id)
+        known = stored.members.get(member_id)
         members[member_id] = Member(member_id, []) if known is None else known.clone()
         members[member_id].is_learner = member_id in learners
-    return Membership(members, told.removed - members.keys(), told.version)
+    return Membership(members, stored.removed - members.keys(), stored.version)

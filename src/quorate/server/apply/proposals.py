@@ -1,11 +1,12 @@
-"""Requests on their way through the log: those that wait for the next turn, and those that raft has taken.
+"""Tracks this member's proposals from the time they are queued until they are applied or fail.
 
-A proposal is found again by the last bytes of its entry (server.entry), so an entry that was proposed here is never
-parsed. `data` is compared as well: another member, or a client that knows our IDs, cannot make us answer for it.
+A proposal is looked up by the last bytes of its entry (see `shared.entry`), so an entry proposed here is never parsed.
+The whole entry is compared too, so that another member, or a client that guesses request IDs, cannot complete a
+proposal with a different entry.
 
-Invariant: a proposal is in `_pending` from `add` until it is applied, timed out or failed; `queue` holds the data of
-those that raft has not taken yet, oldest first; `leading` the data of those that only the leader of the present term
-may propose. Python's dicts keep insertion order, so the oldest is at the front.
+Invariant: a proposal is in `_pending` from `add` until it is applied, times out or fails. `queue` holds the entries
+that Raft has not accepted yet, oldest first. `leading` holds those that only the leader of the current term may
+propose. Dicts keep insertion order, so the oldest proposal is first in `_pending`.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ from quorate.sched.limits import PROPOSALS_MAX
 from quorate.server.shared.entry import RequestIds, entry_data
 from quorate.server.shared.timeouts import Ticks
 
-# A proposal that no leader ever took ends as if the client's own deadline had come (etcd: parseProposeCtxErr).
+# A proposal that no leader accepted fails as if the client's deadline had passed (etcd: parseProposeCtxErr).
 NEVER_PROPOSED: Final = RpcError(DEADLINE_EXCEEDED, "context deadline exceeded")
 
-PROPOSED_MAX: Final = 2_000  # entries at once
-PROPOSED_BYTES: Final = 8 << 20  # at once, unless one has more
+PROPOSED_MAX: Final = 2_000  # entries per batch
+PROPOSED_BYTES: Final = 8 << 20  # per batch, unless a single entry is larger
 
 
 class Pending:
-    """One proposal: its parsed request, who waits for it, and whose it is."""
+    """One proposal: its parsed request, its completion and its authenticated user."""
 
     def __init__(
         self,
@@ -68,11 +69,11 @@ class Proposals:
         return len(self._pending)
 
     def full(self) -> bool:
-        """Tell whether so much waits that clients must be refused: without a leader nothing else would stop them."""
+        """Return whether new writes must be refused. Without a leader, nothing else would limit them."""
         return len(self._pending) >= PROPOSALS_MAX or self.budget.exhausted()
 
     def offer(self, node: RawNode) -> bool:
-        """Let raft take the front of the queue; False when it takes nothing now, for a transfer of leadership, say."""
+        """Propose the front of the queue. False if Raft drops it, for example during a leadership transfer."""
         batch = self._batch()
         try:
             node.propose(batch)
@@ -82,7 +83,7 @@ class Proposals:
         return True
 
     def offer_leading(self, node: RawNode, leads: bool) -> None:
-        """Let raft take what only the leader may propose, or fail that."""
+        """Propose the leader-only entries, or fail them if this member cannot."""
         if leads:
             try:
                 node.propose(self.leading)
@@ -94,7 +95,7 @@ class Proposals:
             self.withdraw(LEADER_CHANGED)
 
     def _batch(self) -> list[bytes]:
-        """Return the front of the queue, which is to be proposed at once: at least one, if there are any."""
+        """Return the next batch from the front of the queue. It is empty only if the queue is."""
         queue = self.queue
         if self.budget.used <= PROPOSED_BYTES:
             return queue[:PROPOSED_MAX]
@@ -117,9 +118,9 @@ class Proposals:
         begun_ns: int,
         leading: bool = False,
     ) -> bool:
-        """Queue a proposal. False, and nothing is queued, when the entry would be longer than `max_bytes`.
+        """Queue a proposal. Returns False, and queues nothing, if the entry would be longer than `max_bytes`.
 
-        `leading`: it is right only while this member leads, and never forwarded to another leader.
+        A `leading` proposal is valid only while this member is the leader, and is never forwarded to another leader.
         """
         suffix = self._ids.next_suffix()
         data = entry_data(kind, raw, suffix if info is NOBODY else info.header + suffix)
@@ -134,7 +135,7 @@ class Proposals:
         return True
 
     def withdraw(self, error: RpcError) -> None:
-        """Fail the leader's own proposals that raft has not taken."""
+        """Fail the leader-only proposals that Raft has not accepted."""
         withdrawn = self.leading
         self.leading = []
         for data in withdrawn:
@@ -144,7 +145,7 @@ class Proposals:
                 pending.done.resolve(error)
 
     def take(self, data: bytes) -> Pending | None:
-        """Return and forget the proposal that made this entry, None when it is not ours."""
+        """Remove and return the proposal of this entry, or None if it was not proposed here."""
         suffix = data[-self._suffix_bytes :]
         pending = self._pending.pop(suffix, None)
         if pending is None:
@@ -156,7 +157,7 @@ class Proposals:
         return None
 
     def expire(self, max_ticks: int, reason: Callable[[int], RpcError]) -> int:
-        """Fail proposals older than `max_ticks` and return how many; `reason` gives the error by a proposal's tick."""
+        """Fail proposals older than `max_ticks` and return their number. `reason` maps a start tick to the error."""
         old: list[bytes] = []
         for suffix, pending in self._pending.items():
             if self._ticks.now - pending.tick < max_ticks:
@@ -176,7 +177,7 @@ class Proposals:
                 failed.append((pending, reason(pending.tick)))
         self.queue = [data for data in self.queue if data in queued]
         self.leading = [data for data in self.leading if data in queued]
-        # Last of all: whoever fails may propose anew at once.
+        # Do this last, because a callback may propose again immediately.
         for pending, error in failed:
             pending.done.resolve(error)
         return len(old)

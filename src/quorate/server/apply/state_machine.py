@@ -1,14 +1,14 @@
-"""The state machine: what one request of the log does to the state, and the response's bytes.
+"""The state machine: executes one request from the Raft log and encodes its response.
 
-Contract: deterministic. An error that depends on the replicated state is raised as an RpcError, alike on every member,
-and nothing has been changed then; whatever else is raised means that the member can no longer be trusted. The order of
-checks is etcd's (server/etcdserver/apply): CORRUPT alarm, NOSPACE alarm, permissions, then what the state says.
-`info` is whose request it is; whoever calls sets it while authentication is enabled.
+Contract: deterministic. An error that depends on the replicated state is raised as an RpcError, identically on every
+member, and leaves the state unchanged. Any other exception means that the member can no longer be trusted. Checks run
+in etcd's order (server/etcdserver/apply): CORRUPT alarm, NOSPACE alarm, permissions, then the state itself. While
+authentication is enabled, the caller sets `info` to the request's user.
 
-The quota is looked at before the write and reported after it: a write that is in the log is executed in any case.
+The quota is checked before a write but reported after it, because a write in the Raft log is always executed.
 
-A write that touches more than `part_keys` keys is not over when its method returns: `unfinished` says so, and `resume`
-does the rest in parts. Nothing else may be executed meanwhile.
+A write that touches more than `part_keys` keys is still incomplete when its method returns. `unfinished` is then set,
+and `resume` does the rest in chunks. Nothing else may be executed in the meantime.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.encode import MESSAGE_MAX, Headers, put_fields
 from quorate.storage.schema import encode_alarm
 
-WHOLE_BYTES: Final = 1 << 20  # of a response that is put together at once
+WHOLE_BYTES: Final = 1 << 20  # a larger response is returned as `Parts` instead of being joined
 
 
 class StateMachine:
     """The state of the member, as entries change it."""
 
     on_full: Callable[[], None]
-    """An entry found no room: the NOSPACE alarm is to be raised."""
+    """Called when an entry exceeded the quota, so that the NOSPACE alarm gets raised."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class StateMachine:
         self._response_max = min(MESSAGE_MAX, max(WHOLE_BYTES, config.budgets().responses.limit))
 
     def put(self, request: pb.PutRequest) -> bytes:
-        """Execute a put. Raises CORRUPT, NO_SPACE, what auth says, LEASE_NOT_FOUND, KEY_NOT_FOUND."""
+        """Execute a put. Raises CORRUPT, NO_SPACE, auth errors, LEASE_NOT_FOUND, KEY_NOT_FOUND."""
         alarms = self._alarms
         if alarms.corrupt:
             raise CORRUPT
@@ -79,7 +79,7 @@ class StateMachine:
         lease = request.lease
         if lease != 0 and not self._lessor.exists(lease):
             raise LEASE_NOT_FOUND
-        room = self._quota.available(cost_of_put(request))
+        fits = self._quota.available(cost_of_put(request))
         store = self._store
         if request.ignore_value or request.ignore_lease:
             txn = store.begin()
@@ -89,14 +89,14 @@ class StateMachine:
                 txn.end()
         else:
             prev = store.put(request.key, request.value, lease, request.prev_kv)
-        if not room:
+        if not fits:
             self.on_full()
             raise NO_SPACE
         header = self._headers.header(store.current_rev)
         return header if prev is None else header + put_fields(prev)
 
     def delete_range(self, request: pb.DeleteRangeRequest) -> object:
-        """Execute a deletion. Raises CORRUPT and what auth says."""
+        """Execute a deletion. Raises CORRUPT and auth errors."""
         if self._alarms.corrupt:
             raise CORRUPT
         if self._auth.enabled:
@@ -119,32 +119,32 @@ class StateMachine:
             raise NO_SPACE
         if self._auth.enabled:
             _refuse(self._permissions.txn_error(self.info, request))
-        room = self._quota.available_for_txn(request, self._request_max)
+        fits = self._quota.available_for_txn(request, self._request_max)
         txn = self._store.begin()
-        return self._run(txn, Execution(self._store, self._lessor, txn, request, answer, self._response_max), room)
+        return self._run(txn, Execution(self._store, self._lessor, txn, request, answer, self._response_max), fits)
 
-    def _run(self, txn: WriteTxn, write: Write, room: bool) -> object:
-        """Do a write, or its first part; return the response, which may be `Parts`."""
+    def _run(self, txn: WriteTxn, write: Write, fits: bool) -> object:
+        """Execute a write, or its first chunk. Return the response, which may be `Parts`."""
         if write.step(self.part_keys):
             txn.pause()
-            self.unfinished = _Unfinished(txn, write, room)
+            self.unfinished = _Unfinished(txn, write, fits)
             return b""
-        return self._end(txn, write, room)
+        return self._end(txn, write, fits)
 
     def resume(self) -> object:
-        """Do the next part of what is unfinished. Return None, or when it is over the response; raise its error."""
+        """Execute the next chunk of the unfinished write. Return its response, or None if more chunks remain."""
         unfinished = self.unfinished
         assert unfinished is not None
-        self.unfinished = None  # if it raises
+        self.unfinished = None  # stays None if the step raises
         if unfinished.write.step(self.part_keys):
             unfinished.txn.pause()
             self.unfinished = unfinished
             return None
-        return self._end(unfinished.txn, unfinished.write, unfinished.room)
+        return self._end(unfinished.txn, unfinished.write, unfinished.fits)
 
-    def _end(self, txn: WriteTxn, write: Write, room: bool) -> object:
+    def _end(self, txn: WriteTxn, write: Write, fits: bool) -> object:
         txn.end()
-        if not room:
+        if not fits:
             self.on_full()
             raise NO_SPACE
         header, response = self._headers.header(self._store.current_rev), write.response
@@ -161,7 +161,7 @@ class StateMachine:
         if self._alarms.corrupt:
             raise CORRUPT
         self._store.compact(request.revision, deleted)
-        self._store.counts.ranges += 1  # etcd reads a key for the revision of its answer
+        self._store.counts.ranges += 1  # etcd reads a key to get the revision for its response
         return self._headers.header(self._store.current_rev)
 
     def lease_grant(self, request: pb.LeaseGrantRequest) -> bytes:
@@ -170,9 +170,9 @@ class StateMachine:
             raise CORRUPT
         if self._alarms.no_space:
             raise NO_SPACE
-        room = self._quota.available(LEASE_COST)
+        fits = self._quota.available(LEASE_COST)
         lease = self._lessor.grant(request.ID, request.TTL, self._loop.monotonic_ns())
-        if not room:
+        if not fits:
             self.on_full()
             raise NO_SPACE
         header = self._headers.header(self._store.current_rev)
@@ -191,7 +191,7 @@ class StateMachine:
         return self._run(txn, LeaseRevocation(txn, self._lessor, lease), True)
 
     def lease_checkpoint(self, request: pb.LeaseCheckpointRequest, persist: bool) -> bytes:
-        """Note what is left of leases, and store it if asked to."""
+        """Record the remaining TTLs of leases, and store them if `persist` is set."""
         for checkpoint in request.checkpoints:
             self._lessor.checkpoint(checkpoint.ID, checkpoint.remaining_TTL, persist)
         return self._headers.header(self._store.current_rev)
@@ -214,12 +214,12 @@ class StateMachine:
 
 
 class _Unfinished:
-    """A transaction that is done in part; `room`: the quota had some for it."""
+    """A partly executed write. `fits` is True if it was within the quota."""
 
-    def __init__(self, txn: WriteTxn, write: Write, room: bool) -> None:
+    def __init__(self, txn: WriteTxn, write: Write, fits: bool) -> None:
         self.txn = txn
         self.write = write
-        self.room = room
+        self.fits = fits
 
 
 def _refuse(error: RpcError | None) -> None:

@@ -1,25 +1,27 @@
-"""From what is on disk to the parts of a server: the first start of a member, and every later one.
+"""Opens or creates a member's files, and builds the parts of a server from them.
 
-First start: the directories, identity from the initial cluster and its token, a new WAL whose metadata holds that
-identity, and the cluster's first entries. Later starts:
+A start is a restart if a WAL segment exists. No other file affects that decision.
 
-    newest snapshot that the WAL knows -> `db`, or the received database that the snapshot belongs to -> membership ->
-    WAL from the snapshot on -> raft, with everything behind the snapshot to be delivered again
+The first start creates the directories, derives the member and cluster IDs from the initial cluster and its token,
+creates a WAL with those IDs in its metadata, and writes the cluster's first entries. A restart loads, in order:
 
-A database below storage version 3.6 does not hold the whole membership: the .snap file of a snapshot, and the entries
-behind that, complete it. From 3.6 on no .snap file is read. They are written all the same: for a return to 3.6, and as
-a sign that a record of the WAL counts, for `--force-new-cluster` gives up those of the old cluster.
+    newest snapshot recorded in the WAL -> `db`, or the received database of that snapshot -> membership ->
+    WAL from the snapshot on -> Raft, which delivers every entry after the snapshot again
 
-Which of the two it is decides the presence of a WAL segment, not of any other file. What is read is checked before it
-is believed: CorruptError names the file (and the offset, where one place is to blame) and nothing is half loaded.
+A database below storage version 3.6 does not hold the complete membership. The snapshot's .snap file and the entries
+after it supply the rest. From 3.6 on, .snap files are written but not read. They allow a rollback to etcd 3.6, and they
+mark a snapshot record in the WAL as valid, because `--force-new-cluster` abandons records of the old cluster.
 
-The lock on `db` is the lock on all files of the member; nothing is listed, removed or read before it is held.
+Everything is validated before it is used. A CorruptError names the file, and the offset if there is one, and nothing is
+left half loaded. The lock on `db` protects all files of the member: nothing is listed, removed or read before it is
+held.
 
-Order matters for crashes: nothing refers to a file before that file is durable. A crash between the creation of the WAL
-and its first entries leaves a WAL that names a member and holds nothing; the next start writes the entries then.
+For crash safety, nothing refers to a file before that file is durable. A crash between creating the WAL and writing its
+first entries leaves a WAL with IDs but no entries. The next start then writes them.
 
-A member that joins a running cluster begins with an empty log; the others send it everything. So does one that died
-after such a start and before it heard from anybody.
+A member that joins a running cluster starts with an empty log and receives everything from the leader. So does a
+joining member that crashed before it received anything.
+
 Source: etcd's server/etcdserver/bootstrap.go, server/config/config.go, server/storage/backend.go.
 """
 
@@ -37,20 +39,22 @@ from quorate.lease.lessor import Lessor
 from quorate.membership.cluster import MEMBERS_BUCKET, Cluster
 from quorate.membership.member import format_initial_cluster, hex_id, parse_initial_cluster
 from quorate.membership.v2store import Membership, decode_v2store
-from quorate.membership.version import V3_6
+from quorate.membership.version import SERVER_VERSION, V3_5, V3_6, Version, parse_version, storage_steps
 from quorate.mvcc.store import Store, StoreOptions
 from quorate.mvcc.watch.hub import WatchHub
 from quorate.proto.etcdserver_pb2 import Metadata
+from quorate.raft.core import Config
+from quorate.raft.logger import ERROR, INFO, WARN, Logger
+from quorate.raft.node import RawNode
 from quorate.raft.storage import MemoryStorage
-from quorate.raft.types import Entry, HardState, Snapshot
+from quorate.raft.types import ConfState, Entry, HardState, Snapshot
 from quorate.server.boot.corruption_check import check_history
-from quorate.server.boot.db import check_storage_version, configuration, stored_version
 from quorate.server.boot.dirs import make_path_durable, refuse_half_restored, touch_directory
 from quorate.server.boot.initial_cluster import check_initial, has_duplicate
 from quorate.server.boot.initial_entries import (
     filling_entries,
     first_entries,
-    isolating_entries,
+    force_new_cluster_entries,
     named_members,
     removes,
 )
@@ -63,7 +67,6 @@ from quorate.server.boot.join import (
     check_not_bootstrapped,
     join,
 )
-from quorate.server.boot.raft_config import make_raft
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.wal import check_commit, newest_recorded, raise_commit, read_metadata
 from quorate.server.shared.alarm import Alarms
@@ -73,7 +76,16 @@ from quorate.server.shared.transport import Transport
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt import Db
 from quorate.storage.purge import Purge
-from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, MEMBERS_REMOVED, META, TERM, decode_u64, member_key
+from quorate.storage.schema import (
+    BUCKETS,
+    CONSISTENT_INDEX,
+    MEMBERS_REMOVED,
+    META,
+    STORAGE_VERSION,
+    TERM,
+    decode_u64,
+    member_key,
+)
 from quorate.storage.snapfile import clean_up, load_newest, release_snap_dbs, remove_beyond, snap_db_name, snap_name
 from quorate.storage.wal import Wal, WalOptions, has_segments
 from quorate.storage.wal_reader import WalContents, valid_snapshots
@@ -81,12 +93,21 @@ from quorate.storage.wal_record import WalSnapshot
 
 FILLED_ENTRIES_MAX: Final = 100_000
 
+# Raft's limits.
+MAX_MESSAGE_BYTES: Final = 512 * 1024
+MAX_COMMITTED_BYTES: Final = 16 << 20  # per Ready: applying it may wait for a slow disk, and delays the next ones
+MAX_INFLIGHT_MESSAGES: Final = 512
+# Less than a peer stream buffers. Dropped messages are sent again, and would otherwise saturate a slow link.
+MAX_INFLIGHT_BYTES: Final = 32 << 20
+
 _CALLER: Final = "etcdserver/bootstrap.go"
+_RESTORE_ADVICE: Final = "Restore the database with `etcdutl snapshot restore --skip-hash-check`"
+_WAL_ADVICE: Final = "check --wal-dir, or if the WAL is lost, replace this member or restore a snapshot"
 
 
 @dataclass
 class BootstrapOptions:
-    """What only the start of a member needs to know."""
+    """The settings that are needed only to start a member."""
 
     initial_cluster: dict[str, list[str]] = field(default_factory=dict)
     """Peer URLs by member name."""
@@ -99,14 +120,14 @@ class BootstrapOptions:
     force_new_cluster: bool = False
     unsafe_no_fsync: bool = False
     registry: Registry | None = None
-    """A discovery service that knows the members of a new cluster; `initial_cluster` is then this one alone."""
+    """A discovery service that provides the members of a new cluster. `initial_cluster` then lists only this member."""
 
     backend: BackendOptions = field(default_factory=BackendOptions)
     store: StoreOptions = field(default_factory=StoreOptions)
 
 
 class Bootstrap:
-    """One start of one member. `run` returns the parts; when it raises, everything opened has been closed again."""
+    """One start of one member. `run` returns the parts. If it raises, it has closed everything that it opened."""
 
     def __init__(
         self,
@@ -143,14 +164,14 @@ class Bootstrap:
         touch_directory(self.disk, config.data_dir, self.log, "cannot access data directory")
         touch_directory(self.disk, f"{config.data_dir}/member", self.log, "cannot access member directory")
         touch_directory(self.disk, config.snap_dir, self.log, "cannot access snapshot directory")
-        # The lock on the database is that on everything: until we have it, another process may be at work here, whose
-        # files are not ours to remove, and whose list of them is not yet the last one.
+        # The database lock protects all files. Until it is held, another process may be using this directory, so its
+        # files must not be removed and a listing may be out of date.
         index = self._open_backend()
         clean_up(self.disk, config.snap_dir, self.log)
         known = has_segments(self.disk, config.wal_dir)
         if known:
             touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
-        check_storage_version(self.backend, self.log)
+        _check_storage_version(self.backend, self.log)
         cluster = self._restart(index) if known else self._first_start(index)
         release_snap_dbs(self.disk, config.snap_dir, self.storage.snapshot().index + 1, self.log, starting=True)
         parts = self._parts(cluster)
@@ -165,8 +186,10 @@ class Bootstrap:
         initial = self._initial_cluster()
         local_id = self._local_id(initial)
         if index > 0:
-            # etcd would go on, and silently pass over as many new entries as the old file has seen.
-            raise StartError(f"database file ({self.db_path}) has data, but there is no WAL in {config.wal_dir}")
+            # etcd would continue, and silently skip new entries up to the old database's consistent index.
+            raise StartError(
+                f"database file ({self.db_path}) has data, but there is no WAL in {config.wal_dir}; {_WAL_ADVICE}"
+            )
         metadata = Metadata(NodeID=local_id, ClusterID=initial.cluster_id).SerializeToString(deterministic=True)
         touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
         self.wal = Wal.create(self.disk, config.wal_dir, metadata, self.log, self._wal_options())
@@ -175,7 +198,7 @@ class Bootstrap:
         if self.options.new_cluster:
             self._write_first_entries(initial)
         else:
-            # The others send everything, from the first entry or a snapshot on.
+            # The leader sends everything, from the first entry or from a snapshot.
             self._fill_storage(None, HardState(), [])
         self._note_peers(initial)
         fields: dict[str, object] = {"local-member-id": hex_id(local_id), "cluster-id": hex_id(initial.cluster_id)}
@@ -186,7 +209,7 @@ class Bootstrap:
         self.first_peers = {member.id: member.peer_urls for member in initial.member_list()}
 
     def _empty_cluster(self, local_id: int, cluster_id: int) -> Cluster:
-        # The first entries fill it, in the same transaction in which they are applied.
+        # The first entries fill it, in the transaction in which they are applied.
         cluster = Cluster(self.log, self.config.max_learners)
         cluster.set_id(local_id, cluster_id)
         cluster.attach(self.backend)
@@ -230,7 +253,9 @@ class Bootstrap:
             raise StartError(f"discovery cluster {format_initial_cluster(urls)} has duplicate url")
         found = self._cluster_of(urls)
         if local_id not in found.members:
-            raise StartError(f"discovery cluster {text} does not have this member, {own}")
+            raise StartError(
+                f"discovery cluster {text} does not include this member ({own}); check the discovery token"
+            )
         return found
 
     def _local_id(self, initial: Cluster) -> int:
@@ -239,7 +264,7 @@ class Bootstrap:
         return member.id
 
     def _make_paths_durable(self) -> None:
-        """Before anything is acknowledged; also for an earlier first start, which may have been cut short."""
+        """Must run before anything is acknowledged, and again if an earlier first start was interrupted."""
         if not self.options.unsafe_no_fsync:
             make_path_durable(self.disk, self.db_path)
             make_path_durable(self.disk, self.config.wal_dir)
@@ -250,15 +275,15 @@ class Bootstrap:
         self.wal.sync()
         self._fill_storage(None, state, entries)
 
-    # -- Every later start
+    # -- Restart
 
     def _restart(self, index: int) -> Cluster:
         config = self.config
         records = valid_snapshots(self.disk, config.wal_dir, self.log)
-        complete = stored_version(self.backend) >= V3_6
+        complete = _stored_version(self.backend) >= V3_6
         snapshot = newest_recorded(records, self.disk.list_dir(config.snap_dir), index) if complete else None
         if snapshot is not None and not snapshot.conf_state.voters:
-            complete = False  # etcd before 3.5 has written the record, without the configuration
+            complete = False  # etcd before 3.5 wrote the record without the configuration
         if not complete:
             snapshot = load_newest(self.disk, config.snap_dir, records, self.log)
         if snapshot is None or not self.disk.exists(f"{config.snap_dir}/{snap_db_name(snapshot.index)}"):
@@ -280,7 +305,9 @@ class Bootstrap:
         local_id, cluster_id = read_metadata(contents.metadata, config.wal_dir)
         if snapshot is None and self._is_unfinished(contents, index):
             if index > 0:
-                raise StartError(f"database file ({self.db_path}) has data, but the log in {config.wal_dir} is empty")
+                raise StartError(
+                    f"database file ({self.db_path}) has data, but the WAL in {config.wal_dir} is empty; {_WAL_ADVICE}"
+                )
             return self._finish_first_start(local_id, cluster_id)
         check_commit(contents, start.index, config.wal_dir)
         self._fill_log(snapshot, contents, index, local_id)
@@ -288,7 +315,7 @@ class Bootstrap:
             self._force_new_cluster(snapshot, contents, index, local_id, cluster_id)
         else:
             raise_commit(contents, index, decode_u64(self.backend.get(META, TERM)))
-            # Before the record of any snapshot that is taken there: the log believes in none beyond its commit index.
+            # Save this before any new snapshot record, because records beyond the WAL's commit index are ignored.
             self.wal.save(contents.hard_state, [])
             fields = {
                 "cluster-id": hex_id(cluster_id),
@@ -297,14 +324,14 @@ class Bootstrap:
             }
             self.log.info(_CALLER, "restarting local member", **fields)
         if snapshot is not None and complete:
-            snapshot.conf_state = configuration(self.backend, self.log)
+            snapshot.conf_state = _configuration(self.backend, self.log)
         self._fill_storage(snapshot, contents.hard_state, contents.entries)
         return self._load_cluster(membership, local_id, cluster_id)
 
     def _is_unfinished(self, contents: WalContents, index: int) -> bool:
-        """Tell whether a crash has cut the first start short: the log lacks what is written then, or a part of it.
+        """Return whether a crash interrupted the first start, so that the WAL lacks all or part of its first records.
 
-        A new cluster's first entries are committed by the hard state behind them.
+        A new cluster's first entries are committed by the hard state that follows them.
         """
         state = contents.hard_state
         if not contents.entries:
@@ -312,18 +339,18 @@ class Bootstrap:
         return self.options.new_cluster and index == 0 and (state.term, state.vote, state.commit) == (1, 0, 0)
 
     def _finish_first_start(self, local_id: int, cluster_id: int) -> Cluster:
-        """Do what a crash has kept an earlier first start from doing."""
+        """Complete a first start that a crash interrupted."""
         self._make_paths_durable()
         if not self.options.new_cluster:
-            # The ids are known, and the leader has our address: what --initial-cluster says may be out of date by now.
+            # The IDs are known and the leader has this member's address. --initial-cluster may be out of date by now.
             self._fill_storage(None, HardState(), [])
             return self._empty_cluster(local_id, cluster_id)
         initial = self._initial_cluster()
         if (local_id, cluster_id) != (self._local_id(initial), initial.cluster_id):
             raise StartError(
-                f"{self.config.wal_dir} was made for member {hex_id(local_id)} of cluster {hex_id(cluster_id)}, which "
-                "never started, and --initial-cluster describes another one; if it was to join a running cluster, "
-                "start it with --initial-cluster-state=existing"
+                f"{self.config.wal_dir} belongs to member {hex_id(local_id)} of cluster {hex_id(cluster_id)}, which "
+                "never started, and --initial-cluster describes another one; to join a running cluster, "
+                "start the member with --initial-cluster-state=existing"
             )
         self._write_first_entries(initial)
         self._note_peers(initial)
@@ -337,9 +364,9 @@ class Bootstrap:
             raise CorruptError(path, -1, str(error)) from error
 
     def _adopt_received(self, snapshot: Snapshot, index: int) -> int:
-        """Put the database that came with a leader's snapshot in its place, before which a crash came.
+        """Install the database of a snapshot from the leader, if a crash interrupted that.
 
-        Takes the consistent index of the one that is there, and returns that of the new one.
+        `index` is the consistent index of the current database. Returns that of the new one.
         """
         fields: dict[str, object] = {"consistent-index": index, "snapshot-index": snapshot.index}
         self.log.info("storage/backend.go", "Recovering from snapshot backend", **fields)
@@ -351,7 +378,7 @@ class Bootstrap:
                 f"database file ({self.db_path} index {index}) does not match with snapshot (index {snapshot.index}): "
                 "failed to find database snapshot file (snap: snapshot file doesn't exist)",
             )
-        # An empty one would be taken for a database that is yet to be made.
+        # Open it read-only first. Otherwise an empty file would be initialized as a new database.
         Db.open(self.disk, received, self.log, read_only=True).close()
         self.backend.adopt_blocking(received)
         index = self._consistent_index()
@@ -361,16 +388,16 @@ class Bootstrap:
         return index
 
     def _open_backend(self) -> int:
-        """Open the db, or make it, and return its consistent index; wait while another process has it."""
+        """Open or create the database and return its consistent index. Waits while another process has it locked."""
         start = self.loop.monotonic_ns()
         self.backend = Backend(self.loop, self.disk, self.db_path, self.log, self.options.backend)
         self._opened.callback(self.backend.close)
         took = f"{(self.loop.monotonic_ns() - start) / 1e6:.6f}ms"
-        self.log.info("etcdserver/backend.go", "opened backend db", path=self.db_path, took=took)
+        self.log.info("storage/backend.go", "opened backend db", path=self.db_path, took=took)
         return self._consistent_index()
 
     def _consistent_index(self) -> int:
-        """Return the db's consistent index, and make the buckets that it lacks."""
+        """Create any missing buckets, and return the database's consistent index."""
         for bucket in BUCKETS:
             self.backend.create_bucket(bucket)
         try:
@@ -379,11 +406,10 @@ class Bootstrap:
             raise CorruptError(self.db_path, -1, f"bucket meta: consistent_index: {error}") from error
 
     def _fill_log(self, snapshot: Snapshot | None, contents: WalContents, index: int, local_id: int) -> None:
-        """Bring a log that ends before the database up to it, if nobody else can send what it lacks.
+        """Pad a WAL that ends before the database's index, if no other member can supply the missing entries.
 
-        Files that were copied while the member ran are like that when the log came first. What is missing has been
-        applied; but entries that would now be written at the same indexes would be taken for it and passed over, which
-        is what etcd does.
+        This happens if the files were copied from a running member, WAL first. The missing entries are already applied.
+        Without padding, new entries at the same indexes would be skipped as already applied, as they are in etcd.
         """
         start = 0 if snapshot is None else snapshot.index
         last = contents.entries[-1].index if contents.entries else start
@@ -394,13 +420,13 @@ class Bootstrap:
             if voters != [local_id]:
                 return
         path = self.config.wal_dir
-        what = f"the log ends at {last}, and the database ({self.db_path}) has seen entries up to {index}"
+        what = f"the WAL ends at index {last}, but the database ({self.db_path}) has applied entries up to {index}"
         if index - last > FILLED_ENTRIES_MAX:
-            raise CorruptError(path, -1, f"{what}: too many are lost")
+            raise CorruptError(path, -1, f"{what}; too many entries are missing. {_RESTORE_ADVICE}")
         stored = Cluster(self.log)
         stored.load(self.backend)
         if not self.options.force_new_cluster and {member.id for member in stored.voters()} - {local_id}:
-            raise CorruptError(path, -1, f"{what}: what is lost has changed the membership")
+            raise CorruptError(path, -1, f"{what}; the missing entries changed the membership. {_RESTORE_ADVICE}")
         state = contents.hard_state
         term = max(state.term, decode_u64(self.backend.get(META, TERM)))
         added = filling_entries(last, index, term)
@@ -408,26 +434,29 @@ class Bootstrap:
         contents.entries = contents.entries + added
         self.wal.save(contents.hard_state, added)
         self.wal.sync()
-        self.log.warn(_CALLER, "filled the log up to the database with empty entries", path=path, entries=len(added))
+        self.log.warn(
+            _CALLER, "padded the WAL with empty entries up to the database index", path=path, entries=len(added)
+        )
 
     def _force_new_cluster(
         self, snapshot: Snapshot | None, contents: WalContents, index: int, local_id: int, cluster_id: int
     ) -> None:
-        """Make this member a cluster of its own: drop what is not committed, remove everybody else."""
+        """Make this member a single-member cluster: drop uncommitted entries and remove all other members."""
         state = contents.hard_state
         old_commit = state.commit
         last = contents.entries[-1].index if contents.entries else 0
-        # A commit index alone is not written to the WAL, so the db may know of a later one.
+        # A change of the commit index alone is not written to the WAL, so the database may know a later one.
         commit = min(max(old_commit, index), max(last, old_commit))
         entries = [entry for entry in contents.entries if entry.index <= commit]
         if self.backend.get(MEMBERS_REMOVED, member_key(local_id)) is not None or removes(entries, local_id):
             raise StartError(
-                f"member {hex_id(local_id)} was removed from its cluster and cannot become one of its own; "
-                f"its data can: etcdutl snapshot restore {self.db_path} --skip-hash-check --data-dir NEW"
+                f"member {hex_id(local_id)} was removed from its cluster and cannot use --force-new-cluster; to start "
+                f"a new cluster from its data, run: etcdutl snapshot restore {self.db_path} "
+                "--skip-hash-check --data-dir NEW"
             )
-        # A leader's snapshot that a crash kept from coming into force would do so when our own log reaches its index.
+        # A snapshot from the old leader, left uninstalled by a crash, would become valid once the log reached it.
         remove_beyond(self.disk, self.config.snap_dir, commit)
-        added = isolating_entries(named_members(snapshot, entries), local_id, state.term, commit)
+        added = force_new_cluster_entries(named_members(snapshot, entries), local_id, state.term, commit)
         self.wal.save(None, added)
         self.wal.sync()
         contents.entries = entries + added
@@ -488,7 +517,7 @@ class Bootstrap:
             config=config,
             member_id=cluster.local_id,
             cluster=cluster,
-            node=make_raft(self.loop, self.log, config, cluster.local_id, self.storage),
+            node=_make_raft(self.loop, self.log, config, cluster.local_id, self.storage),
             raft_storage=self.storage,
             wal=self.wal,
             backend=backend,
@@ -500,3 +529,65 @@ class Bootstrap:
             transport=Transport(),
             first_peers=self.first_peers,
         )
+
+
+def _configuration(backend: Backend, log: Log) -> ConfState:
+    """Return Raft's configuration as of the database's consistent index."""
+    cluster = Cluster(log)
+    cluster.load(backend)
+    voters = [member.id for member in cluster.voters()]
+    if not voters:
+        raise CorruptError(backend.path, -1, "bucket members: no voting member")
+    return ConfState(voters, [member.id for member in cluster.member_list() if member.is_learner])
+
+
+def _stored_version(backend: Backend) -> Version:
+    """Return the database's storage version; 3.5 stands for everything below 3.6."""
+    stored = backend.get(META, STORAGE_VERSION)
+    try:
+        return V3_5 if not stored else parse_version(stored.decode("latin-1"))
+    except ValueError as error:
+        raise CorruptError(backend.path, -1, f"bucket meta: storageVersion: {error}") from error
+
+
+def _check_storage_version(backend: Backend, log: Log) -> None:
+    """Refuse a database whose storage version is that of a newer etcd."""
+    try:
+        storage_steps(_stored_version(backend), SERVER_VERSION)
+    except ValueError as error:
+        log.error(_CALLER, "Failed to validate schema", error=str(error))  # noqa: TRY400
+        raise StartError(str(error)) from None
+
+
+class _RaftLogger(Logger):
+    """Writes Raft's lines to the server log under the logger name "raft", as in etcd."""
+
+    def __init__(self, log: Log) -> None:
+        super().__init__(INFO)
+        self._log = log
+
+    def write(self, level: int, text: str) -> None:
+        write = self._log.error if level >= ERROR else self._log.warn if level >= WARN else self._log.info
+        write("etcdserver/zap_raft.go", text, logger="raft")
+
+
+def _make_raft(loop: Loop, log: Log, config: ServerConfig, member_id: int, storage: MemoryStorage) -> RawNode:
+    """Create the Raft node. It delivers every entry after the storage's snapshot."""
+    raft_config = Config(
+        member_id,
+        storage,
+        lambda limit: loop.random_bits(32) % limit,
+        election_tick=config.election_ticks,
+        heartbeat_tick=1,
+        applied=storage.snapshot().index,
+        max_size_per_msg=MAX_MESSAGE_BYTES,
+        max_committed_size_per_ready=MAX_COMMITTED_BYTES,
+        # Twice the budget, because Raft accepts or drops a whole batch. Proposer._overloaded refuses requests first.
+        max_uncommitted_size=2 * config.budgets().proposals.limit,
+        max_inflight_msgs=MAX_INFLIGHT_MESSAGES,
+        max_inflight_bytes=MAX_INFLIGHT_BYTES,
+        check_quorum=True,
+        pre_vote=config.pre_vote,
+        logger=_RaftLogger(log),
+    )
+    return RawNode(raft_config)

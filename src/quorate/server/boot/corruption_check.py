@@ -1,8 +1,9 @@
-"""The check that a member makes before it starts: do the others have the same history up to its own revision?
+"""The initial corruption check: compares this member's history with its peers' before a restart.
 
-The member hashes what its db holds, replays nothing yet, and asks each other member for its hash of that revision. Only
-another hash at the same compact revision counts; a member that does not answer, or cannot tell, is passed over. The
-questions block, as nothing is served yet. Only for a member that has been started before.
+The member hashes its database before replaying any entries, and asks each peer for its hash at the same revision. Only
+a different hash at the same compact revision is a mismatch. A peer that does not respond, or has no hash for that
+revision, is skipped. The requests block, because nothing is being served yet.
+
 Source: etcd server/etcdserver/corrupt.go (InitialCheck) and server/embed/etcd.go.
 """
 
@@ -37,7 +38,7 @@ _WARNINGS: Final = {
 
 
 def check_history(store: Store, cluster: Cluster, probe: PeerProbe, limit_ns: int, log: Log) -> None:
-    """Raise StartError when another member has another history; `limit_ns` is how long one may take to answer."""
+    """Raise StartError if a peer has a different history. `limit_ns` is the timeout of each request."""
     local = hex_id(cluster.local_id)
     fields: dict[str, object] = {"local-member-id": local}
     log.info(_CALLER, "starting initial corruption check", **fields, timeout=format_duration(limit_ns))
@@ -55,7 +56,7 @@ def check_history(store: Store, cluster: Cluster, probe: PeerProbe, limit_ns: in
 
 
 def _ask(member: Member, rev: int, cluster: Cluster, probe: PeerProbe, limit_ns: int, log: Log) -> PeerHash:
-    """Return the answer from the first of a member's URLs that gives a hash, else the last error."""
+    """Return the hash from the first of the member's URLs that provides one, or the last error."""
     headers = {"Content-Type": "application/json", "X-Etcd-Cluster-ID": hex_id(cluster.cluster_id)}
     result = PeerHash(member.id, "no peer URL")
     for url in member.peer_urls:
@@ -76,7 +77,7 @@ def _ask(member: Member, rev: int, cluster: Cluster, probe: PeerProbe, limit_ns:
 
 
 def _differs(own: RevisionHash, member: Member, answer: PeerHash, local: str, log: Log) -> bool:
-    """Tell whether an answer proves another history, and log what it means."""
+    """Return whether a response proves a different history, and log the finding."""
     fields: dict[str, object] = {
         "local-member-id": local,
         "local-member-revision": own.rev,

@@ -1,4 +1,4 @@
-"""The directories of a member, before anything is opened in them."""
+"""Creates and checks a member's directories before any file in them is opened."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from quorate.errors import path_error
 from quorate.interfaces import Disk, Log
 
 RESTORING: Final = "member.tmp"
-"""What `member` is called until a snapshot is restored in it."""
+"""The name of the `member` directory while a snapshot is being restored into it."""
 
-# What fsync says of a directory that is not ours to write, and on a file system that cannot sync one.
+# The errors of fsync on a directory without write access, or on a file system that cannot fsync directories.
 _NOT_SYNCABLE: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.EINVAL, errno.EOPNOTSUPP)
 
 
 def refuse_half_restored(disk: Disk, data_dir: str) -> None:
-    """Raise StartError where a restore was cut short: a member that is new there would have none of the keys."""
+    """Raise StartError if a restore was interrupted. Otherwise the member would start empty."""
     if disk.exists(f"{data_dir}/{RESTORING}") and not disk.exists(f"{data_dir}/member"):
-        raise StartError(f"a snapshot was not restored to its end in {data_dir}; remove it, and restore again")
+        raise StartError(f"a snapshot restore into {data_dir} was interrupted; remove that directory and restore again")
 
 
 def touch_directory(disk: Disk, path: str, log: Log, what: str) -> None:
-    """Make a directory (0700) where it is absent, and prove that files can be made in it. Raises StartError."""
+    """Create a directory (mode 0700) if it is missing, and check that it is writable. Raises StartError."""
     verb = "open"
     try:
         if disk.exists(path):
@@ -51,7 +51,7 @@ def touch_directory(disk: Disk, path: str, log: Log, what: str) -> None:
 
 
 def make_path_durable(disk: Disk, path: str) -> None:
-    """Make durable that `path` is in its directory, that in its own, and so on, as far as we may. Raises OSError."""
+    """Fsync every parent directory of `path`, except those that cannot be synced. Raises OSError."""
     while path not in ("", ".", "/"):
         head, slash, _ = path.rstrip("/").rpartition("/")
         path = head or slash or "."

@@ -1,4 +1,4 @@
-"""Whether --initial-cluster fits the member that is given it (etcd: server/config/config.go, VerifyBootstrap)."""
+"""Validates --initial-cluster against a member's name and URLs (etcd: server/config/config.go, VerifyBootstrap)."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from quorate.server.boot.url_compare import Resolve, difference, no_address
 def check_initial(
     name: str, urls: dict[str, list[str]], advertised: list[str] | None, resolve: Resolve = no_address
 ) -> None:
-    """Refuse peer URLs by member name that do not fit the member `name`, which advertises these URLs (None: whatever).
+    """Raise StartError unless `urls` (peer URLs by member name) is valid for the member `name`.
 
-    URLs whose hosts resolve to the same addresses are the same. Raises StartError.
+    `advertised` is the member's own peer URLs, or None to skip that comparison. URLs whose hosts resolve to the same
+    addresses are equal.
     """
     if name not in urls:
         raise StartError(f'couldn\'t find local name "{name}" in the initial cluster configuration')
@@ -23,13 +24,13 @@ def check_initial(
 
 
 def has_duplicate(urls: dict[str, list[str]]) -> bool:
-    """Tell whether a URL occurs twice."""
+    """Return whether a URL occurs twice."""
     every = [url for values in urls.values() for url in values]
     return len(set(every)) != len(every)
 
 
 def check_advertised(name: str, urls: list[str], advertised: list[str], resolve: Resolve) -> None:
-    """Refuse an initial cluster that gives this member other peer URLs than it advertises. Raises StartError."""
+    """Raise StartError if the initial cluster gives this member other peer URLs than it advertises."""
     initial, own = sorted(urls), sorted(advertised)
     reason = difference(own, initial, resolve)
     if not reason:
@@ -39,7 +40,7 @@ def check_advertised(name: str, urls: list[str], advertised: list[str], resolve:
         raise StartError(
             f"--initial-cluster has {missing} but missing from --initial-advertise-peer-urls={','.join(own)} ({reason})"
         )
-    # Only a different number of them is left: etcd's third text, of URLs that are all there and differ, cannot be.
+    # Only extra advertised URLs remain. etcd's third error, for lists that differ in another way, cannot occur.
     missing = ",".join(url for url in own if url not in initial)
     given = ",".join(f"{name}={url}" for url in own)
     raise StartError(f"--initial-advertise-peer-urls has {missing} but missing from --initial-cluster={given}")

@@ -1,8 +1,9 @@
-"""The log entries with which a cluster begins, and those that make one member a cluster of its own.
+"""The Raft entries that a start writes itself: for a new cluster, for `--force-new-cluster`, and as padding.
 
-A new cluster's log starts, alike on every member, with one configuration change a member (term 1, index 1 to n, sorted
-by id), all of them committed. `--force-new-cluster` appends changes that remove everybody else. A log that ends before
-the database that belongs to it is filled up with empty entries.
+A new cluster's log starts identically on every member, with one committed configuration change per member (term 1,
+indexes 1 to n, sorted by ID). `--force-new-cluster` appends changes that remove all other members. A log that ends
+before its database's index is padded with empty entries.
+
 Source: etcd's server/etcdserver/bootstrap.go, raft's bootstrap.go, server/storage/util.go.
 """
 
@@ -15,7 +16,7 @@ from quorate.raft.codec import decode_conf_change, encode_conf_change
 from quorate.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, ConfChange, Entry, HardState, Snapshot
 
 _LOST_PEER_URL = "http://localhost:2380"
-"""The peer URL of a member whose own record is lost; etcd takes the same."""
+"""The peer URL for a member whose own record is lost. etcd uses the same URL."""
 
 
 def first_entries(cluster: Cluster) -> tuple[HardState, list[Entry]]:
@@ -28,7 +29,7 @@ def first_entries(cluster: Cluster) -> tuple[HardState, list[Entry]]:
 
 
 def named_members(snapshot: Snapshot | None, entries: list[Entry]) -> dict[int, bool]:
-    """Return the members that a snapshot and the entries behind it name: by id, whether each has a vote."""
+    """Return the members after a snapshot and the entries that follow it, as a map from ID to "is a voter"."""
     votes: dict[int, bool] = {}
     if snapshot is not None:
         votes |= dict.fromkeys(snapshot.conf_state.learners, False)
@@ -43,7 +44,7 @@ def named_members(snapshot: Snapshot | None, entries: list[Entry]) -> dict[int, 
 
 
 def removes(entries: list[Entry], member_id: int) -> bool:
-    """Tell whether any of the entries removes a member."""
+    """Return whether any of the entries removes a member."""
     return any(change.type == REMOVE_NODE and change.node_id == member_id for change in _changes(entries))
 
 
@@ -63,15 +64,15 @@ def _changes(entries: list[Entry]) -> list[ConfChange]:
 
 
 def filling_entries(last: int, index: int, term: int) -> list[Entry]:
-    """Return empty entries behind `last` up to `index`."""
+    """Return empty entries from `last` + 1 to `index`."""
     return [Entry(ENTRY_NORMAL, term, number, None) for number in range(last + 1, index + 1)]
 
 
-def isolating_entries(votes: dict[int, bool], local_id: int, term: int, index: int) -> list[Entry]:
-    """Return the changes, behind `index`, after which `local_id` is the only one of the `named_members`, and votes."""
+def force_new_cluster_entries(votes: dict[int, bool], local_id: int, term: int, index: int) -> list[Entry]:
+    """Return the changes, starting after `index`, that leave `local_id` as the only member and a voter."""
     changes = []
     if not votes.get(local_id):
-        # First of all, for raft must never be without a voter.
+        # This comes first, because Raft must always have a voter.
         context = promote_json(local_id) if local_id in votes else member_json(Member(local_id, [_LOST_PEER_URL]))
         changes.append(ConfChange(0, ADD_NODE, local_id, context))
     changes += [ConfChange(0, REMOVE_NODE, member_id) for member_id in sorted(votes) if member_id != local_id]

@@ -1,13 +1,14 @@
-"""What a member that has no data asks of the others before it starts: whether it was there before, and who they are.
+"""The requests that a member without data sends to its peers before it starts.
 
-A new cluster: no other member may know this one as started, or it has lost its data and would vote twice. A running one
-(`--initial-cluster-state existing`): the others say the cluster's id and its members; each of them must have, by its
-peer URLs or the addresses behind them, one entry in our initial cluster, which gets its id. Then the versions must fit.
+- New cluster: no peer may list this member as already started. If one does, the member has lost its data and could vote
+  twice.
+- Running cluster (`--initial-cluster-state existing`): the peers report the cluster ID and the members. Each member
+  must match one entry of the initial cluster, by peer URLs or by their resolved addresses, and that entry takes its ID.
+  The versions must also be compatible.
+- Discovery service (`Registry`): each member of a new cluster registers itself and waits until all have done so.
 
-With a discovery service (`Registry`) a new cluster's members find each other there: each registers itself and waits
-until the service knows all of them.
+The runtime makes the requests (`PeerProbe`). They may block, because nothing is being served yet.
 
-The requests themselves are the runtime's (`PeerProbe`); they may block, as nothing is served yet.
 Source: etcd server/etcdserver/{bootstrap,cluster_util}.go and api/membership/cluster.go (ValidateClusterAndAssignIDs).
 """
 
@@ -29,7 +30,7 @@ NEW_LIMIT_NS: Final = 1 * SECOND
 EXISTING_LIMIT_NS: Final = 10 * SECOND
 RESOLVE_LIMIT_NS: Final = 30 * SECOND
 DOWNGRADE_LIMIT_NS: Final = 500 * MILLISECOND
-"""For a question that needs a quorum, which a cluster of one that has just added us does not have until we start."""
+"""Short, because the request needs quorum. A single member that has just added this one has none until it starts."""
 
 
 _CALLER: Final = "etcdserver/cluster_util.go"
@@ -46,7 +47,7 @@ class Answer:
 
 
 class PeerProbe:
-    """The other members, as seen by one who has not started. As it stands, there are none."""
+    """Sends requests to peers before the member has started. This base class reaches no peers."""
 
     def get(
         self,
@@ -55,23 +56,20 @@ class PeerProbe:
         headers: dict[str, str] | None = None,  # noqa: ARG002
         body: bytes = b"",  # noqa: ARG002
     ) -> list[Answer | None]:
-        """GET all of these at the same time, perhaps with a body that says what is wanted.
-
-        None for those that do not answer within the limit.
-        """
+        """GET all URLs concurrently, with an optional body. The result has None for each that fails or times out."""
         return [None] * len(urls)
 
     def failure(self, url: str) -> str:  # noqa: ARG002
-        """Return why there was no answer from a URL the last time."""
+        """Return why the last request to a URL got no response."""
         return "no response"
 
     def resolver(self, limit_ns: int) -> Resolve:  # noqa: ARG002
-        """Return what gives hosts' addresses; all its answers together take no longer than the limit."""
+        """Return a resolver whose lookups take at most `limit_ns` in total."""
         return no_address
 
 
 class DiscoveryError(Exception):
-    """A discovery service does not let this member join. `duplicate` is "id" or "name" when one is there already."""
+    """A discovery service rejected this member. `duplicate` is "id" or "name" if that is already registered."""
 
     def __init__(self, text: str, duplicate: str = "") -> None:
         super().__init__(text)
@@ -87,14 +85,14 @@ class DiscoveryFailedError(StartError):
 
 
 class Registry:
-    """A discovery service, outside of the new cluster. `token` names the cluster there, and goes into its ids."""
+    """An external discovery service. `token` names the cluster there, and is part of the input for its IDs."""
 
     token = ""
 
     def join(self, member_id: int, own: str, log: Log) -> str:
-        """Register a member ("name=url,..."), wait for the others, and return all of them in that form.
+        """Register a member ("name=url,..."), wait for the others, and return all members in the same format.
 
-        It blocks for as long as others are missing. Raises DiscoveryError.
+        Blocks until all members have registered. Raises DiscoveryError.
         """
         raise NotImplementedError
 
@@ -112,8 +110,8 @@ def _other_urls(initial: Cluster, local_id: int) -> list[str]:
 
 
 def _ask(probe: PeerProbe, urls: list[str], limit_ns: int, log: Log | None) -> list[RunningCluster]:
-    """Return what those of the URLs that answer say, in their order."""
-    said: list[RunningCluster] = []
+    """Return the member lists from the URLs that respond, in the order of the URLs."""
+    reported: list[RunningCluster] = []
     addresses = [url + "/members" for url in urls]
     for address, answer in zip(addresses, probe.get(addresses, limit_ns), strict=True):
         if answer is None:
@@ -129,37 +127,37 @@ def _ask(probe: PeerProbe, urls: list[str], limit_ns: int, log: Log | None) -> l
             if log is not None:
                 log.warn(_CALLER, "failed to unmarshal cluster response", address=address, error=str(error))
             continue
-        said.append(RunningCluster(cluster_id, members))
-    return said
+        reported.append(RunningCluster(cluster_id, members))
+    return reported
 
 
-def _newest(said: list[RunningCluster], own_urls: list[str]) -> RunningCluster:
-    """Return the first list that has us as a member that never started, else the first.
+def _newest(reported: list[RunningCluster], own_urls: list[str]) -> RunningCluster:
+    """Return the first list that shows this member as not yet started, or else the first list.
 
-    A member that lags may not know us yet, or still take us for the one who was at our URLs before.
+    A lagging peer may not know this member yet, or may still list the previous member with the same URLs.
     """
-    for running in said:
+    for running in reported:
         for member in running.members:
             if not member.client_urls and sorted(member.peer_urls) == sorted(own_urls):
                 return running
-    return said[0]
+    return reported[0]
 
 
 def check_not_bootstrapped(initial: Cluster, local_id: int, probe: PeerProbe) -> None:
-    """Raise StartError when the others know this member of a new cluster as one that has started."""
-    said = _ask(probe, _other_urls(initial, local_id), NEW_LIMIT_NS, None)
-    for member in said[0].members if said else []:
+    """Raise StartError if a peer lists this member of a new cluster as already started."""
+    reported = _ask(probe, _other_urls(initial, local_id), NEW_LIMIT_NS, None)
+    for member in reported[0].members if reported else []:
         if member.id == local_id and member.client_urls:
             raise StartError(f"member {hex_id(local_id)} has already been bootstrapped")
 
 
 def join(initial: Cluster, local_id: int, probe: PeerProbe, log: Log) -> Cluster:
-    """Return the initial cluster with the running one's ids. Raises StartError."""
-    said = _ask(probe, _other_urls(initial, local_id), EXISTING_LIMIT_NS, log)
-    if not said or not said[0].members:
+    """Return the initial cluster with the IDs of the running cluster. Raises StartError."""
+    reported = _ask(probe, _other_urls(initial, local_id), EXISTING_LIMIT_NS, log)
+    if not reported or not reported[0].members:
         reason = "could not retrieve cluster information from the given URLs"
         raise StartError(f"cannot fetch cluster info from peer urls: {reason}")
-    running = _newest(said, initial.members[local_id].peer_urls)
+    running = _newest(reported, initial.members[local_id].peer_urls)
     joined = Cluster(log, initial.max_learners)
     joined.cluster_id = running.cluster_id
     locals_left = initial.member_list()
@@ -192,7 +190,7 @@ def _describe(running: RunningCluster) -> str:
 
 
 def _check_versions(joined: Cluster, probe: PeerProbe, log: Log, local_name: str) -> None:
-    """Raise StartError unless every cluster version that the others tell, at least one, is one that we can be in."""
+    """Raise StartError unless at least one peer reports a cluster version, and all reported ones are supported."""
     others = [member for member in joined.member_list() if member.name != local_name]
     urls = [url for member in others for url in member.peer_urls]
     versions = probe.get([url + "/version" for url in urls], EXISTING_LIMIT_NS)

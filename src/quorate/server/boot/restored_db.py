@@ -57,7 +57,7 @@ def refuse_old_wal(backend: Backend, index: int, records: list[WalSnapshot], wal
 
 
 def is_old_wal(members: list[Member], index: int, records: list[WalSnapshot]) -> bool:
-    """Tell whether a database that has data is freshly restored, and these snapshot records are of another WAL."""
+    """Return whether a database with data is freshly restored, and these snapshot records belong to another WAL."""
     if not members or len(members) != index or any(member.client_urls for member in members):
         return False
     newest = max(records, key=lambda record: record.index, default=WalSnapshot())

@@ -1,7 +1,8 @@
-"""Whether two lists of peer URLs mean the same places: equal texts, or equal once their hosts are addresses.
+"""Compares two lists of peer URLs, first as text and then with their hosts resolved to addresses.
 
-Hosts named "localhost" and unix sockets stay as they are written. Source: etcd's pkg/netutil/netutil.go
-(URLStringsEqual), whose texts the reasons are.
+The host "localhost" and Unix sockets are not resolved.
+
+Source: etcd's pkg/netutil/netutil.go (URLStringsEqual), whose error texts are used.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Callable, Sequence
 from quorate.base.gotext import quote, quote_all
 
 Resolve = Callable[[str], str]
-"""Gives "address:port" for "host:port", and raises ResolveError."""
+"""Maps "host:port" to "address:port". Raises ResolveError."""
 
 
 class ResolveError(Exception):
@@ -20,7 +21,7 @@ class ResolveError(Exception):
 
 
 def no_address(host_port: str) -> str:
-    """Return addresses as they are, and know no names."""
+    """A resolver that accepts only IP addresses."""
     host = host_port.rpartition(":")[0].strip("[]")
     try:
         ipaddress.ip_address(host)
@@ -30,7 +31,7 @@ def no_address(host_port: str) -> str:
 
 
 def difference(first: Sequence[str], second: Sequence[str], resolve: Resolve) -> str:
-    """Return why two lists of URLs are not the same, in etcd's words; empty when they are."""
+    """Return etcd's text for how two lists of URLs differ, or "" if they are equal."""
     a, b = sorted(first), sorted(second)
     if len(a) != len(b):
         return f"len({quote_all(first)}) != len({quote_all(second)})"

@@ -1,4 +1,4 @@
-"""What a start reads of the WAL, and whether it may be believed."""
+"""Interprets and validates the contents of the WAL at a restart. `etcdutl verify` uses the same checks."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from quorate.storage.wal_record import WalSnapshot
 
 
 def newest_recorded(records: list[WalSnapshot], names: list[str], index: int) -> Snapshot | None:
-    """Return, without its data, the newest snapshot that the log knows and whose .snap file is among `names`.
+    """Return the newest snapshot, without data, that has a WAL record and a .snap file among `names`.
 
-    Where there is none, the log is read from its beginning (None), or from the last record up to the database's index.
+    If there is none, return None when the WAL still has its beginning, and otherwise the last record up to the
+    database's `index`.
     """
     found = [record for record in records if snap_name(record.term, record.index) in names]
     if not found and records and records[0].index > 0:
@@ -24,23 +25,23 @@ def newest_recorded(records: list[WalSnapshot], names: list[str], index: int) ->
 
 
 def read_metadata(metadata: bytes, path: str) -> tuple[int, int]:
-    """Return the ids of member and cluster in a WAL's metadata; CorruptError when it names none."""
+    """Return the member ID and cluster ID from a WAL's metadata. Raises CorruptError if it has no member ID."""
     parsed = Metadata()
     try:
         parsed.ParseFromString(metadata)
     except DecodeError as error:
         raise CorruptError(path, -1, f"wal: metadata: {error}") from error
     if parsed.NodeID == 0:
-        raise CorruptError(path, -1, "wal: metadata names no member")
+        raise CorruptError(path, -1, "wal: metadata has no member ID")
     return parsed.NodeID, parsed.ClusterID
 
 
 def check_commit(contents: WalContents, snapshot_index: int, path: str) -> None:
-    """Refuse a WAL whose commit index lies outside of what it holds."""
+    """Raise CorruptError if the WAL's commit index is outside the range of its entries."""
     last = contents.entries[-1].index if contents.entries else snapshot_index
     commit = contents.hard_state.commit
     if contents.hard_state.is_empty() and not contents.entries:
-        # A snapshot's record was the last thing that was written.
+        # The last record written was a snapshot record.
         contents.hard_state = HardState(contents.hard_state.term, 0, snapshot_index)
         return
     if not snapshot_index <= commit <= last:
@@ -49,10 +50,10 @@ def check_commit(contents: WalContents, snapshot_index: int, path: str) -> None:
 
 
 def raise_commit(contents: WalContents, index: int, term: int) -> None:
-    """Take for committed what the database has seen; `index` and `term` name the last entry of that.
+    """Raise the commit index to the database's last applied entry, given by `index` and `term`.
 
-    A commit index alone waits in memory for the next sync of the log, so the database can be further. That the log has
-    this very entry proves that it has all those before it; else the log's own word counts.
+    A change of the commit index alone stays in memory until the next WAL fsync, so the database can be ahead. If the
+    WAL has an entry with this index and term, it has all earlier ones too. Otherwise its own commit index is kept.
     """
     state, entries = contents.hard_state, contents.entries
     if entries and state.commit < index <= entries[-1].index and entries[index - entries[0].index].term == term:

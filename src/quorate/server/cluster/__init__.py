@@ -1,1 +1,1 @@
-"""Cluster-wide services: membership changes, versions and leases."""
+"""Cluster-wide services. Reading order: `leasing` (leases), `members` (membership changes), `versions`."""

@@ -1,13 +1,13 @@
-"""Leases: what clients ask for, and what the leader does: revoking expired ones, renewing, checkpointing.
+"""Serves lease requests, and does the leader's lease work: renewal, checkpoints, and revocation on expiry.
 
-The lessor only knows leases; here is when. Leadership comes and goes: the lessor is promoted when the first entry of
-our term is applied, and demoted at once when we stop leading. A revocation of an expired lease is a proposal like any
-other; at most REVOKES_MAX are under way, the rest waits in `_to_revoke`, and a lease that survives is reported again by
-the lessor.
+The lessor stores leases; this module decides when to act on them. The lessor is promoted when the first entry of this
+member's term is applied, and demoted as soon as the member loses leadership. An expired lease is revoked through an
+ordinary proposal. At most REVOKES_MAX of these are in flight, and the rest wait in `_to_revoke`. If a revocation fails,
+the lessor reports the lease again.
 
-After a stall of the process another member may lead by now, and may have renewed what has expired here (etcd's issue
-15247), while what is renewed here is worth nothing there. So leadership is verified by a read index before anything is
-revoked or renewed again. The same goes for a leader that raft has deposed while the turn waits for a slow sync.
+After the process has stalled, another member may be the leader. It may have renewed a lease that has expired here (etcd
+issue 15247), and it would not know of renewals made here. Leadership is therefore verified with a read index before
+anything is revoked or renewed again. The same applies if Raft has deposed this leader during a slow fsync.
 
 Source: etcd server/etcdserver/server.go (revokeExpiredLeases) and v3_server.go (LeaseRenew).
 """
@@ -42,7 +42,7 @@ EXPIRED_PER_SCAN: Final = 500
 REVOKES_MAX: Final = 16
 CHECKPOINTS_PER_ENTRY: Final = 1_000
 LAG_TICKS: Final = 3
-SETTLED: Final = 500  # leases at a step
+SETTLED: Final = 500  # leases per step
 
 _MAX_INT64: Final = (1 << 63) - 1
 _CALLER: Final = "etcdserver/server.go"
@@ -79,18 +79,18 @@ class Leasing:
         self._authorizer = authorizer
         self._leader_requests = leader_requests
         self._ids = ids
-        self._ended: dict[int, list[_Renewal]] = {}  # who holds a lease that is as good as revoked, until it is
-        self._to_revoke: list[int] = []  # expired, the next one to revoke last
+        self._ended: dict[int, list[_Renewal]] = {}  # renewals of expired leases, waiting for the revocation
+        self._to_revoke: list[int] = []  # expired leases; the last one is revoked next
         self._revoking = 0
         self._in_revoke = False
         self._ticks = 0
         self._scan_ticks = max(1, SCAN_NS // parts.config.tick_ns)
         self._early: list[_Renewal] = []  # renewals that came before the lessor was promoted
-        self._doubtful = False  # we have stalled since leadership was last verified
+        self._unverified = False  # the process has stalled since leadership was last verified
         self.last_tick_ns = parts.loop.monotonic_ns()
         applier.on_revoked = self._revoked
 
-    # -- Requests for the log. `raw` is the message's bytes as received.
+    # -- Requests that go through the Raft log. `raw` is the message as received.
 
     def grant(self, request: LeaseGrantRequest, raw: bytes, done: Completion) -> None:
         """Grant a lease; an ID of 0 is replaced by a random one."""
@@ -116,7 +116,7 @@ class Leasing:
 
     def term_begun(self) -> None:
         """This member leads and has applied the entries of all earlier terms."""
-        self._doubtful = False
+        self._unverified = False
         self._lessor.promote(self._config.election_ns, self._loop.monotonic_ns())
         self._settle()
         early = self._early
@@ -125,12 +125,12 @@ class Leasing:
             self._renew_leading(renewal)  # its grant may be among the committed entries that follow
 
     def _settle(self) -> None:
-        """Give some leases their times, and the others when our turn comes again."""
+        """Set the expiry of some leases after a promotion, and schedule the rest."""
         if self._lessor.settle(SETTLED):
             self._loop.scheduler.submit(CONSENSUS, self._settle)
 
     def leader_changed(self) -> None:
-        """Somebody leads, perhaps we, but not yet with a complete state."""
+        """Handle a leader change. If this member is the new leader, `term_begun` follows later."""
         if self._raft.leading:
             return
         self._lessor.demote()
@@ -148,10 +148,10 @@ class Leasing:
         return waiting
 
     def _sure(self) -> bool:
-        """Tell whether we lead for all that we know, and have not stalled so long that another member may lead."""
+        """Return whether this member leads and has not stalled for so long that another member might."""
         if self._loop.monotonic_ns() - self.last_tick_ns > LAG_TICKS * self._config.tick_ns:
-            self._doubtful = True
-        return not self._doubtful and self._raft.leads_now()
+            self._unverified = True
+        return not self._unverified and self._raft.leads_now()
 
     # -- Expiry
 
@@ -174,7 +174,7 @@ class Leasing:
 
     def _verified(self, error: RpcError | None) -> None:
         if error is None and self._lessor.is_primary() and self._raft.leads_now():
-            self._doubtful = False
+            self._unverified = False
             self._scan_now()
 
     def _scan_now(self) -> None:
@@ -186,10 +186,10 @@ class Leasing:
                 self._proposer.propose_leading(LEASE_CHECKPOINT, _checkpoints(due))
 
     def _find_expired(self) -> None:
-        """Look for expired leases, on and on while most of those whose time has come were renewed."""
+        """Queue expired leases for revocation. Continues in further steps while the lessor has more due leases."""
         now_ns = self._loop.monotonic_ns()
         if len(self._to_revoke) >= EXPIRED_PER_SCAN:
-            return  # the log is behind
+            return  # revocations are backlogged
         if not self._lessor.is_primary() or not self._raft.leads_now():
             return
         expired = self._lessor.expired(now_ns, EXPIRED_PER_SCAN)
@@ -202,7 +202,7 @@ class Leasing:
             self._loop.scheduler.submit(CONSENSUS, self._find_expired)
 
     def _revoke_more(self) -> None:
-        # A proposal may fail at once, and then its end comes back here; the loop below goes on by itself.
+        # A proposal can fail immediately, and its callback then re-enters here. The outer loop continues the work.
         if self._in_revoke:
             return
         self._in_revoke = True
@@ -210,7 +210,7 @@ class Leasing:
         while self._to_revoke and self._revoking < REVOKES_MAX and self._raft.leads_now():
             lease = self._lessor.lookup(self._to_revoke.pop())
             if lease is None or lease.expiry_ns > now_ns:
-                continue  # A client has revoked it meanwhile, and perhaps granted another one with its ID.
+                continue  # A client has revoked it meanwhile, and may have granted another with the same ID.
             request = LeaseRevokeRequest(ID=lease.id)
             self._revoking += 1
             self._proposer.propose_leading(LEASE_REVOKE, request, partial(self._revocation_over, lease.id))
@@ -228,7 +228,7 @@ class Leasing:
     # -- Renewal
 
     def renew(self, lease_id: int, then: RenewCallback) -> None:
-        """Renew a lease here if we lead, else at the leader; `then(0, None)` when there is no such lease."""
+        """Renew a lease, locally or at the leader. Calls `then(0, None)` if the lease does not exist."""
         if self._raft.stopping:
             then(0, STOPPED)
             return
@@ -240,7 +240,7 @@ class Leasing:
             self._renew_elsewhere(renewal)
 
     def _renew_elsewhere(self, renewal: _Renewal) -> None:
-        """Ask whoever leads now, perhaps soon: to lose the lead ends nobody's renewals."""
+        """Forward a renewal to the leader, waiting for one if necessary, so that a leader change does not fail it."""
         then = renewal.then
 
         def there(leader_id: int, limit_ns: int, counts: Counts) -> None:
@@ -253,7 +253,7 @@ class Leasing:
         self._leader_requests.ask(LeaderRequest(partial(self._renew_leading, renewal), there, partial(then, 0)))
 
     def _renew_leading(self, renewal: _Renewal) -> None:
-        """Renew as the leader, as soon as that is certain."""
+        """Renew as the leader, once leadership is certain."""
         if not self._lessor.is_primary():
             self._early.append(renewal)
         elif not self._sure() or not self._complete_for(renewal):
@@ -262,18 +262,18 @@ class Leasing:
             self._renew_here(renewal)
 
     def _complete_for(self, renewal: _Renewal) -> bool:
-        """Tell whether a renewal need not wait for what is committed: no grant of its lease may be among that."""
+        """Return whether a renewal can skip waiting for unapplied entries, because none of them can grant its lease."""
         if self._applier.applied_index >= self._raft.committed_index:
             return True
         return self._config.fast_lease_keep_alive and self._lessor.exists(renewal.lease_id)
 
     def _renew_verified(self, renewal: _Renewal, error: RpcError | None = None) -> None:
-        """Renew if we lead, as was just verified; `error` says why it was not."""
+        """Renew after leadership has been verified. `error` is set if the verification failed."""
         if error is None and self._lessor.is_primary() and self._raft.leads_now():
             self._renew_here(renewal)
         elif error is not None and self._loop.monotonic_ns() >= renewal.deadline_ns:
             renewal.then(0, error)
-        else:  # not at once, for we may still seem to lead
+        else:  # retry after a delay, because this member may still appear to be the leader
             self._loop.later(RETRY_NS, partial(self._renew_elsewhere, renewal))
 
     def _renew_here(self, renewal: _Renewal) -> None:
@@ -282,11 +282,11 @@ class Leasing:
         if lease is None:
             renewal.then(0, None)
         elif lease.expiry_ns <= now_ns:
-            # It is as good as revoked; whoever holds it hears so when it is.
+            # The lease has expired. Respond once its revocation has been applied.
             self._ended.setdefault(renewal.lease_id, []).append(renewal)
         elif lease.remaining_ttl_s > 0 or lease.checkpointed:
-            # All members must forget the checkpoint, or the next leader would count from it. The renewal is judged anew
-            # after that: the lease may have ended meanwhile, or may have the next checkpoint.
+            # All members must clear the checkpoint, or the next leader would count from it. The renewal is evaluated
+            # again afterwards, because the lease may have expired or got another checkpoint by then.
             next_ns = lease.checkpoint_ns
             cleared = partial(self._renew_cleared, renewal, lease, next_ns)
             self._proposer.propose_leading(LEASE_CHECKPOINT, _checkpoints([(renewal.lease_id, 0)]), cleared)
@@ -294,7 +294,7 @@ class Leasing:
             renewal.then(self._lessor.renew(renewal.lease_id, now_ns), None)
 
     def _renew_cleared(self, renewal: _Renewal, lease: Lease, next_ns: int, error: RpcError | None) -> None:
-        """Go on with a renewal when the checkpoint is cleared everywhere, unless another one was sent behind that."""
+        """Continue a renewal after its checkpoint was cleared. The flag stays set if a newer checkpoint was sent."""
         if error is None and lease.checkpoint_ns == next_ns:
             lease.checkpointed = False
         self._renew_verified(renewal, error)
@@ -310,22 +310,22 @@ class Leasing:
                 renewal.then(0, TIMEOUT)
         self._early = [renewal for renewal in self._early if renewal.deadline_ns > now_ns]
 
-    # -- Looking
+    # -- Queries
 
     def time_to_live(self, lease_id: int, keys: bool, client: str, then: LookupCallback) -> None:
-        """Look at a lease here if we lead, else at the leader; None when there is none."""
+        """Look up a lease, locally or at the leader. The view is None if the lease does not exist."""
         fail = partial(then, None)
 
         def here() -> None:
             complete = self._applier.applied_index >= self._raft.committed_index
             if self._lessor.is_primary() and self._raft.leads_now() and complete:
-                self._look(lease_id, keys, client, then)
+                self._look_up(lease_id, keys, client, then)
             else:
-                self._reads.when_current(lambda: self._look(lease_id, keys, client, then), fail)
+                self._reads.when_current(lambda: self._look_up(lease_id, keys, client, then), fail)
 
         def there(leader_id: int, limit_ns: int, counts: Counts) -> None:
             def answered(found: LeaseView | None, error: RpcError | None) -> None:
-                # Keys that take too much memory will not take less the next time.
+                # A key list that exceeds the memory budget would exceed it again, so do not retry.
                 if counts(error is None or error.code == RESOURCE_EXHAUSTED):
                     then(found, error)
 
@@ -333,7 +333,7 @@ class Leasing:
 
         self._leader_requests.ask(LeaderRequest(here, there, fail))
 
-    def _look(self, lease_id: int, keys: bool, client: str, then: LookupCallback) -> None:
+    def _look_up(self, lease_id: int, keys: bool, client: str, then: LookupCallback) -> None:
         """Answer from the lessor, which is primary unless leadership has just been lost."""
         lease = self._lessor.lookup(lease_id)
         if not self._lessor.is_primary():
@@ -342,7 +342,7 @@ class Leasing:
         if lease is None:
             then(None, None)
             return
-        # Whole seconds, cut towards zero.
+        # Whole seconds, truncated towards zero.
         remaining_ns = lease.remaining_ns(self._loop.monotonic_ns())
         seconds = abs(remaining_ns) // SECOND
         found = LeaseView(lease.ttl_s, seconds if remaining_ns >= 0 else -seconds, [])
@@ -373,7 +373,7 @@ class Leasing:
 
 
 class _Renewal:
-    """A renewal that is asked of the leader, and who waits for it until when."""
+    """A renewal for the leader, with its callback and deadline."""
 
     def __init__(self, lease_id: int, then: RenewCallback, deadline_ns: int) -> None:
         self.lease_id = lease_id

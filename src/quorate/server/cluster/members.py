@@ -1,7 +1,7 @@
-"""Changes of the cluster: members in and out, and what a member says of itself.
+"""Membership changes, and the publication of this member's name and client URLs.
 
-Contract: what is asked here is checked against the present state, then proposed; whether it holds is decided when the
-entry is applied (membership.cluster), because another change may come first.
+Contract: a change is checked against the current state and then proposed. It is validated again when its entry is
+applied (`membership.cluster`), because another change may be committed first.
 
 Source: etcd server/etcdserver/server.go (AddMember, RemoveMember, PromoteMember, publishV3).
 """
@@ -26,25 +26,25 @@ from quorate.server.read.reads import Reads
 from quorate.server.shared.entry import CLUSTER_MEMBER_ATTR_SET, RequestIds
 from quorate.server.shared.parts import ServerParts
 
-HEALTHY_NS: Final = 5 * SECOND  # a peer counts as active when it has been connected for so long
-NEEDED_NS: Final = 60 * SECOND  # how long a member that was removed waits for the others to know it
+HEALTHY_NS: Final = 5 * SECOND  # a peer counts as active once it has been connected for this long
+NEEDED_NS: Final = 60 * SECOND  # how long a removed member waits for the others to confirm its removal
 READY_PERCENT: Final = 0.9  # of the leader's log that a learner must have
 
-# What the leader says of a learner is final; anything else (no connection, a leader that leads no more) is tried again.
+# These responses to a promotion are final. Others (no connection, a former leader) are retried.
 _FINAL: Final = (errors.LEARNER_NOT_READY, errors.MEMBER_NOT_FOUND, errors.MEMBER_NOT_LEARNER)
 
 MEMBERSHIP_TEXTS: Final = {
     errors.MEMBER_NOT_FOUND.text: "membership: ID not found",
     errors.MEMBER_NOT_LEARNER.text: "membership: can only promote a learner member",
 }
-"""What metrics and other members see of errors that etcd's membership package has."""
+"""The texts of etcd's membership package for these errors, as they appear in metrics and peer responses."""
 
 _CALLER: Final = "etcdserver/server.go"
 AddedCallback = Callable[[Member | None, RpcError | None], None]
 
 
 class Members:
-    """The node's part in changes of the cluster."""
+    """Checks and proposes membership changes."""
 
     def __init__(
         self,
@@ -71,18 +71,18 @@ class Members:
         self._reads = reads
         self._leader_requests = leader_requests
         self._ids = ids
-        self._changes: dict[int, tuple[int, Callback]] = {}  # under way, by id: at which tick proposed, and who waits
+        self._changes: dict[int, tuple[int, Callback]] = {}  # in flight, by ID: start tick and callback
         self.published = False
-        """Whether our attributes are in the cluster: the member is ready for clients."""
+        """Whether this member's attributes have been applied, so that it is ready for clients."""
 
-        self._out_since_ns = 0  # when we heard first that we were removed
+        self._out_since_ns = 0  # when this member first learned of its removal
         self._on_published: Callable[[], None] | None = None
         applier.membership.on_conf_change = self._changed
 
     # -- Configuration changes
 
     def add(self, peer_urls: list[str], is_learner: bool, then: AddedCallback) -> None:
-        """Add a member; its id comes from its URLs and the time."""
+        """Add a member. Its ID is derived from its URLs and the time."""
         now_s = self._loop.time_ns() // SECOND
         urls = sorted(peer_urls)
         member = Member(compute_member_id(urls, "", now_s), urls, is_learner=is_learner)
@@ -117,7 +117,7 @@ class Members:
         return sum(self._active(member.id) for member in self._cluster.voters())
 
     def remove(self, member_id: int, then: Callback) -> None:
-        """Remove a member, for good: its id never returns."""
+        """Remove a member permanently. Its ID can never be used again."""
         error = self._check_remove(member_id)
         if error is not None:
             then(error)
@@ -131,7 +131,8 @@ class Members:
             return None
         if not cluster.ready_to_remove_voter(member_id):
             return errors.MEMBER_NOT_ENOUGH_STARTED
-        # Who is down is no part of the quorum that works. Soon after our start, members are just not connected yet.
+        # A member that is down does not contribute to quorum. Just after a start, peers may simply not be connected
+        # yet.
         sure = member is None or self._loop.monotonic_ns() - self._began_ns >= HEALTHY_NS
         if sure and member_id != cluster.local_id and self._transport.active_since_ns(member_id) == 0:
             return None
@@ -140,19 +141,19 @@ class Members:
         return None
 
     def may_leave(self) -> bool:
-        """Tell whether this member is out of the cluster, and not needed there any more.
+        """Return whether this member has been removed and is no longer needed by the others.
 
-        The others count votes by the configuration before until they know that the change is committed. When they are
-        an odd number, their majority may need our vote for that: so a majority must have told us that they know. In
-        vain we wait only so long.
+        The others use the old configuration until they know that the removal is committed. If an odd number of voters
+        remains, they may need this member's vote to get there. It then waits until a majority of them has confirmed
+        the removal, for at most NEEDED_NS.
         """
-        told = self._transport.disowned_by()
-        if not told and not self._applier.membership.removed:
+        confirmed = self._transport.disowned_by()
+        if not confirmed and not self._applier.membership.removed:
             return False
         now_ns = self._loop.monotonic_ns()
         self._out_since_ns = self._out_since_ns or now_ns
         others = [member.id for member in self._cluster.voters() if member.id != self._cluster.local_id]
-        enough = len(others) % 2 == 0 or 2 * len(told.intersection(others)) > len(others)
+        enough = len(others) % 2 == 0 or 2 * len(confirmed.intersection(others)) > len(others)
         return enough or now_ns - self._out_since_ns >= NEEDED_NS
 
     def update(self, member_id: int, peer_urls: list[str], then: Callback) -> None:
@@ -160,10 +161,10 @@ class Members:
         self._change(ConfChange(0, UPDATE_NODE, member_id, member_json(member)), then)
 
     def promote(self, member_id: int, then: Callback, token: bytes = b"") -> None:
-        """Make a voter of a learner that has caught up; only the leader can tell, others ask it, with the token."""
+        """Promote a learner that has caught up. Only the leader knows that, so followers forward the request."""
 
         def here() -> None:
-            # Once everything is applied: the learner may just have been added.
+            # Wait until everything is applied, because the learner may have just been added.
             if self._raft.term_begun and self._applier.applied_index == self._raft.committed_index:
                 self._promote(member_id, then)
             else:
@@ -179,7 +180,7 @@ class Members:
         self._leader_requests.ask(LeaderRequest(here, there, then))
 
     def _promote(self, member_id: int, then: Callback) -> None:
-        """Promote if we lead and the learner has caught up."""
+        """Promote if this member is the leader and the learner has caught up."""
         if not self._raft.leading:
             then(errors.LEADER_CHANGED)
             return
@@ -206,7 +207,7 @@ class Members:
         member = self._cluster.member(member_id)
         if member is not None and not member.is_learner:
             return errors.MEMBER_NOT_LEARNER
-        own = progress.get(self._cluster.local_id)  # none when we lead and have just been removed
+        own = progress.get(self._cluster.local_id)  # None if this leader has just been removed
         if own is None or progress[member_id].match < READY_PERCENT * own.match:
             return errors.LEARNER_NOT_READY
         if self._config.strict_reconfig_check and not self._cluster.ready_to_promote():
@@ -223,13 +224,13 @@ class Members:
             self._changes[change.id] = (self._ticks.now, then)
 
     def _changed(self, change_id: int, refused: RpcError | None) -> None:
-        """A change was applied, or refused; perhaps one of ours."""
+        """Complete the request for an applied or rejected change, if this member proposed it."""
         waiting = self._changes.pop(change_id, None)
         if waiting is not None:
             waiting[1](refused)
 
     def expire(self) -> None:
-        """Give up on changes that were never applied."""
+        """Time out changes that were not applied."""
         oldest = self._ticks.now - self._config.request_timeout_ticks
         while self._changes:
             change_id = next(iter(self._changes))
@@ -245,10 +246,10 @@ class Members:
         for _, then in changes.values():
             then(error)
 
-    # -- What we say of ourselves
+    # -- This member's attributes
 
     def publish(self) -> None:
-        """Put our name and client URLs into the log; again and again until that is applied."""
+        """Propose this member's name and client URLs, and retry until they are applied."""
         attributes = Attributes(name=self._config.name, client_urls=self._config.client_urls)
         request = ClusterMemberAttrSetRequest(member_ID=self._cluster.local_id, member_attributes=attributes)
         self._proposer.propose(CLUSTER_MEMBER_ATTR_SET, request, self._publication)
@@ -269,14 +270,14 @@ class Members:
             self._on_published()
 
     def call_when_published(self, call: Callable[[], None]) -> None:
-        """Call once the member is ready for clients; at once if it is."""
+        """Call back once the member is ready for clients, or immediately if it already is."""
         if self.published:
             call()
         else:
             self._on_published = call
 
     def restored(self) -> None:
-        """A snapshot has replaced the state. The entry that publishes us may be in it, and then never comes here."""
+        """Handle an installed snapshot. It may contain the publishing entry, which is then never applied here."""
         own = self._cluster.member(self._cluster.local_id)
         if own is not None and own.name == self._config.name and own.client_urls == self._config.client_urls:
             self._publication(None)

@@ -1,4 +1,4 @@
-"""Versions: of the cluster, which the leader decides, and of the storage, which follows on every member; downgrades.
+"""The cluster version, which the leader decides; the storage version, which follows it on each member; downgrades.
 
 Source: etcd server/etcdserver/version/monitor.go.
 """
@@ -40,7 +40,7 @@ _MONITOR: Final = "version/monitor.go"
 
 
 class Versions:
-    """Keeps the versions in step."""
+    """Keeps the cluster version and the storage version up to date."""
 
     def __init__(
         self,
@@ -63,13 +63,13 @@ class Versions:
         applier.membership.on_version = self._changed
 
     def _changed(self, lower: bool) -> None:
-        """The cluster has another version."""
+        """Handle a new cluster version."""
         self._follow()
         if lower:
-            self._snapshots.wanted = True  # older members must be able to read us
+            self._snapshots.wanted = True  # older members must be able to read the data directory
 
     def monitor(self) -> None:
-        """Decide the cluster version if we lead; called every MONITOR_NS, and when we begin to."""
+        """Decide the cluster version if this member leads. Called every MONITOR_NS and at the start of its term."""
         self._follow()
         if not self._raft.term_begun or self._setting:
             return
@@ -95,7 +95,7 @@ class Versions:
         ]
 
     def _follow(self) -> None:
-        """Keep our file's storage version in step with the cluster's: from 3.6 on it is there, below it must not be."""
+        """Update the database's storage version to the cluster version. Below 3.6 the key must be absent."""
         version = self._cluster.version
         stored = self._backend.get(schema.META, schema.STORAGE_VERSION)
         if version is None or (str(version).encode() == stored if version >= V3_6 else stored is None):

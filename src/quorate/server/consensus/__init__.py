@@ -1,1 +1,6 @@
-"""Driving Raft: proposals, the durable log, snapshots and linearizable reads."""
+"""Driving Raft: proposals, the WAL, linearizable reads and snapshots.
+
+Reading order: `raft_loop` (the main loop), `durable_log` (WAL writes and fsyncs), `proposer` (admission of writes),
+`read_index`, `snapshots` with `received_snapshot`, `leader_requests` (forwarding to the leader), `transfer` (leadership
+transfer).
+"""

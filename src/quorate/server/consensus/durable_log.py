@@ -1,7 +1,7 @@
-"""Raft's log on its way to the disk: in memory, as raft reads it, and in the WAL.
+"""Writes Raft entries to the in-memory log and the WAL, and decides where each fsync runs.
 
-A sync runs on the loop while such ones are short, in the log's thread otherwise. While it is there, nobody writes to
-the WAL.
+An fsync runs on the loop while recent ones have been fast, and in the WAL thread otherwise. Nothing is written to the
+WAL while an fsync runs in that thread.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.server.shared.parts import ServerParts
 from quorate.storage.wal_record import WalSnapshot
 
-# The weight of one more sync in the moving average of their durations: 1/8.
+# The weight of the latest fsync in the moving average of their durations: 1/8.
 _AVERAGE_SHIFT: Final = 3
 
 
 class DurableLog:
-    """`durable_index` is the last entry that a crash would leave."""
+    """`durable_index` is the last entry that would survive a crash."""
 
     def __init__(self, parts: ServerParts) -> None:
         config = parts.config
@@ -28,8 +28,8 @@ class DurableLog:
         self._storage = parts.raft_storage
         self._stats = parts.stats
         self._syncing = False
-        self._on_loop = False  # all syncs are
-        self._waiting: Callable[[], None] | None = None  # for the end of the sync in the thread
+        self._on_loop = False  # all fsyncs must run on the loop
+        self._waiting: Callable[[], None] | None = None  # called when the fsync in the WAL thread ends
         self._sync_ns = 0  # moving average
         self._inline_ns = config.sync_inline_ns
         self._inline_entries = config.sync_inline_entries
@@ -37,14 +37,16 @@ class DurableLog:
         self.durable_index = parts.raft_storage.last_index()
 
     def check_end(self, seen: int) -> None:
-        """Refuse to lead with a log that has lost its end: new entries would take the places of what was executed."""
+        """Refuse to lead with a truncated log, because new entries would reuse indexes that were already applied."""
         last = self._storage.last_index()
         if last < seen:
-            text = f"the log ends at {last}, and the database has seen entries up to {seen}"
+            text = (
+                f"the log ends at index {last}, but the database has applied entries up to {seen}; replace this member"
+            )
             raise CorruptError("raft log", -1, text)
 
     def save(self, state: HardState | None, entries: list[Entry]) -> None:
-        """Write what is new, which the next sync makes durable."""
+        """Write new state and entries. The next fsync makes them durable."""
         if entries:
             self.durable_index = min(self.durable_index, entries[0].index - 1)
             self._stats.entries_total += len(entries)
@@ -60,7 +62,7 @@ class DurableLog:
             self._wal.save_snapshot(record)
 
     def begin_behind(self, snapshot: Snapshot, state: HardState | None, entries: list[Entry]) -> None:
-        """Begin anew behind a snapshot from the leader, all of which is in the WAL and durable."""
+        """Restart the in-memory log after a snapshot from the leader. All arguments are already durable in the WAL."""
         self._storage.apply_snapshot(snapshot)
         if state is not None:
             self._storage.set_hard_state(state)
@@ -68,7 +70,7 @@ class DurableLog:
         self.durable_index = self._storage.last_index()
 
     def is_short(self, entries: list[Entry]) -> bool:
-        """Tell whether the sync of these entries is done sooner than a thread could be asked to do it."""
+        """Return whether an fsync of these entries is likely to be faster on the loop than in the WAL thread."""
         if self._on_loop:
             return True
         if self._sync_ns >= self._inline_ns or self._wal.cut_due or len(entries) > self._inline_entries:
@@ -86,7 +88,7 @@ class DurableLog:
         self._stats.syncs_inline_total += 1
 
     def sync_in_thread(self, done: Callable[[object, BaseException | None], None]) -> None:
-        """Make everything durable in the log's thread. `done` gets the duration, for `synced`, or the error."""
+        """Make everything durable in the WAL thread. `done` gets the duration, for `synced`, or the error."""
         self._syncing = True
         self._stats.syncs_worker_total += 1
         self._loop.sync(self._timed_sync, done)
@@ -106,7 +108,7 @@ class DurableLog:
             self.durable_index = entries[len(entries) - 1].index
 
     def stay_on_loop(self, then: Callable[[], None]) -> None:
-        """Call back when no sync is in the log's thread, where none begins until `may_leave_loop`."""
+        """Call back once no fsync runs in the WAL thread. No new one starts there until `may_leave_loop`."""
         self._on_loop = True
         if self._syncing:
             self._waiting = then
@@ -117,5 +119,5 @@ class DurableLog:
         self._on_loop = False
 
     def syncing(self) -> bool:
-        """Tell whether a sync is in the log's thread."""
+        """Return whether an fsync is running in the WAL thread."""
         return self._syncing

@@ -1,8 +1,10 @@
-"""Requests that only the leader can answer: whoever leads is asked, again and again until it has answered.
+"""Forwards requests that only the leader can serve, and retries them until it responds or they time out.
 
-While nobody leads they wait, as etcd's do: clients give a lease up when they are told that there is no leader. One that
-is on its way when the leader changes goes to the new one, too, and the former one's answer does not count any more.
-Thousands may wait: one timer serves them all, and a new leader is asked AT_ONCE of them in a turn.
+While there is no leader the requests wait, as in etcd, because clients abandon a lease if they get "no leader". If the
+leader changes while a request is in flight, the request is sent to the new leader and the old leader's response is
+ignored. Thousands of requests may wait, so they share one timer, and a new leader gets BATCH_SIZE of them per
+iteration.
+
 Source: etcd's server/etcdserver/v3_server.go (LeaseRenew, LeaseTimeToLive, waitLeader) and server.go (PromoteMember).
 """
 
@@ -19,17 +21,18 @@ from quorate.sched.scheduler import CONSENSUS
 from quorate.server.consensus.raft_loop import RaftLoop
 
 RETRY_NS: Final = 50_000_000
-AT_ONCE: Final = 100
+BATCH_SIZE: Final = 100
 _ALWAYS: Final = 1 << 62
 
 Counts = Callable[[bool], bool]
 
 
 class LeaderRequest:
-    """One such request.
+    """One request for the leader.
 
-    `here` answers it as the leader. `there` asks another member, which may take so many nanoseconds, and tells by
-    `Counts` whether its answer is final, or another one is to be asked for; False: it does not count. `fail` gives up.
+    `here()` serves it if this member is the leader. `there(leader_id, timeout_ns, counts)` forwards it, and calls
+    `counts(final)` with whether the response is final or needs a retry. If that returns False, the response must be
+    ignored. `fail(error)` ends the request.
     """
 
     def __init__(
@@ -39,18 +42,18 @@ class LeaderRequest:
         self.there = there
         self.fail = fail
         self.deadline_ns = 0
-        self.asked = 0  # the member whose answer is due, 0 when none is
+        self.asked = 0  # the member whose response is expected, or 0
 
 
 class LeaderRequests:
-    """Finds the leader for requests; `limit_ns` is how long one may take."""
+    """Routes requests to the leader. `limit_ns` is the timeout of each request."""
 
     def __init__(self, loop: Loop, raft: RaftLoop, limit_ns: int) -> None:
         self._loop = loop
         self._raft = raft
         self._limit_ns = limit_ns
-        self._away: dict[LeaderRequest, None] = {}  # those that another member was asked
-        self._waiting: list[LeaderRequest] = []  # until somebody leads, or the next round
+        self._in_flight: dict[LeaderRequest, None] = {}  # forwarded and not yet answered
+        self._waiting: list[LeaderRequest] = []  # for a leader, or for the next retry
         self._due: deque[LeaderRequest] = deque()
         self._armed = False
         self._stopped = False
@@ -60,44 +63,44 @@ class LeaderRequests:
         self._resume(request)
 
     def _counts(self, request: LeaderRequest, leader_id: int, final: bool) -> bool:
-        """Tell whether a member's answer counts, and ask again if it is not final."""
+        """Return whether a member's response is to be used. Schedule a retry if it is not final."""
         if request.asked != leader_id:
             return False
         request.asked = 0
-        del self._away[request]
+        del self._in_flight[request]
         if not final:
             self._again(request)
         return final
 
     def leader_changed(self) -> None:
-        """Ask the new leader what waits, and what is on its way to the former one."""
+        """Send the waiting requests, and those in flight to the old leader, to the new leader."""
         self._loop.soon(self._follow)
 
     def _follow(self) -> None:
         leader = self._raft.leader
         if leader == 0:
             return
-        late = [request for request in self._away if request.asked != leader]
+        late = [request for request in self._in_flight if request.asked != leader]
         for request in late:
             request.asked = 0
-            del self._away[request]
+            del self._in_flight[request]
         waiting = self._waiting
         self._waiting = []
-        self._take_up(late + waiting)
+        self._enqueue(late + waiting)
 
-    def _take_up(self, requests: list[LeaderRequest]) -> None:
+    def _enqueue(self, requests: list[LeaderRequest]) -> None:
         if requests and not self._due:
             self._loop.scheduler.submit(CONSENSUS, self._next)
         self._due.extend(requests)
 
     def _next(self) -> None:
-        for _ in range(min(AT_ONCE, len(self._due))):
+        for _ in range(min(BATCH_SIZE, len(self._due))):
             self._resume(self._due.popleft())
         if self._due:
             self._loop.scheduler.submit(CONSENSUS, self._next)
 
     def _resume(self, request: LeaderRequest) -> None:
-        """Ask whoever leads now."""
+        """Send a request to the current leader."""
         leader = self._raft.leader
         if self._over():
             request.fail(STOPPED)
@@ -107,12 +110,12 @@ class LeaderRequests:
             self._again(request)
         else:
             request.asked = leader
-            self._away[request] = None
+            self._in_flight[request] = None
             limit_ns = request.deadline_ns - self._loop.monotonic_ns()
             request.there(leader, limit_ns, partial(self._counts, request, leader))
 
     def _again(self, request: LeaderRequest) -> None:
-        """Ask again in a moment, or when somebody leads: there was no answer."""
+        """Retry shortly, or when there is a leader. Fail the request if its deadline is too close."""
         if self._loop.monotonic_ns() + RETRY_NS >= request.deadline_ns:
             request.fail(NO_LEADER if self._raft.leader == 0 else TIMEOUT)
             return
@@ -125,17 +128,17 @@ class LeaderRequests:
             self._loop.later(RETRY_NS, self._round)
 
     def _round(self) -> None:
-        """Take up what waits if somebody leads, else what has no time left."""
+        """Retry all waiting requests if there is a leader, and otherwise only those about to time out."""
         self._armed = False
         waiting = self._waiting
         last_ns = _ALWAYS if self._raft.leader != 0 or self._over() else self._loop.monotonic_ns() + RETRY_NS
         self._waiting = [request for request in waiting if request.deadline_ns > last_ns]
-        self._take_up([request for request in waiting if request.deadline_ns <= last_ns])
+        self._enqueue([request for request in waiting if request.deadline_ns <= last_ns])
         self._arm()
 
     def _over(self) -> bool:
         return self._stopped or self._raft.dead
 
     def stop(self) -> None:
-        """Ask no more: what waits fails the next time that it would ask."""
+        """Stop forwarding. Waiting requests fail at their next retry."""
         self._stopped = True

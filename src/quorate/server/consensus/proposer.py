@@ -1,6 +1,6 @@
-"""What goes into the log: clients' requests, unless something speaks against them, and the member's own.
+"""Admits requests to the Raft log: clients' writes after the checks below, and the member's own requests.
 
-stopping -> too much waits to be committed or applied -> who asks -> too large -> the next turn
+not stopping -> no commit or apply backlog -> authenticated user -> size limit -> queued for the next iteration
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ _NO_LIMIT: Final = (1 << 63) - 1
 
 
 def _ignore(error: RpcError | None) -> None:
-    """Nobody waits: if it failed, the member will ask again."""
+    """Ignore the outcome. If the request failed, the member proposes it again later."""
 
 
 class _Own(Completion):
-    """Tells a callback how a request of the member's own ended."""
+    """Passes the outcome of one of the member's own requests to a callback."""
 
     def __init__(self, then: Callback) -> None:
         self._then = then
@@ -46,7 +46,7 @@ class _Own(Completion):
 
 
 class Proposer:
-    """Takes requests for the next turn."""
+    """Queues proposals for the next run of the Raft loop."""
 
     def __init__(
         self, parts: ServerParts, raft: RaftLoop, applier: Applier, auth: AuthStore, access: Access, quota: Quota
@@ -65,10 +65,10 @@ class Proposer:
         self._raising_alarm = False
         applier.machine.on_full = self._raise_no_space
 
-    # -- Of clients. `raw` is the message's bytes as received; they become part of the entry.
+    # -- Clients' requests. `raw` is the message as received, and becomes part of the entry.
 
     def submit(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
-        """Take a client's request, of a kind of server.entry, or refuse it. The caller has checked its form."""
+        """Queue or refuse a client's request. `kind` is from `shared.entry`. The caller has validated the request."""
         info = NOBODY
         if self._raft.stopping:
             done.fail(errors.STOPPED)
@@ -76,11 +76,11 @@ class Proposer:
             done.fail(errors.TOO_MANY_REQUESTS)
         else:
             if self._auth.enabled and kind != kinds.AUTHENTICATE:
-                who = self._access.authenticated_user(done)
-                if isinstance(who, RpcError):
-                    done.fail(who)
+                user = self._access.authenticated_user(done)
+                if isinstance(user, RpcError):
+                    done.fail(user)
                     return
-                info = who
+                info = user
             now_ns = self._loop.monotonic_ns()
             if self._proposals.add(kind, request, raw, done, self._config.max_request_bytes, info, now_ns):
                 self._raft.schedule()
@@ -88,17 +88,17 @@ class Proposer:
                 done.fail(errors.REQUEST_TOO_LARGE)
 
     def submit_auth(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
-        """Take a change of users, roles or whether they count, or a login; its password has been hashed or checked."""
+        """Queue an auth change or a login. Its password has already been hashed or checked."""
         if isinstance(request, AuthUserAddRequest | AuthRoleAddRequest):
             try:
                 check_name(request.name)
-            except RpcError as refused:  # before it is in the log, where it would end real members of the cluster
+            except RpcError as refused:  # refuse it here, because the entry would crash upstream etcd members
                 done.fail(refused)
                 return
         self.submit(kind, request, raw, done)
 
     def _overloaded(self, kind: int) -> bool:
-        """Tell whether too much waits to be committed or applied; it may do so long after its clients have given up."""
+        """Return whether too much waits to be committed or applied. Entries can outlive their clients' timeouts."""
         budget = self._proposals.budget
         if self._proposals.full() or self._node.raft.uncommitted_size >= budget.limit:
             budget.rejections += 1  # the error stays etcd's, because clients recognize it by its text
@@ -108,29 +108,29 @@ class Proposer:
         return backlog > (PRIORITY_APPLY_BACKLOG if urgent else APPLY_BACKLOG)
 
     def has_capacity(self, cost: int) -> bool:
-        """Tell whether the database has room for a write; False: answer NO_SPACE, the alarm is raised by us."""
-        return self._has_room(self._quota.available(cost))
+        """Return whether a write fits the quota. If not, raise the NOSPACE alarm; the caller responds with NO_SPACE."""
+        return self._alarm_unless(self._quota.available(cost))
 
     def has_capacity_for_txn(self, request: TxnRequest, size: int) -> bool:
-        """Tell the same for a transaction of so many bytes."""
-        return self._has_room(self._quota.available_for_txn(request, size))
+        """Like `has_capacity`, for a transaction of `size` bytes."""
+        return self._alarm_unless(self._quota.available_for_txn(request, size))
 
-    def _has_room(self, room: bool) -> bool:
-        if not room:
+    def _alarm_unless(self, fits: bool) -> bool:
+        if not fits:
             self._raise_no_space()
-        return room
+        return fits
 
-    # -- Of the member itself. `then` is told once the request is applied, or the error.
+    # -- The member's own requests. `then` is called once the request is applied or has failed.
 
     def propose(self, kind: int, request: Message, then: Callback = _ignore) -> None:
-        """Take a request of the node's own."""
+        """Queue one of the member's own requests."""
         if self._raft.stopping:
             then(errors.STOPPED)
         else:
             self._add_own(kind, request, then, False)
 
     def propose_leading(self, kind: int, request: Message, then: Callback = _ignore) -> None:
-        """Take a request of the leader's own, which must not reach the log through another leader."""
+        """Queue a leader-only request, which must not reach the log through another leader."""
         if self._raft.stopping:
             then(errors.STOPPED)
         elif not self._raft.leading:
@@ -152,5 +152,5 @@ class Proposer:
         self.propose(kinds.ALARM, request, self._alarm_raised)
 
     def _alarm_raised(self, _error: RpcError | None) -> None:
-        """If it could not be raised, the next write that finds no room tries again."""
+        """If the alarm could not be raised, the next write that exceeds the quota tries again."""
         self._raising_alarm = False

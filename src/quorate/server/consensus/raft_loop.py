@@ -1,28 +1,33 @@
-"""A turn of the loop around raft: what gathered since the last one goes through raft, to the disk, and into the state.
+"""The loop around Raft: passes each iteration's requests and messages through Raft, to the WAL, and into the state.
 
     proposals, reads ---> raft.propose, raft.read_index
-    raft.ready() -------> leader: messages out (others may write while we do)
-                          wal.save, sync
-                          meanwhile: apply what was committed AND is durable here, give answers
-                          the other messages out: they promise that the entries are durable
-    raft.advance() -----> what this made committed is in the next Ready
+    raft.ready() -------> leader: send messages, so that followers write while it does
+                          wal.save, fsync
+                          meanwhile: apply entries that are committed AND durable here, and respond
+                          send the other messages, which acknowledge that the entries are durable
+    raft.advance() -----> entries committed by this are in the next Ready
 
-While a sync is in the log's thread whatever arrives gathers for the next batch: batches grow with the load.
+While an fsync runs in the WAL thread, new requests accumulate for the next batch, so batches grow with the load.
 
 Invariants:
 - An entry is applied only when it is durable here, so the backend is never ahead of the WAL.
-- A change of the configuration is in force once the log knows durably that it is committed: the last one of two members
-  may otherwise come back from a crash and wait for the vote of one that is gone.
-- While an entry that changes many keys is applied, in parts, all goes on but the applying of others (`_resume`).
-- At most one Ready is under way.
-- Who leads has every entry in its log that its database has seen.
-- An answer to a write is given after the sync that made its entry durable (on a quorum, which is what commits it).
-- Any error of disk, state or raft ends the member (Loop.fatal), even when it comes up in a call from outside, whose
-  caller would go on; nothing is given an answer after that.
+- A configuration change takes effect only once the WAL durably records it as committed. Otherwise the remaining one of
+  two members could restart after a crash and wait for the vote of the removed one.
+- While a large entry is applied in chunks, everything continues except the applying of later entries (`_resume`).
+- At most one Ready is in flight.
+- A leader's log contains every entry that its database has applied.
+- A write is acknowledged only after its entry is durable on a quorum, and so committed.
+- Any error of the disk, the state or Raft stops the member (`Loop.fatal`), even if it occurs in a call whose caller
+  would catch it. No request gets a response after that.
 
-A snapshot from the leader replaces log and state (`snapshots` does it). Once it is durable, with the log that begins
-there, raft goes on: it stores what comes, votes, answers the leader, and takes a second snapshot. What is committed
-waits until the state is the last snapshot's.
+A new leader's state is complete once it has applied an entry of its own term (`term_begun`). Until then it may lack
+writes that the previous leader acknowledged. From then on, a sole voter serves reads without a read index
+(`reads_at_once`).
+
+A snapshot from the leader replaces the log and the state (see `snapshots`). Once the snapshot and the entries after it
+are durable, Raft continues: it stores entries, votes, responds to the leader, and accepts another snapshot. Committed
+entries wait until the latest snapshot is installed.
+
 Source: etcd server/etcdserver/raft.go (raftNode.start) and etcd-io/raft's doc.go.
 """
 
@@ -33,37 +38,37 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import LEADER_CHANGED, CorruptError
-from quorate.raft.core import ProposalDropped
+from quorate.errors import LEADER_CHANGED, CorruptError, RpcError
+from quorate.raft.core import LEADER, ProposalDropped
 from quorate.raft.node import Ready, StepError
-from quorate.raft.types import ENTRY_NORMAL, ConfChange, Entry, Message
+from quorate.raft.types import ENTRY_NORMAL, ConfChange, ConfState, Entry, Message
 from quorate.sched.limits import CONSENSUS_SLICE_NS
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.proposals import Proposals
 from quorate.server.consensus.durable_log import DurableLog
-from quorate.server.consensus.leadership import Leadership
 from quorate.server.consensus.read_index import Read, ReadIndex
 from quorate.server.consensus.snapshots import Snapshots
 from quorate.server.shared.encode import Headers
 from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.timeouts import Timeouts
 from quorate.storage.wal_record import WalSnapshot
 
 _CALLER: Final = "etcdserver/raft.go"
 
-BACKLOG_MAX: Final = 1_000  # committed entries to be applied, beyond which no others are proposed
-POLL_INTERVAL_NS: Final = 5_000_000  # whether the database has taken what waits for it
+BACKLOG_MAX: Final = 1_000  # unapplied committed entries at which proposing pauses
+POLL_INTERVAL_NS: Final = 5_000_000  # between checks whether the database has committed its backlog
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class RaftEvents:
-    """What the loop tells the node."""
+    """The events that the Raft loop reports to the server."""
 
     def leader_changed(self) -> None:
-        """Another member leads, or nobody."""
+        """There is a new leader, or none."""
         raise NotImplementedError
 
     def term_begun(self) -> None:
-        """We lead and have applied the first entry of our term: the state is complete."""
+        """This member leads and has applied the first entry of its term, so its state is complete."""
         raise NotImplementedError
 
     def run_reads(self, reads: list[Read]) -> None:
@@ -75,12 +80,12 @@ class RaftEvents:
         raise NotImplementedError
 
     def restored(self) -> None:
-        """The state is that of a snapshot from the leader."""
+        """A snapshot from the leader has replaced the state."""
         raise NotImplementedError
 
 
-class RaftLoop(Leadership):
-    """The machine around raft. Public attributes are read-only for others."""
+class RaftLoop:
+    """Drives the Raft node and tracks the leader. Other classes only read the public attributes, except as noted."""
 
     def __init__(
         self,
@@ -93,8 +98,23 @@ class RaftLoop(Leadership):
         headers: Headers,
         events: RaftEvents,
     ) -> None:
-        super().__init__(parts)
-        self._timeout_ticks = parts.config.request_timeout_ticks
+        config = parts.config
+        self._loop = parts.loop
+        self._log = parts.log
+        self._node = parts.node
+        self._member_id = parts.member_id
+        self._ticks = parts.ticks
+        self._timeouts = Timeouts(parts.member_id, config.election_ticks, config.tick_ns, parts.transport, parts.ticks)
+        self._conf_state = ConfState()
+        self._led_since_tick = 0  # when the current leader was elected
+        self.term = 0
+        self.leader = 0  # 0: no known leader
+        self.leading = False
+        self.committed_index = parts.raft_storage.snapshot().index
+        self.sole_voter = False
+        self.term_begun = False
+        self.reads_at_once = False
+        self._timeout_ticks = config.request_timeout_ticks
         self._transport = parts.transport
         self._stats = parts.stats
         self._durable_log = durable_log
@@ -105,36 +125,36 @@ class RaftLoop(Leadership):
         self._events = events
         self.proposals = proposals
         self.reads = reads
-        self.stopping = False  # the member refuses requests
-        self.halted = False  # it is about to stop: what is under way is finished, and nothing begun
+        self.stopping = False  # new requests are refused; set by the server
+        self.halted = False  # work in flight finishes, and no new Ready is taken; set by the server
         self.dead = False
         self._ask_again = False
-        self._held = False  # so much waits to be applied, or to be sent to the leader, that nothing is proposed
-        self._dropped = False  # raft takes no proposals until the next tick, or from another leader
+        self._held = False  # proposing is paused by a backlog of unapplied or unforwarded entries
+        self._dropped = False  # Raft drops proposals until the next tick or leader change
         self._scheduled = False
         self._running = False
         self._snapshot_record: WalSnapshot | None = None
-        self._under_way: Ready | None = None  # its sync is in the log's thread, or its snapshot waits
+        self._in_flight: Ready | None = None  # waits for its fsync, or for its snapshot to be stored
         self._restoring = False  # the state is being replaced by a snapshot
-        self._late: list[Entry] = []  # committed, to be applied after the sync under way
+        self._late: list[Entry] = []  # committed entries to apply after the fsync in flight
         snapshots.on_written = self.record_snapshot
         snapshots.on_stored = self._snapshot_stored
-        snapshots.on_loaded = durable_log.stay_on_loop  # no Ready may be under way when the state is replaced
+        snapshots.on_loaded = durable_log.stay_on_loop  # no Ready may be in flight when the state is replaced
         snapshots.on_adopted = durable_log.may_leave_loop
         snapshots.on_installed = self._snapshot_installed
 
     # -- Running
 
     def schedule(self) -> None:
-        """See that a turn runs after the events of this one."""
+        """Schedule `run` after the events of this iteration."""
         if not self._scheduled:
             self._scheduled = True
             self._loop.soon(self.run)
 
     def run(self) -> None:
-        """Take a turn, unless a sync is under way, whose end does it."""
+        """Process pending work. If an fsync is in flight, do nothing: its completion calls this again."""
         self._scheduled = False
-        if self._under_way is not None or self._running or self.dead:
+        if self._in_flight is not None or self._running or self.dead:
             return
         self._running = True
         try:
@@ -163,11 +183,11 @@ class RaftLoop(Leadership):
                 break
         self._settle_reads()
         waits = self._dropped or self._held or self.leader == 0
-        if self.proposals.queue and not waits and self._under_way is None:
+        if self.proposals.queue and not waits and self._in_flight is None:
             self.schedule()
 
     def _must_wait(self) -> bool:
-        """Tell whether a snapshot has come that would replace the state while an entry is applied to it."""
+        """Return whether a received snapshot must wait, because an entry is still being applied to the old state."""
         return self._applier.unfinished() and self._node.raft.log.next_snapshot() is not None
 
     def _die(self, error: BaseException) -> None:
@@ -177,24 +197,24 @@ class RaftLoop(Leadership):
     def _propose(self) -> None:
         proposals = self.proposals
         self._dropped = False
-        if proposals.leading:  # raft may have lost the lead since, or lost it and won it again
+        if proposals.leading:  # Raft may have lost leadership since, or lost and regained it
             proposals.offer_leading(self._node, self.leads_now())
         if not proposals.queue or self.leader == 0:
             return
-        self._held = self.committed_index > self._applier.applied_index + BACKLOG_MAX or not self._room()
+        self._held = self.committed_index > self._applier.applied_index + BACKLOG_MAX or not self._can_forward()
         if self._held:
             return
         self._dropped = not proposals.offer(self._node)
 
-    def _room(self) -> bool:
-        """Tell whether raft can pass proposals on; if not, a turn follows when it can."""
+    def _can_forward(self) -> bool:
+        """Return whether proposals can be sent to the leader. If not, `run` is scheduled once they can."""
         leader = self._node.raft.lead
         return leader == self._member_id or self._transport.has_capacity(leader, self.schedule)
 
     # -- One Ready
 
     def _take(self, ready: Ready) -> bool:
-        """Do what a Ready asks for; False when it waits for another thread."""
+        """Process a Ready. Returns False if it continues in another thread."""
         state = ready.hard_state
         if state is not None:
             self._note_state(state.term, state.commit)
@@ -204,14 +224,14 @@ class RaftLoop(Leadership):
             self.reads.confirm(read.context, read.index)
         snapshot = ready.snapshot
         if snapshot is not None and not snapshot.is_empty():
-            self._under_way = ready
+            self._in_flight = ready
             self._restoring = True
             self._snapshots.install(snapshot, state, ready.entries)
             return False
         if ready.early:
             self._transport.send(ready.messages[: ready.early])
             if ready.must_sync or ready.committed_entries:
-                self._transport.flush()  # others write to their disks, and apply, while we do
+                self._transport.flush()  # so that followers write and apply in parallel with this member
 
         durable_log = self._durable_log
         entries = ready.entries
@@ -226,20 +246,20 @@ class RaftLoop(Leadership):
             durable_log.sync(entries)
             self._finish(ready, committed)
             return True
-        self._under_way = ready
+        self._in_flight = ready
         durable_log.sync_in_thread(self._sync_done)
         self._late = self._apply_durable(committed)
         return False
 
     def _sync_done(self, result: object, error: BaseException | None) -> None:
-        """Go on after the log's thread."""
-        ready = self._under_way
+        """Continue after an fsync in the WAL thread."""
+        ready = self._in_flight
         if ready is None or self.dead:
             return
         if error is not None:
             self._die(error)
             return
-        self._under_way = None
+        self._in_flight = None
         self._running = True
         try:
             self._durable_log.synced(ready.entries, result if isinstance(result, int) else 0)
@@ -252,11 +272,11 @@ class RaftLoop(Leadership):
         self.run()
 
     def _snapshot_stored(self) -> None:
-        """Go on behind a snapshot, but for applying: it is on the disk."""
-        ready = self._under_way
+        """Let Raft continue, except for applying, now that a received snapshot is durable."""
+        ready = self._in_flight
         if ready is None or ready.snapshot is None or self.dead:
             return
-        self._under_way = None
+        self._in_flight = None
         self._running = True
         try:
             self._durable_log.begin_behind(ready.snapshot, ready.hard_state, ready.entries)
@@ -270,7 +290,7 @@ class RaftLoop(Leadership):
         self.run()
 
     def _snapshot_installed(self) -> None:
-        """Go on applying: the state is what the snapshot says."""
+        """Resume applying, now that the snapshot has replaced the state."""
         if self.dead:
             return
         self._restoring = False
@@ -286,11 +306,12 @@ class RaftLoop(Leadership):
         self.run()
 
     def _finish(self, ready: Ready, committed: list[Entry]) -> None:
-        """Apply what is left of a Ready that is durable, and hand it back to raft."""
+        """Apply the remaining entries of a durable Ready, send its remaining messages, and advance Raft."""
         rest = self._apply_durable(committed)
         if rest:
             durable_index = self._durable_log.durable_index
-            raise CorruptError("raft log", -1, f"entry {rest[0].index} is committed, {durable_index} durable")
+            text = f"entry {rest[0].index} is committed, but the WAL is durable only up to index {durable_index}"
+            raise CorruptError("raft log", -1, text)
         if len(ready.messages) > ready.early:
             self._transport.send(ready.messages[ready.early :])
         applier = self._applier
@@ -316,14 +337,14 @@ class RaftLoop(Leadership):
 
     def _apply(self, entries: list[Entry]) -> None:
         applier = self._applier
-        goes_on = applier.unfinished()
+        was_unfinished = applier.unfinished()
         applier.apply(entries)
         self._applied()
-        if applier.unfinished() and not goes_on:
+        if applier.unfinished() and not was_unfinished:
             self._resume_soon()
 
     def _applied(self) -> None:
-        """Give answers, and see what has changed."""
+        """Send the responses of applied entries, and report the changes."""
         applier = self._applier
         if self.committed_index < applier.applied_index:
             self.committed_index = applier.applied_index
@@ -332,7 +353,7 @@ class RaftLoop(Leadership):
         self._events.applied()
 
     def _resume(self) -> None:
-        """Do the next part of an entry that changes many keys: all else that waits for the loop has had its turn."""
+        """Apply the next chunk of a large entry, or the next waiting entries, after other work has had time to run."""
         if self.dead:
             return
         self._stats.turns_total += 1
@@ -346,7 +367,7 @@ class RaftLoop(Leadership):
         self._running = False
         if self._applier.unfinished():
             self._resume_soon()
-        self.schedule()  # not now: the backend may want to commit before the next such entry
+        self.schedule()  # not immediately: the backend may need to commit before the next large entry
 
     def _resume_soon(self) -> None:
         if self._applier.backlogged():
@@ -354,7 +375,39 @@ class RaftLoop(Leadership):
         else:
             self._loop.soon(self._resume)
 
-    # -- Who leads
+    # -- Leadership
+
+    def leads_now(self) -> bool:
+        """Return whether this member leads and Raft agrees. `leading` can be out of date during a slow fsync."""
+        raft = self._node.raft
+        return self.leading and raft.role == LEADER and raft.term == self.term
+
+    def late_error(self, start_tick: int) -> RpcError:
+        """Return the error for a request that started at `start_tick` and has timed out."""
+        members = [*self._conf_state.voters, *self._conf_state.learners]
+        now_ns = self._loop.monotonic_ns()
+        return self._timeouts.reason(start_tick, now_ns, self.leader, self._led_since_tick, members)
+
+    def _follow(self, leader: int) -> None:
+        """Record a new leader, or none, and log the lines of raft's node.go, which operators search for."""
+        prefix = f"raft.node: {self._member_id:x}"
+        if leader == 0:
+            text = f"{prefix} lost leader {self.leader:x} at term {self.term}"
+        elif self.leader == 0:
+            text = f"{prefix} elected leader {leader:x} at term {self.term}"
+        else:
+            text = f"{prefix} changed leader from {self.leader:x} to {leader:x} at term {self.term}"
+        self._log.info("etcdserver/zap_raft.go", text, logger="raft")
+        self.leader = leader
+        self.leading = leader == self._member_id
+        if leader != 0:
+            self._led_since_tick = self._ticks.now
+
+    def _configure(self, state: ConfState) -> None:
+        """Record a new Raft configuration."""
+        self._conf_state = state
+        self.sole_voter = state.voters == [self._member_id] and not state.voters_outgoing
+        self.reads_at_once = self.sole_voter and self.leading and self.term_begun
 
     def _note_state(self, term: int, commit: int) -> None:
         if term != self.term:
@@ -383,7 +436,7 @@ class RaftLoop(Leadership):
         self.proposals.withdraw(LEADER_CHANGED)
 
     def _note_applied(self) -> None:
-        """See what the applied entries mean for reads: the configuration, and the first entry of our term."""
+        """Check the applied entries for what affects reads: a new configuration, or the first entry of this term."""
         applier = self._applier
         conf_state = self._membership.conf_state
         if conf_state is not self._conf_state:
@@ -417,7 +470,7 @@ class RaftLoop(Leadership):
         if ready:
             self._events.run_reads(ready)
 
-    # -- From outside
+    # -- Calls from other components
 
     def pass_tick(self) -> None:
         self._ticks.now += 1
@@ -432,7 +485,7 @@ class RaftLoop(Leadership):
         self.run()
 
     def step(self, message: Message) -> None:
-        """Take a peer's message. One that raft refuses is dropped: peers may send what they like."""
+        """Pass a peer's message to Raft. A message that Raft rejects is logged and dropped."""
         if self.dead:
             return
         try:
@@ -445,10 +498,10 @@ class RaftLoop(Leadership):
             return
         self.schedule()
 
-    def _tell(self, call: Callable[[], None]) -> bool:
-        """Tell raft something; False when it does not take that now.
+    def _call_raft(self, call: Callable[[], None]) -> bool:
+        """Make a call into Raft. Returns False if Raft drops it.
 
-        If it breaks over that the member ends: whoever called us would catch the error.
+        An exception stops the member here, because the caller might otherwise catch it and continue.
         """
         if self.dead:
             return False
@@ -463,33 +516,33 @@ class RaftLoop(Leadership):
         return True
 
     def propose_conf_change(self, change: ConfChange) -> bool:
-        """Propose a change of the configuration; False when raft does not take one now."""
-        return self._tell(lambda: self._node.propose_conf_change(change))
+        """Propose a configuration change. Returns False if Raft does not accept one now."""
+        return self._call_raft(lambda: self._node.propose_conf_change(change))
 
     def report_unreachable(self, member_id: int) -> None:
         """Tell raft that messages to a member were probably lost."""
-        self._tell(lambda: self._node.report_unreachable(member_id))
+        self._call_raft(lambda: self._node.report_unreachable(member_id))
 
     def report_snapshot(self, member_id: int, ok: bool) -> None:
         """Tell raft whether a snapshot reached a member."""
-        self._tell(lambda: self._node.report_snapshot(member_id, ok))
+        self._call_raft(lambda: self._node.report_snapshot(member_id, ok))
 
     def transfer_leader(self, to: int) -> None:
-        self._tell(lambda: self._node.transfer_leader(to))
+        self._call_raft(lambda: self._node.transfer_leader(to))
 
     def record_snapshot(self, record: WalSnapshot) -> None:
-        """Write a snapshot's record to the WAL in the next turn, when nobody else writes there."""
+        """Write a snapshot record to the WAL in the next run, when no other thread is using the WAL."""
         self._snapshot_record = record
         self.schedule()
 
     def close(self) -> None:
-        """Take no further turn."""
+        """Stop the loop permanently."""
         self.dead = True
         self._snapshots.close()
 
     def idle(self) -> bool:
-        """Tell whether neither a sync, nor an entry, nor a snapshot's installation is under way."""
-        return self._under_way is None and not self._restoring and not self._applier.unfinished()
+        """Return whether no fsync, entry or snapshot installation is in progress."""
+        return self._in_flight is None and not self._restoring and not self._applier.unfinished()
 
 
 def _has_conf_change(entries: list[Entry]) -> bool:

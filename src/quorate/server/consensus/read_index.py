@@ -1,8 +1,8 @@
-"""Linearizable reads: they wait until this member has applied everything that was acknowledged before they came.
+"""Makes linearizable reads wait until this member has applied everything that was acknowledged before they arrived.
 
-A sole voter that has committed in its term needs nobody's word: what it has applied is all there is. Otherwise the
-reads that came during a turn share one ReadIndex; while it is under way later ones gather for the next. The answer
-names an index, and the reads run when that is applied.
+The reads that arrive in one iteration share one ReadIndex request. While it is in flight, later reads accumulate for
+the next one. The response contains an index, and the reads run once that index is applied. A sole voter that has
+committed an entry in its term needs no ReadIndex, and uses its own commit index.
 
 Source: etcd server/etcdserver/v3_server.go, linearizableReadLoop.
 """
@@ -54,7 +54,7 @@ class ReadIndex:
         self._log = parts.log
         self._stats = parts.stats
         self._ticks = parts.ticks
-        self._newest = b""  # the context asked last
+        self._newest = b""  # the context of the latest request
         self._ids = ids
         self._timeout_ticks = config.request_timeout_ticks
         self._retry_ticks = max(1, RETRY_NS // config.tick_ns)
@@ -69,9 +69,9 @@ class ReadIndex:
         return bool(self.gathered or self._asked or self._confirmed)
 
     def next_context(self, leader: int, again: bool = False) -> bytes:
-        """Return the context of a ReadIndex to ask now, b"" when there is none to ask.
+        """Return the context for a ReadIndex request to send now, or b"" if none is due.
 
-        `again`: ask for the batch under way once more, because the answer may have been lost or refused.
+        With `again`, retry the batch in flight, because its request may have been lost or dropped.
         """
         if not self._asked:
             if not self.gathered:
@@ -94,7 +94,7 @@ class ReadIndex:
         return context
 
     def confirm(self, context: bytes, index: int) -> None:
-        """Take raft's answer; one to an older batch is ignored."""
+        """Handle a ReadIndex response. A response for an older batch is ignored."""
         if context in self._contexts:
             self._confirmed.append((index, self._asked))
             self._asked = []
@@ -106,7 +106,7 @@ class ReadIndex:
             self._log.warn(_CALLER, _OUT_OF_DATE, **fields)
 
     def confirm_all(self, index: int) -> None:
-        """Let every read that waits run at this index: the word of a sole voter."""
+        """Confirm all waiting reads at this index. Only a sole voter may do this."""
         reads = self._asked + self.gathered
         self._asked = []
         self._contexts = set()
@@ -121,13 +121,13 @@ class ReadIndex:
         return ready
 
     def put_back(self, reads: list[Read]) -> None:
-        """Let reads that might run run next time."""
+        """Requeue confirmed reads, so that they run first next time."""
         self._confirmed.insert(0, (0, reads))
 
     def leader_changed(self) -> None:
-        """Another leader than the one that was asked: its answer would prove nothing.
+        """Fail the reads in flight, because the old leader's response would prove nothing.
 
-        While nobody leads the reads wait, for a leader or for the time to be up, as etcd's do.
+        Reads that arrived while there was no leader keep waiting for one until they time out, as in etcd.
         """
         if self._asked and self._had_leader:
             asked = self._asked
@@ -137,7 +137,7 @@ class ReadIndex:
             self._fail(asked, LEADER_CHANGED)
 
     def withdraw(self, then: Callback) -> None:
-        """Forget the reads of a callback, which does not want to know any more."""
+        """Drop the reads with this callback, without calling it."""
         self.gathered = [read for read in self.gathered if read.then is not then]
         self._asked = [read for read in self._asked if read.then is not then]
         kept = [(index, [read for read in reads if read.then is not then]) for index, reads in self._confirmed]

@@ -1,6 +1,6 @@
-"""A snapshot from the leader until it can take the place of our state: made durable, then loaded beside that.
+"""The slow steps of installing a snapshot from the leader: making it durable, and loading it beside the current state.
 
-All that takes long happens here, in the storage thread or in slices between other things; `snapshots` does the rest.
+They run in the storage thread or in time slices. `snapshots` orders them and switches to the new state.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from quorate.storage.received import ReceivedDb
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
 
-_FREED: Final = 10_000  # keys at a time
+_FREED: Final = 10_000  # keys per step
 
 
 def save_received(
@@ -35,18 +35,21 @@ def save_received(
     entries: list[Entry],
     times: snapfile.SaveTimes,
 ) -> None:
-    """Write a received snapshot's .snap file, and then what belongs into the WAL. In the storage thread."""
+    """Write a received snapshot's .snap file, and then its WAL records. Runs in the storage thread."""
     snapfile.save(disk, directory, snapshot, log, times)
     wal.save_snapshot(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state))
     if state is not None:
-        # Before entries that follow the snapshot: a crash between them must not leave a log with a gap.
+        # Write this before the entries that follow the snapshot, so that a crash cannot leave a gap in the log.
         wal.save(HardState(state.term, state.vote, snapshot.index), [])
     wal.save(state, entries)
     wal.sync()
 
 
 class ReceivedSnapshot:
-    """One snapshot. `start`, then `stored` is called; `load`, then `loaded`: `leases` and `loading` are complete."""
+    """A snapshot from the leader, until it can replace the state. Its slow work runs in a thread or in time slices.
+
+    `start` makes it durable and then calls `stored`. `load` fills `leases` and `loading` and then calls `loaded`.
+    """
 
     def __init__(
         self, parts: ServerParts, snapshot: Snapshot, stored: Callable[[], None], loaded: Callable[[str], None]
@@ -55,7 +58,7 @@ class ReceivedSnapshot:
         config = parts.config
         self.snapshot = snapshot
         self.durable = False
-        self.dropped = False  # the member ends
+        self.dropped = False  # the member is stopping
         self.leases = LeaseTable(config.min_lease_ttl_s)
         self.loading: Loading | None = None
         self._loop = parts.loop
@@ -68,7 +71,7 @@ class ReceivedSnapshot:
         self._next_lease = b""
 
     def start(self, state: HardState | None, entries: list[Entry], times: snapfile.SaveTimes) -> None:
-        """Make it durable, with what came with it."""
+        """Make the snapshot durable, with the hard state and entries that came with it."""
         parts = self._parts
         directory = parts.config.snap_dir
         job = partial(save_received, parts.disk, directory, parts.wal, parts.log, self.snapshot, state, entries, times)
@@ -118,6 +121,6 @@ class ReceivedSnapshot:
 
 
 def shrink(loop: Loop, index: KeyIndex, leases: LeaseTable) -> None:
-    """Free what a snapshot has replaced in memory, in slices: millions of keys would keep the loop for long."""
+    """Free the replaced keys and leases in steps, because freeing millions at once would block the loop."""
     if leases.shrink(_FREED) or index.shrink(_FREED):
         loop.scheduler.submit(BACKGROUND, partial(shrink, loop, index, leases))

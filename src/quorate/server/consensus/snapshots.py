@@ -1,22 +1,24 @@
-"""Raft snapshots: when the log is cut, and in which order that reaches the disk.
+"""Raft snapshots: taking them, sending them to followers, and installing them from the leader.
 
-    state at index i  ->  backend commit (consistent index >= i)  ->  .snap file, synced  ->  record in the WAL, synced
-                      ->  WAL segments before i released, raft's log compacted (but for entries that followers may need)
+A local snapshot reaches the disk in this order:
 
-A snapshot from the leader goes the same way, after the peer room has put its database beside ours:
+    state at index i  ->  backend commit (consistent index >= i)  ->  .snap file, fsync  ->  WAL record, fsync
+                      ->  WAL segments before i released; Raft log compacted, except what followers may need
 
-    .snap file, synced  ->  its record, hard state and entries in the WAL, synced  ->  raft goes on, but for applying
-                        ->  leases and keys loaded from <index>.snap.db, in slices, while the old state answers reads
-                        ->  <index>.snap.db renamed to db
-                        ->  new leases, keys, alarms, members in force, watchers left to catch up  ->  applying goes on
-                        ->  the old keys and leases taken apart, in slices
+A snapshot from the leader is installed in this order, after `peer` has stored its database as <index>.snap.db:
 
-One that is sent to a follower consists of the membership and a view of the database, both as of the last applied entry.
-While the database is further than that (`Applier.behind`), no snapshot of either kind is taken: its index, its
-configuration and its database must be of one state.
+    .snap file, fsync  ->  WAL record, hard state and entries, fsync  ->  Raft continues, but does not apply
+                       ->  leases and keys loaded from <index>.snap.db in steps, while the old state serves reads
+                       ->  <index>.snap.db renamed to db
+                       ->  new leases, keys, alarms and members take effect; watchers catch up  ->  applying resumes
+                       ->  old keys and leases freed in steps
 
-A crash between any two steps leaves an older snapshot in force and the log that goes with it. The .snap file holds no
-keys, only the membership; the keys are in the backend. Old files are purged every `purge_interval_ns`.
+A snapshot for a follower consists of the membership and a view of the database, both as of the last applied entry. No
+snapshot is made while the database is ahead of that entry (`Applier.behind`), because a snapshot's index, configuration
+and database must describe the same state.
+
+A crash between any two steps leaves an older snapshot and its log valid. The .snap file holds only the membership; the
+keys are in the backend. Old files are purged every `purge_interval_ns`.
 
 Source: etcd server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog), server/storage/storage.go (SaveSnap).
 """
@@ -30,7 +32,7 @@ from typing import Final
 from quorate.raft.tracker import REPLICATE
 from quorate.raft.types import NO_LIMIT, Entry, HardState, Snapshot
 from quorate.server.apply.applier import Applier
-from quorate.server.apply.membership import told_by
+from quorate.server.apply.membership import stored_membership
 from quorate.server.consensus.received_snapshot import ReceivedSnapshot, shrink
 from quorate.server.shared.parts import ServerParts
 from quorate.storage import schema, snapfile
@@ -40,31 +42,32 @@ from quorate.storage.wal_record import WalSnapshot
 
 _CALLER: Final = "etcdserver/server.go"
 
-# For followers that are far behind, the log grows up to so many times `snapshot_log_bytes`. Beyond that they will need
-# another snapshot: a slow link must not cost the leader all its memory.
+# For lagging followers, the log may grow to this multiple of `snapshot_log_bytes`. Beyond that they need another
+# snapshot, so that a slow link cannot exhaust the leader's memory.
 HELD_LOGS: Final = 2
-_ENTRY_BYTES: Final = 256  # what an entry takes beside its data
+_ENTRY_BYTES: Final = 256  # the memory of an entry in addition to its data
 
 BuiltCallback = Callable[[Snapshot, ReadView], None]
 
 
 class Snapshots:
-    """Takes snapshots and purges old files."""
+    """Takes and installs snapshots, and purges old files."""
 
     on_written: Callable[[WalSnapshot], None]
-    """A snapshot of our own is on the disk: its record belongs into the WAL, and then `recorded` is to be called."""
+    """Called when a local snapshot is on disk. The callee writes its WAL record and then calls `recorded`."""
 
     on_stored: Callable[[], None]
-    """The leader's last snapshot is durable, with what came with it: raft can go on."""
+    """Called when the latest snapshot from the leader is durable, so that Raft can continue."""
 
     on_loaded: Callable[[Callable[[], None]], None]
-    """All that takes time is done: the call, which puts the snapshot's database in the place of ours, may be made."""
+    """Called when a snapshot is loaded. The callee calls the argument, which replaces the database, when that is safe.
+    """
 
     on_adopted: Callable[[], None]
-    """That is done."""
+    """Called when the database has been replaced."""
 
     on_installed: Callable[[], None]
-    """The state is that of the leader's last snapshot."""
+    """Called when the state is that of the latest snapshot from the leader."""
 
     def __init__(self, parts: ServerParts, applier: Applier) -> None:
         self._parts = parts
@@ -78,17 +81,17 @@ class Snapshots:
         self._cluster = parts.cluster
         self._transport = parts.transport
         self._applier = applier
-        self.index = parts.raft_storage.snapshot().index  # of the newest snapshot, done or under way
+        self.index = parts.raft_storage.snapshot().index  # of the newest snapshot, finished or not
         self.busy = False
-        self.wanted = False  # one is to be taken however few entries have been applied
-        self._purging = 0  # purges under way
+        self.wanted = False  # take a snapshot even if few entries have been applied
+        self._purging = 0  # purges in progress
         self._closed = False
-        self._waiting: list[BuiltCallback] = []  # who waits for a view
-        self._serving: list[BuiltCallback] = []  # those whose view the commit under way gives, and what goes with it
-        self._postponed: list[BuiltCallback] = []  # who waits until we are not behind
+        self._waiting: list[BuiltCallback] = []  # callbacks that wait for a commit to begin
+        self._serving: list[BuiltCallback] = []  # callbacks that get `_made` and a view from the current commit
+        self._postponed: list[BuiltCallback] = []  # callbacks that wait until the applier is not `behind`
         self._made = Snapshot()
-        self._appended_bytes = 0  # to the log, before the newest snapshot
-        self._received: list[ReceivedSnapshot] = []  # the first is being installed, others wait for that
+        self._appended_bytes = 0  # the log's `appended_bytes` at the newest snapshot
+        self._received: list[ReceivedSnapshot] = []  # the first is being installed, and the others wait
         self.times = snapfile.SaveTimes(parts.loop.monotonic_ns)
 
     def applied(self) -> None:
@@ -121,7 +124,7 @@ class Snapshots:
         self._backend.commit(lambda: self._loop.work(partial(self._write, snapshot), partial(self._written, snapshot)))
 
     def _write(self, snapshot: Snapshot) -> None:
-        """In the storage thread: the file, and away with databases that an older snapshot came with."""
+        """Write the .snap file and remove the databases of older snapshots. Runs in the storage thread."""
         directory = self._config.snap_dir
         snapfile.save(self._disk, directory, snapshot, self._log, self.times)
         snapfile.release_snap_dbs(self._disk, directory, snapshot.index, self._log)
@@ -133,7 +136,7 @@ class Snapshots:
             self.on_written(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state))
 
     def recorded(self, record: WalSnapshot) -> None:
-        """Drop what the snapshot makes superfluous."""
+        """Release the WAL segments and Raft entries that the snapshot replaces."""
         self._wal.release_to(record.index)
         self._log.info(_CALLER, "saved snapshot", **{"snapshot-index": record.index})
         compact_index = self._compact_index(record.index)
@@ -143,18 +146,19 @@ class Snapshots:
         self.busy = False
 
     def _compact_index(self, index: int) -> int:
-        """Return the last entry that the log can spare behind a snapshot at `index`."""
+        """Return the last entry that can be dropped after a snapshot at `index`."""
         storage = self._storage
         size = storage.held_bytes + _ENTRY_BYTES * (storage.last_index() + 1 - storage.first_index())
-        spared = self._usually_spared(index)
+        droppable = self._droppable(index)
         if size > HELD_LOGS * self._config.snapshot_log_bytes:
-            return spared
-        return min(spared, self._known_to_followers())
+            return droppable
+        return min(droppable, self._replicated_index())
 
-    def _known_to_followers(self) -> int:
-        """Return up to where no member in touch needs the log: also none that a snapshot is on its way to, or was.
+    def _replicated_index(self) -> int:
+        """Return the last entry that no connected follower needs, including followers that are receiving a snapshot.
 
-        Cut off from what follows that, it would need the next snapshot, and so on, as long as writes go on.
+        If the entries after its snapshot were dropped, a follower would need one snapshot after another for as long as
+        writes continue.
         """
         storage = self._storage
         common = storage.last_index()
@@ -164,23 +168,23 @@ class Snapshots:
                 common = min(common, known)
         return common
 
-    def _usually_spared(self, index: int) -> int:
-        """Return the last entry that the log can spare; members that were away for a moment get the others."""
+    def _droppable(self, index: int) -> int:
+        """Return the last entry to drop if only the configured catch-up entries are kept."""
         config, storage = self._config, self._storage
-        spared = max(index - config.snapshot_catchup_entries, storage.first_index() - 1)
-        if spared >= index:
-            return spared
+        droppable = max(index - config.snapshot_catchup_entries, storage.first_index() - 1)
+        if droppable >= index:
+            return droppable
         size = 0
-        for entry in reversed(storage.entries(spared + 1, index + 1, NO_LIMIT)):
+        for entry in reversed(storage.entries(droppable + 1, index + 1, NO_LIMIT)):
             size += len(entry.data or b"")
             if size > config.snapshot_log_bytes:
                 return entry.index
-        return spared
+        return droppable
 
     # -- To a follower
 
     def make(self, then: BuiltCallback) -> None:
-        """Give a snapshot of the state as applied, and the view that belongs to it."""
+        """Call back with a snapshot of the applied state and the matching view of the database."""
         if self._applier.behind():
             self._postponed.append(then)
         else:
@@ -188,12 +192,12 @@ class Snapshots:
             self._backend.snapshot_view(self._viewed)
 
     def before_commit(self) -> None:
-        """A commit begins: views that were asked for before will show exactly the present state."""
+        """Prepare the requested snapshots. The commit that begins now gives views of exactly the current state."""
         waiting, self._waiting = self._waiting, []
         if not waiting:
             return
         applier = self._applier
-        if applier.behind():  # since a snapshot was installed, after they had asked
+        if applier.behind():  # a snapshot from the leader was installed after the requests
             self._postponed += waiting
             return
         data = self._cluster.snapshot_data()
@@ -204,19 +208,19 @@ class Snapshots:
         if self._serving:
             self._serving.pop(0)(self._made, view)
         else:
-            view.close()  # of one who was postponed
+            view.close()  # its request was postponed
 
     # -- From the leader
 
     @property
     def installs(self) -> int:
-        """How many snapshots from the leader are on their way into force."""
+        """The number of snapshots from the leader that are being installed."""
         return len(self._received)
 
     def install(self, snapshot: Snapshot, state: HardState | None, entries: list[Entry]) -> None:
-        """Replace everything by a snapshot whose database has been received.
+        """Replace the log and state with a snapshot whose database has been received.
 
-        It may come while another one is being installed. It is made durable at once, as raft waits for that.
+        Another snapshot may still be installing. This one is made durable immediately, because Raft waits for that.
         """
         fields = {"current-snapshot-index": self.index, "current-applied-index": self._applier.applied_index}
         fields["incoming-leader-snapshot-index"] = snapshot.index
@@ -227,16 +231,16 @@ class Snapshots:
         received.start(state, entries, self.times)
 
     def _stored(self) -> None:
-        """The last one is durable."""
+        """Continue after the latest snapshot has become durable."""
         if len(self._received) == 1:
             self._received[0].load()
-        self.on_stored()  # last, for raft may have the next snapshot ready
+        self.on_stored()  # last, because Raft may have the next snapshot ready
 
     def _loaded(self, path: str) -> None:
         self.on_loaded(partial(self._backend.adopt, path, self._adopted))
 
     def _adopted(self) -> None:
-        """The backend is the received one: go on with what was loaded from it."""
+        """Switch to the loaded state, now that the backend uses the received database."""
         self._log.info(_CALLER, "applySnapshot: opened snapshot backend")
         try:
             self._load(self._received[0])
@@ -244,7 +248,7 @@ class Snapshots:
             self._loop.fatal(error)
             return
         self.on_adopted()
-        self._received = self._received[1:][-1:]  # the newest of those that came meanwhile
+        self._received = self._received[1:][-1:]  # keep only the newest of those that arrived meanwhile
         if not self._received:
             self.on_installed()
         elif self._received[0].durable:
@@ -254,7 +258,7 @@ class Snapshots:
         parts, snapshot, backend = self._parts, received.snapshot, self._backend
         for bucket in schema.BUCKETS:
             backend.create_bucket(bucket)
-        self._cluster.load(backend)  # first, for the applier completes it
+        self._cluster.load(backend)  # first, because the applier completes it
         self._applier.start(snapshot)
         assert received.loading is not None
         leases = parts.lessor.replace(received.leases)
@@ -262,7 +266,7 @@ class Snapshots:
         shrink(self._loop, index, leases)
         parts.alarms.recover()
         if snapshot.data:
-            self._cluster.adopt(told_by(snapshot))
+            self._cluster.adopt(stored_membership(snapshot))
         self._applier.membership.note_removal()
         self.index = max(self.index, snapshot.index)
         self._wal.release_to(snapshot.index)
@@ -272,17 +276,17 @@ class Snapshots:
     # -- Old files
 
     def idle(self) -> bool:
-        """Tell whether nothing is under way, neither a snapshot nor a purge."""
+        """Return whether no snapshot or purge is in progress."""
         return not self.busy and self._purging == 0
 
     def close(self) -> None:
-        """Begin no purge any more: it takes whatever is not locked, and the WAL is about to give up its locks."""
+        """Stop purging. A purge removes unlocked files, and the WAL is about to release its locks."""
         self._closed = True
         for received in self._received:
             received.dropped = True
 
     def purge(self) -> None:
-        """Remove the oldest .snap and .wal files, unless the last purge is still at it."""
+        """Remove the oldest .snap and .wal files, unless the previous purge is still running."""
         if self._purging > 0 or self._closed:
             return
         config = self._config

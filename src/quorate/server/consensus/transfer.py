@@ -1,4 +1,4 @@
-"""Handing leadership over: because somebody asks for it, or because the leader stops."""
+"""Leadership transfer, on request (MoveLeader) or before the leader shuts down."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ TRANSFER_TIMEOUT: Final = RpcError(errors.UNKNOWN, "etcdserver: request timed ou
 
 
 class Transfers:
-    """Transfers of leadership under way. A transfer is over when the target is seen to lead."""
+    """The leadership transfers in progress. A transfer is complete when the target is seen as the leader."""
 
     def __init__(self, parts: ServerParts, raft: RaftLoop) -> None:
         self._loop = parts.loop
@@ -24,11 +24,11 @@ class Transfers:
         self._node = parts.node
         self._transport = parts.transport
         self._raft = raft
-        self._waiting: list[tuple[int, int, Callback]] = []  # to whom, until when, and who waits
-        self._asked: set[int] = set()  # to whom leadership was offered because we stop
+        self._waiting: list[tuple[int, int, Callback]] = []  # target, deadline, callback
+        self._asked: set[int] = set()  # voters that were offered leadership during shutdown
 
     def move(self, target_id: int, then: Callback) -> None:
-        """Hand leadership to a voter: NOT_LEADER, BAD_LEADER_TRANSFEREE, or None once it leads."""
+        """Transfer leadership to a voter. Calls back with NOT_LEADER, BAD_LEADER_TRANSFEREE, a timeout, or None."""
         member = self._cluster.member(target_id)
         if not self._raft.leading:
             then(errors.NOT_LEADER)
@@ -59,10 +59,10 @@ class Transfers:
             then(error)
 
     def hand_over(self) -> None:
-        """Offer leadership to a voter, before this member stops; called until somebody has it.
+        """Offer leadership to a voter before shutdown. Called repeatedly until another member leads.
 
-        Whoever is in touch and has most of the log is asked first. Raft gives up after an election timeout, and then it
-        is the next one's turn.
+        The connected voter with the longest log is tried first. Raft aborts a transfer after an election timeout, and
+        the next voter is tried then.
         """
         if not self.needed():
             return
@@ -77,10 +77,10 @@ class Transfers:
         self._raft.transfer_leader(target_id)
 
     def needed(self) -> bool:
-        """Tell whether we lead, and somebody is there who could."""
+        """Return whether this member leads and another voter could take over."""
         return self._raft.leading and bool(self._others())
 
     def _others(self) -> list[int]:
-        """Return the other voters that are in touch."""
+        """Return the other voters that are connected."""
         ids = [member.id for member in self._cluster.voters() if member.id != self._cluster.local_id]
         return [member_id for member_id in ids if self._transport.active_since_ns(member_id) != 0]

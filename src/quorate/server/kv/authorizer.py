@@ -1,6 +1,6 @@
-"""Who may do what, asked for a call; everybody everything while authentication is disabled.
+"""Permission checks for client calls. While authentication is disabled, everything is allowed.
 
-Entries of the log are checked when they are applied, by the `state_machine`; here are the checks that need no entry.
+These checks need no Raft entry. Entries are checked when they are applied, by `apply.state_machine`.
 """
 
 from __future__ import annotations
@@ -16,51 +16,51 @@ from quorate.server.kv.permissions import Permissions
 
 
 class Authorizer:
-    """Every method returns why the call must not be served, or None."""
+    """Each check returns the error that refuses the call, or None."""
 
     def __init__(self, auth: AuthStore, access: Access, lessor: Lessor) -> None:
         self._auth = auth
         self._access = access
         self._permissions = Permissions(auth, lessor)
 
-    def _asker(self, call: Completion) -> AuthInfo | RpcError | None:
-        """Return who asks, an error when the call does not tell, or None while everybody may do everything."""
+    def _user(self, call: Completion) -> AuthInfo | RpcError | None:
+        """Return the call's user, an error if its credentials are invalid, or None if authentication is disabled."""
         return self._access.authenticated_user(call) if self._auth.enabled else None
 
     def call_error(self, need: int, call: Completion) -> RpcError | None:
-        """Ask for a call that needs a user or the root role (auth.access.NEEDS_...)."""
+        """Check a call that needs a user or the root role (auth.access.NEEDS_...)."""
         return self._access.refusal(need, call) if self._auth.enabled else None
 
     def read_error(self, call: Completion, key: bytes, end: bytes) -> RpcError | None:
-        who = self._asker(call)
-        if who is None or isinstance(who, RpcError):
-            return who
-        return self._auth.read_error(who, key, end) or self.changed(who.revision)
+        user = self._user(call)
+        if user is None or isinstance(user, RpcError):
+            return user
+        return self._auth.read_error(user, key, end) or self.changed(user.revision)
 
     def revision(self) -> int:
-        """Return the revision of users and roles, 0 while everybody may do everything: `changed` takes it later."""
+        """Return the auth revision to pass to `changed` later, or 0 if authentication is disabled."""
         return self._auth.revision if self._auth.enabled else 0
 
     def changed(self, revision: int) -> RpcError | None:
-        """Return what is said at the end of a read that was permitted at another revision of users and roles."""
+        """Return AUTH_OLD_REVISION if users or roles have changed since a read was permitted at `revision`."""
         return errors.AUTH_OLD_REVISION if revision not in (0, self._auth.revision) else None
 
     def txn_error(self, call: Completion, request: TxnRequest) -> RpcError | None:
-        """Ask for a transaction that is answered without the log."""
-        who = self._asker(call)
-        if who is None or isinstance(who, RpcError):
-            return who
-        return self._permissions.txn_error(who, request) or self.changed(who.revision)
+        """Check a read-only transaction."""
+        user = self._user(call)
+        if user is None or isinstance(user, RpcError):
+            return user
+        return self._permissions.txn_error(user, request) or self.changed(user.revision)
 
     def lease_error(self, call: Completion, lease_id: int) -> RpcError | None:
-        """Ask for keeping a lease alive."""
-        who = self._asker(call)
-        if who is None or isinstance(who, RpcError):
-            return who
-        return errors.USER_EMPTY if who is NOBODY else self._permissions.lease_error(who, lease_id)
+        """Check a lease keepalive."""
+        user = self._user(call)
+        if user is None or isinstance(user, RpcError):
+            return user
+        return errors.USER_EMPTY if user is NOBODY else self._permissions.lease_error(user, lease_id)
 
     def lease_keys_error(self, call: Completion, leases: list[Lease]) -> RpcError | None:
-        who = self._asker(call)
-        if who is None or isinstance(who, RpcError):
-            return who
-        return errors.USER_EMPTY if who is NOBODY else self._permissions.lease_keys_error(who, leases)
+        user = self._user(call)
+        if user is None or isinstance(user, RpcError):
+            return user
+        return errors.USER_EMPTY if user is NOBODY else self._permissions.lease_keys_error(user, leases)

@@ -1,4 +1,4 @@
-"""What the operations of a transaction have deleted so far, as its check must know."""
+"""Tracks the keys that a transaction's operations have deleted so far, for the checks before its execution."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class KeyRanges:
         self.ends: list[bytes] = []
 
     def add(self, start: bytes, end: bytes) -> None:
-        """Add a range that is not empty, together with those that it touches."""
+        """Add a non-empty range, merging it with those that it overlaps or touches."""
         low, high = bisect_left(self.ends, start), bisect_right(self.starts, end)
         if low < high:
             start, end = min(start, self.starts[low]), max(end, self.ends[high - 1])
@@ -23,23 +23,23 @@ class KeyRanges:
         self.ends[low:high] = [end]
 
     def __contains__(self, key: bytes) -> bool:
-        """Tell whether a key is in one of them."""
+        """Return whether a key is in one of the ranges."""
         place = bisect_right(self.starts, key)
         return place > 0 and key < self.ends[place - 1]
 
 
 class DeletedKeys:
-    """The keys that operations have deleted, and none has put since. Each operation costs O(log n) for n before it."""
+    """The keys that were deleted and not put again. Each operation costs O(log n) for n earlier operations."""
 
     def __init__(self) -> None:
-        self._keys: set[bytes] = set()  # deleted by name
+        self._keys: set[bytes] = set()  # deleted individually
         self._ranges = KeyRanges()
-        self._tail: bytes | None = None  # from this key on all were deleted
-        self._again: set[bytes] = set()  # put since, in one of the ranges
-        self._sorted = SortedKeys()  # those in order
+        self._tail: bytes | None = None  # all keys from this one on were deleted
+        self._again: set[bytes] = set()  # put again after a range deletion
+        self._sorted = SortedKeys()  # the keys of `_again`, sorted
 
     def delete(self, start: bytes, end: bytes) -> None:
-        """Take note of a deletion: of a key, or of a range as in a DeleteRangeRequest."""
+        """Record the deletion of a key or a range, given as in a DeleteRangeRequest."""
         if not end:
             self._keys.add(start)
             return
@@ -62,7 +62,7 @@ class DeletedKeys:
             self._sorted.add(key)
 
     def __contains__(self, key: bytes) -> bool:
-        """Tell whether a key is deleted."""
+        """Return whether a key is deleted."""
         return key in self._keys or (key not in self._again and self._in_range(key))
 
     def _in_range(self, key: bytes) -> bool:

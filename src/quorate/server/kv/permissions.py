@@ -1,14 +1,17 @@
-"""What each request needs, when authentication is enabled.
+"""The permissions that each request needs while authentication is enabled.
 
     Range, Compare, watch    READ on the range
     Put                      WRITE on the key, and on every key of its lease; READ on the key for prev_kv
-    DeleteRange              WRITE on the range, READ on it for prev_kv
-    Txn                      all of that for the compares and both branches, nested transactions included
-    LeaseRevoke, keep-alive  WRITE on every key of the lease, unless the root role
+    DeleteRange              WRITE on the range; READ on it for prev_kv
+    Txn                      all of these, for the compares and both branches, including nested transactions
+    LeaseRevoke, keepalive   WRITE on every key of the lease, unless the user has the root role
 
-A put on a lease needs the lease's other keys because whoever may put them all may also revoke it. The lease remembers
-who may, for it may have many keys, and be kept alive often.
-Contract: deterministic, since members ask when they apply an entry. The first error in etcd's order, or None.
+A put with a lease needs the same permission as revoking that lease. A lease caches the result per user, because it may
+have many keys and be renewed often.
+
+Contract: deterministic, because members run these checks when they apply an entry. Each returns the first error in
+etcd's order, or None.
+
 Source: etcd's server/etcdserver/apply/apply_auth.go.
 """
 
@@ -23,12 +26,12 @@ from quorate.errors import PERMISSION_DENIED_ERROR, RpcError
 from quorate.lease.lessor import KeyCheck, Lease, Lessor
 from quorate.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
 
-_MANY_KEYS: Final = 100  # from which on a lease remembers who has a right to them
+_MANY_KEYS: Final = 100  # a lease with at least this many keys caches its permission checks
 _CHECKS_MAX: Final = 16
 
 
 class Permissions:
-    """Asks the auth store for whole requests."""
+    """Checks whole requests against the auth store."""
 
     def __init__(self, auth: AuthStore, lessor: Lessor) -> None:
         self._auth = auth
@@ -50,7 +53,7 @@ class Permissions:
         return error
 
     def txn_error(self, info: AuthInfo, request: TxnRequest) -> RpcError | None:
-        """Return why a transaction is not permitted. Those in a real leader's log may nest too deep for recursion."""
+        """Check a transaction. Iterative, because entries from upstream etcd can nest too deep for recursion."""
         error = self._compares_error(info, request)
         rest = [*request.success, *request.failure]
         rest.reverse()  # the next operation last
@@ -75,7 +78,7 @@ class Permissions:
         return None
 
     def lease_error(self, info: AuthInfo, lease_id: int) -> RpcError | None:
-        """Return why a lease, if there is one, may not be attached to, kept alive or revoked."""
+        """Check the permission to attach a key to a lease, renew it or revoke it. A missing lease passes."""
         lease = self._lessor.lookup(lease_id)
         if lease is None or self._auth.admin_error(info) is None:
             return None
@@ -91,7 +94,7 @@ class Permissions:
         return None
 
     def _keys_error(self, info: AuthInfo, lease: Lease, write: bool) -> RpcError | None:
-        """Return why somebody may not read, or write, all keys of a lease. There may be many, and he may ask often."""
+        """Check the permission to read or write all keys of a lease, using and updating the lease's cache."""
         keys: Collection[bytes] = lease.keys
         known = lease.checks.get((info.username, write))
         if known is not None and known.revision == info.revision == self._auth.revision:

@@ -1,7 +1,8 @@
-"""The backend's quota: what a write costs, and whether there is room.
+"""The backend quota: estimates the cost of a write and checks whether it fits.
 
-Contract: asked twice a write, by the services before it is proposed and by `apply` when it is executed. The second
-answer only decides what the client hears, never whether the entry is applied, so members may differ in it.
+Contract: each write is checked twice, before it is proposed and when it is applied. The second check decides only the
+response, never whether the entry is executed, so its result may differ between members.
+
 Source: etcd server/storage/quota.go.
 """
 
@@ -14,7 +15,7 @@ from quorate.storage.backend import Backend
 
 LEASE_COST: Final = 64
 KEY_COST: Final = 256
-_COST_A_BYTE: Final = KEY_COST // 4 + 1  # at most, of a transaction: a put takes four bytes
+_COST_A_BYTE: Final = KEY_COST // 4 + 1  # the maximum cost per request byte: a put takes at least 4 bytes
 
 
 def cost_of_put(request: PutRequest) -> int:
@@ -23,12 +24,12 @@ def cost_of_put(request: PutRequest) -> int:
 
 
 def cost_of_txn(request: TxnRequest) -> int:
-    """Return the estimated bytes that a transaction adds: those of its dearer branch, nested ones included.
+    """Return the estimated bytes that a transaction adds: those of its costlier branch, including nested ones.
 
-    Transactions in the log of a real leader may nest too deep for recursion.
+    This is iterative, because entries from upstream etcd can nest too deep for recursion.
     """
     txns = [request]
-    homes = [0]  # for each: the branch that it is in
+    homes = [0]  # for each transaction, the branch that contains it
     costs = [0]  # of branches: 0 holds the outermost transaction, 2n + 1 and 2n + 2 are those of txns[n]
     place = 0
     while place < len(txns):
@@ -49,16 +50,16 @@ def cost_of_txn(request: TxnRequest) -> int:
 
 
 class Quota:
-    """The room that is left below the limit; a negative limit means no limit."""
+    """Checks writes against the quota. A negative limit disables it."""
 
     def __init__(self, backend: Backend, limit_bytes: int) -> None:
         self._backend = backend
         self.limit_bytes = limit_bytes
 
     def available(self, cost: int) -> bool:
-        """Tell whether a write of this cost fits. One that costs nothing always does."""
+        """Return whether a write of this cost fits. A write that costs nothing always fits."""
         return cost == 0 or self.limit_bytes < 0 or self._backend.size() + cost < self.limit_bytes
 
     def available_for_txn(self, request: TxnRequest, size: int) -> bool:
-        """Tell whether a transaction of so many bytes fits. It is walked, which takes long, only near the limit."""
+        """Return whether a transaction of `size` bytes fits. Its exact cost is computed only near the limit."""
         return self.available(_COST_A_BYTE * size) or self.available(cost_of_txn(request))

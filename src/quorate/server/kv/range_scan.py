@@ -1,9 +1,10 @@
-"""The records that answer a RangeRequest, a part at a time, all of one revision.
+"""Reads the records for a RangeRequest in chunks, all at one revision.
 
-In key order a part is given as soon as it is read, and the listing can go back to a place where it was. With another
-order all records are read first; where few are wanted, only the best so far are kept, and none but they are read if the
-key index knows enough to choose them.
-`mvcc/select` knows the rules, and `server/ranges` does the same in one step, for what is short.
+In key order, each chunk is returned as soon as it is read, and the scan can return to an earlier `Position`. In any
+other order, all records are read first. With a small limit only the best records so far are kept, and if the key index
+has the sort field, only those records are read at all.
+
+`mvcc.select` implements the filter and sort rules. `ranges` does the same job in one step, for short reads.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ FEW_ROWS: Final = 100
 
 
 class Position:
-    """Where a listing in key order was."""
+    """A saved position of a scan in key order."""
 
     def __init__(self, at: bytes, read: int, given: int) -> None:
         self.at = at
@@ -33,79 +34,79 @@ class Position:
 
 
 class RangeScan:
-    """The answer's records; `more` and `count` hold when it is `finished`. `rev` is the revision for the header.
+    """One scan. `more` and `count` are valid once it is `finished`. `rev` is the revision for the response header.
 
-    Raises COMPACTED and FUTURE_REV, at the beginning and in `step`. `close` must follow a `pause`.
+    The constructor and `step` raise COMPACTED and FUTURE_REV. After `pause`, the caller must call `close`.
     """
 
     def __init__(
         self, store: Store, request: RangeRequest, part_rows: int = PART_ROWS, now: int = 0, writing: bool = False
     ) -> None:
-        """`now` and `writing` are as for a `IndexCursor`."""
+        """`now` and `writing` are as for `IndexCursor`."""
         selection = selection_of(request)
         store.counts.ranges += 1
-        self._walk = IndexCursor(store, request.key, request.range_end, request.revision, now, writing)
-        self.rev = self._walk.now
+        self._cursor = IndexCursor(store, request.key, request.range_end, request.revision, now, writing)
+        self.rev = self._cursor.now
         self.more = False
         self.count = -1
         self.finished = False
         self._selection = selection
-        self._bare = selection.keys_only and selection.target != VALUE  # they sort without their values, too
+        self._bare = selection.keys_only and selection.target != VALUE  # values are not needed, even to sort
         self._limit = max(selection.limit, 0)
         self._fetch = selection.fetch_limit()  # 0 = all
         self._part_rows = part_rows
         few = 0 < selection.limit <= PART_ROWS
         self._best = Best(selection) if few and selection.by_index() and not selection.keys_only else None
         self._few = False
-        self._read = 0  # records that the walk has given
+        self._read = 0  # records read from the cursor
         self._given = 0
         self._count_only = request.count_only
-        self._counting = False  # by walking on: only the count is still to be found
+        self._counting = False  # only the count remains, and it needs a scan of the rest
         self.in_key_order = selection.order == NONE
         self._runs: list[list[Row]] = []  # sorted
-        self._passed = 0  # how many records are or were in them
-        self._waiting = 0  # bytes of the records in them
+        self._passed = 0  # records that were added to the runs
+        self._waiting = 0  # bytes of the records in the runs
         self._merged: Iterator[Row] | None = None
-        self.held = 0  # the most bytes that the records in them have had, as far as `grown` has told
+        self.held = 0  # the peak of `_waiting` that `grown` has reported
 
     def begin_short(self) -> None:
         """Read only a few records in the next step."""
         self._few = True
 
     def pause(self) -> None:
-        """Keep what is still to be read."""
-        self._walk.pause()
+        """Pin the revision, so that the scan can continue later."""
+        self._cursor.pause()
 
     def close(self) -> None:
-        self._walk.close()
+        self._cursor.close()
         self._runs = []
         self._merged = None
 
     def work(self) -> int:
-        """Return how many records could have been read in the time that all steps have taken, about."""
-        return self._walk.work
+        """Return the approximate work of all steps so far, in units of one record read."""
+        return self._cursor.work
 
     def grown(self) -> int:
-        """Return how many bytes more than ever before wait to be sorted."""
+        """Return by how many bytes the records waiting to be sorted exceed their previous peak."""
         more = max(0, self._waiting - self.held)
         self.held += more
         return more
 
     def place(self) -> Position:
-        return Position(self._walk.at, self._read, self._given)
+        return Position(self._cursor.at, self._read, self._given)
 
     def go_back(self, place: Position) -> None:
-        self._walk.at = place.at
-        self._walk.finished = False
+        self._cursor.at = place.at
+        self._cursor.finished = False
         self._read = place.read
         self._given = place.given
         self.finished = False
 
     def step(self) -> list[bytes]:
-        """Return the next records of the answer, perhaps none."""
+        """Return the next records of the response. The list may be empty before the scan is finished."""
         if self._counting:
-            self._read += self._walk.skip(self._part_rows)
-            if self._walk.finished:
+            self._read += self._cursor.skip(self._part_rows)
+            if self._cursor.finished:
                 self._finish(self._read)
             return []
         if self._count_only:
@@ -118,7 +119,7 @@ class RangeScan:
         part = min(self._part_rows, FEW_ROWS) if self._few else self._part_rows
         self._few = False
         wanted = min(part, self._fetch - self._read) if self._fetch else part
-        records = self._walk.step(wanted, self._bare, part)
+        records = self._cursor.step(wanted, self._bare, part)
         self._read += len(records)
         over = self._read - self._fetch if self._fetch else 0
         if over > 0:
@@ -137,20 +138,20 @@ class RangeScan:
         if over > 0:
             records = records[: len(records) - over]
             self.more = True
-        if over > 0 or enough or self._walk.finished:
+        if over > 0 or enough or self._cursor.finished:
             self._count()
         return records
 
     # Sorted
 
     def _pick(self, best: Best) -> list[bytes]:
-        """Choose keys, and then read them."""
-        walk = self._walk
-        if not walk.finished:
-            self._read += walk.offer(best, self._part_rows)
+        """Select keys from the index, and then read their records."""
+        cursor = self._cursor
+        if not cursor.finished:
+            self._read += cursor.offer(best, self._part_rows)
             return []
         keys = best.keys()
-        records = walk.records(keys[self._given :])
+        records = cursor.records(keys[self._given :])
         self._given += len(records)
         if self._given == len(keys):
             self.more = len(keys) < best.passed
@@ -158,7 +159,7 @@ class RangeScan:
         return records
 
     def _sort(self, records: list[bytes], enough: bool) -> None:
-        """Take records, and begin to give them when they were the last."""
+        """Add records to the sorted runs. After the last ones, start merging the runs."""
         selection, limit, runs = self._selection, self._limit, self._runs
         if 0 < limit <= PART_ROWS:
             best = selection.sort(runs.pop() if runs else [], records)
@@ -172,7 +173,7 @@ class RangeScan:
             self._passed += len(run)
             self._waiting += sum([len(row[1]) for row in run])
             runs.append(run)
-        if enough or self._walk.finished:
+        if enough or self._cursor.finished:
             if 0 < limit < self._passed:
                 self.more = True
             self._merged = islice(selection.merge(runs), limit or None)
@@ -187,16 +188,16 @@ class RangeScan:
             return [without_value(record) for record in records]
         return records
 
-    # The count, which knows neither filter nor limit
+    # The count, which ignores filters and the limit
 
     def _count(self) -> None:
-        """Find the count, at once if that is possible."""
+        """Determine the count, without scanning if possible."""
         if self.count >= 0:
             self._finish(self.count)
-        elif self._walk.finished:
+        elif self._cursor.finished:
             self._finish(self._read)
         else:
-            count = self._walk.count()
+            count = self._cursor.count()
             if count >= 0:
                 self._finish(count)
             else:

@@ -1,8 +1,9 @@
-"""RangeRequest to the fields of a RangeResponse: read, choose, encode.
+"""Executes a RangeRequest in one step and encodes the fields of its response.
 
-The store returns encoded KeyValue bytes in key order. A plain request splices them as they are; for one that filters,
-sorts or wants keys only, `mvcc/select` knows the rules. What may be long and is no part of a write goes through
-`server/listing` instead. Source: etcd server/etcdserver/txn/txn.go, executeRange.
+The store returns encoded KeyValue messages in key order, and a plain request splices them unchanged. `mvcc.select`
+handles requests that filter, sort or ask for keys only. Ranges that may be large use `range_scan` instead.
+
+Source: etcd server/etcdserver/txn/txn.go, executeRange.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ class RangeAnswer:
 
 
 def run_range(reader: Reader, request: RangeRequest) -> RangeAnswer:
-    """Read as the request says. Raises COMPACTED or FUTURE_REV."""
+    """Execute a range request. Raises COMPACTED or FUTURE_REV."""
     if request.sort_order != 0 or request.sort_target != 0 or request.keys_only or is_filtered(request):
         return _run_selected(reader, request)
     limit = request.limit
@@ -39,7 +40,7 @@ def run_range(reader: Reader, request: RangeRequest) -> RangeAnswer:
 
 
 def is_filtered(request: RangeRequest) -> bool:
-    """Tell whether a request wants only keys of certain revisions."""
+    """Return whether a request filters by create or mod revision."""
     return (
         request.min_mod_revision != 0
         or request.max_mod_revision != 0
@@ -57,7 +58,7 @@ def _run_selected(reader: Reader, request: RangeRequest) -> RangeAnswer:
 
 
 def selection_of(request: RangeRequest) -> Selection:
-    """Return what a request asks beyond the store."""
+    """Return a request's limit, sort order and filters."""
     return Selection(
         request.limit,
         int(request.sort_order),

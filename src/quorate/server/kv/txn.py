@@ -1,18 +1,18 @@
-"""Transactions: compares decide a branch, checks refuse it, and only then is anything executed.
+"""Executes transactions in three passes: compare, check, execute.
 
-Three passes, so that a transaction has all of its effects or none, and alike on every member (etcd's issues 14110,
-18667 and 18799 are what happens otherwise):
+The passes make a transaction atomic and identical on every member. etcd issues 14110, 18667 and 18799 show what happens
+without them.
 
-1. `Planning`: all compares, those of nested transactions of the taken branches included, see the state before the
-   transaction. The result is the list of what is to be done.
-2. `Check`: the taken operations in order. A range may ask for a revision that is not there, a put may need a lease or a
-   previous value. The first that cannot be done fails the whole transaction. Every member checks, also one that answers
-   nobody and skips the ranges in pass 3.
-3. `Execution`: cannot fail.
+1. `Planning` evaluates all compares, including those of nested transactions in the taken branches, against the state
+before the transaction. The result is the list of operations to execute.
+2. `Check` validates those operations in order. A range may ask for an unavailable revision, and a put may need a lease
+or a previous value. The first failure fails the whole transaction. Every member runs this pass, even a member that has
+no client to respond to and so skips the ranges in pass 3.
+3. `Execution` cannot fail.
 
-The first and the last may be done in parts. Nothing here is recursive: in the log of a real leader transactions nest up
-to 4,999 levels deep. Repeated fields are read by their slices, which are lists; iterating over the field itself ends
-with an exception, and that costs more than a short transaction's compares.
+Each pass can run in chunks. Nothing here is recursive, because entries from upstream etcd can nest transactions 4,999
+levels deep. Repeated fields are sliced into lists first: iterating over the field itself ends with an exception, which
+costs more than the compares of a short transaction.
 
 Source: etcd server/etcdserver/txn/txn.go.
 """
@@ -45,7 +45,7 @@ _MOD: Final = 2
 _VALUE: Final = 3
 _LEASE: Final = 4
 
-# Kinds of operation; as numbers because a name costs a comparison of strings each time.
+# Kinds of operation. Integers are faster to compare than field names.
 _OP_EMPTY: Final = 0
 _OP_RANGE: Final = 1
 _OP_PUT: Final = 2
@@ -56,15 +56,15 @@ _OP_END: Final = 5  # of a nested transaction
 # Whether a compare is true.
 _FAILS: Final = 0
 _HOLDS: Final = 1
-_UNKNOWN: Final = 2  # so far
+_UNKNOWN: Final = 2  # not decided yet
 
-_RECORD_BYTES: Final = 256  # of an answer or a put, which cost about as much as the change of a key
+_RECORD_BYTES: Final = 256  # this many bytes of a response or a put cost about as much as changing one key
 
 _ABSENT: Final = (b"", 0, 0, 0, b"", 0)
 
 
 def is_read_only(request: TxnRequest) -> bool:
-    """Tell whether every operation of both branches is a range, so that no log entry is needed."""
+    """Return whether every operation of both branches is a range, so that no Raft entry is needed."""
     return _only_ranges(request.success[:]) and _only_ranges(request.failure[:])
 
 
@@ -73,15 +73,15 @@ def _only_ranges(ops: list[RequestOp]) -> bool:
 
 
 def is_serializable(request: TxnRequest) -> bool:
-    """Tell whether every operation is a serializable range; also true of a transaction without operations."""
+    """Return whether every operation is a serializable range. Also true if there are no operations."""
     ops = request.success[:] + request.failure[:]
     return all(op.HasField("request_range") and op.request_range.serializable for op in ops)
 
 
 class Steps:
-    """The operations of the branches that a transaction takes, by kind and in order.
+    """The operations of the branches that a transaction takes, in order, with their kinds.
 
-    Those of a nested transaction stand between its _OP_TXN and its _OP_END.
+    The operations of a nested transaction lie between its _OP_TXN and its _OP_END.
     """
 
     def __init__(self) -> None:
@@ -91,7 +91,7 @@ class Steps:
 
 
 class Planning:
-    """Pass 1, of a transaction that is `writing` or one that only reads. `steps` is complete when `step` returns 0."""
+    """Pass 1, for a writing or read-only transaction. `steps` is complete when `step` returns 0."""
 
     def __init__(self, store: Store, request: TxnRequest, writing: bool) -> None:
         self.steps = Steps()
@@ -101,16 +101,16 @@ class Planning:
         self._writing = writing
         self._branch: list[RequestOp] = []
         self._place = 0
-        self._around: list[tuple[list[RequestOp], int]] = []  # the branches that go on behind this one, and where
-        self._request: TxnRequest | None = request  # whose compares decide on the next branch
+        self._around: list[tuple[list[RequestOp], int]] = []  # enclosing branches, and where each continues
+        self._request: TxnRequest | None = request  # the transaction whose compares are being evaluated
         self._compares = request.compare[:]
         self._compared = 0
-        self._walk: IndexCursor | None = None  # over the range of a compare; from then on all are read so
+        self._cursor: IndexCursor | None = None  # for range compares; once it exists, all compares use it
         self._reading = False
         self._empty = False
 
     def step(self, limit: int) -> int:
-        """Read some `limit` keys, or take as many operations; return how much is left."""
+        """Process about `limit` keys or operations. Return 0 when done, otherwise a positive number."""
         while True:
             request = self._request
             if request is not None:
@@ -130,20 +130,20 @@ class Planning:
                 return 0
 
     def pause(self) -> None:
-        """Keep the state that the compares see, while others change it. `close` must follow."""
+        """Pin the compared revision while other writes continue. The caller must call `close` later."""
         self.paused = True
-        if self._walk is None:
-            self._walk = IndexCursor(self._store, b"", b"", 0)
-        self._walk.pause()
+        if self._cursor is None:
+            self._cursor = IndexCursor(self._store, b"", b"", 0)
+        self._cursor.pause()
 
     def check(self) -> None:
-        """See that it is still there. Raises COMPACTED."""
-        if self._walk is not None:
-            self._walk.check()
+        """Raise COMPACTED if the pinned revision has been compacted."""
+        if self._cursor is not None:
+            self._cursor.check()
 
     def close(self) -> None:
-        if self._walk is not None:
-            self._walk.close()
+        if self._cursor is not None:
+            self._cursor.close()
 
     def _take_op(self) -> None:
         op = self._branch[self._place]
@@ -158,13 +158,13 @@ class Planning:
             self._compared = 0
 
     def _take_branch(self, request: TxnRequest, limit: int) -> int:
-        """Compare until it is clear which branch is taken, or the limit is reached; return what is left of that."""
+        """Evaluate compares until the branch is decided or the limit is used up. Return the remaining limit."""
         outcome = _HOLDS
         while outcome == _HOLDS and self._compared < len(self._compares):
             if limit <= 0:
                 return 0
             compare = self._compares[self._compared]
-            if compare.range_end or self._walk is not None:
+            if compare.range_end or self._cursor is not None:
                 outcome, limit = self._compare_range(compare, limit)
                 if outcome == _UNKNOWN:
                     return 0
@@ -180,20 +180,20 @@ class Planning:
         return limit
 
     def _compare_range(self, compare: Compare, limit: int) -> tuple[int, int]:
-        """Go on comparing; return the outcome and what is left of the limit."""
-        walk = self._walk
-        if walk is None:
-            walk = self._walk = IndexCursor(self._store, compare.key, compare.range_end, 0, self.rev, self._writing)
+        """Continue a range compare. Return the outcome and the remaining limit."""
+        cursor = self._cursor
+        if cursor is None:
+            cursor = self._cursor = IndexCursor(self._store, compare.key, compare.range_end, 0, self.rev, self._writing)
         elif not self._reading:
-            walk.go_to(compare.key, compare.range_end)
+            cursor.go_to(compare.key, compare.range_end)
         if not self._reading:
             self._store.counts.ranges += 1
             self._reading = self._empty = True
         outcome = _HOLDS
-        while outcome == _HOLDS and not walk.finished:
+        while outcome == _HOLDS and not cursor.finished:
             if limit <= 0:
                 return _UNKNOWN, 0
-            records = walk.step(min(limit, PART_ROWS))
+            records = cursor.step(min(limit, PART_ROWS))
             limit -= min(limit, PART_ROWS)
             if records:
                 self._empty = False
@@ -215,7 +215,7 @@ def _kind(op: RequestOp) -> int:
 
 
 def _holds(compare: Compare, records: list[bytes]) -> int:
-    """Tell whether a compare is true of every record."""
+    """Return whether a compare holds for every record."""
     for record in records:
         if not _holds_of(compare, key_value_fields(record)):
             return _FAILS
@@ -223,16 +223,16 @@ def _holds(compare: Compare, records: list[bytes]) -> int:
 
 
 def _holds_of_none(compare: Compare) -> int:
-    """Tell whether it is true of no key at all, as of a key that was never written.
+    """Evaluate a compare that matches no key, as if on a key that was never written.
 
-    An absent value equals nothing and differs from nothing.
+    A compare on the value of a missing key always fails, even with NOT_EQUAL.
     """
     return _HOLDS if int(compare.target) != _VALUE and _holds_of(compare, _ABSENT) else _FAILS
 
 
 def _holds_of(compare: Compare, fields: tuple[bytes, int, int, int, bytes, int]) -> bool:
     _, create, mod, version, value, lease = fields
-    # A field of the union that is not set reads as zero or empty, which is etcd's rule for a foreign one.
+    # An unset field of the union reads as zero or empty, as in etcd if the field does not match the target.
     target = int(compare.target)
     if target == _MOD:
         order = _order(mod, compare.mod_revision)
@@ -262,21 +262,21 @@ def _order(left: int, right: int) -> int:
 
 
 class Check:
-    """Pass 2: tells why the taken operations cannot be executed, by `step` until that returns 0.
+    """Pass 2: validates the taken operations. Call `step` until it returns 0.
 
-    Everything is asked of the state before the transaction, with one exception. A put that reuses the previous value
-    fails when an operation before it deletes the key; real etcd does not see that coming and stops all its members, so
-    deletions are remembered here, and puts behind them.
+    Operations are checked against the state before the transaction, with one exception. A put that reuses the previous
+    value or lease fails if an earlier operation deletes its key. Upstream etcd misses this case, and all its members
+    crash. This class therefore tracks deletions and the puts after them.
     """
 
     def __init__(self, store: Store, lessor: Lessor) -> None:
         self._store = store
         self._lessor = lessor
-        self._deleted: DeletedKeys | None = None  # since the first deletion
+        self._deleted: DeletedKeys | None = None  # created at the first deletion
         self._at = 0
 
     def step(self, steps: Steps, limit: int) -> int:
-        """Look at the next operations, and return how many are left. Raises the first error in their order."""
+        """Check the next operations and return how many are left. Raises the error of the first invalid one."""
         first = self._at
         self._at = min(first + limit, len(steps.kinds))
         for index in range(first, self._at):
@@ -323,7 +323,7 @@ def _check_range(store: Store, request: RangeRequest) -> RpcError | None:
 
 
 def put_in(txn: WriteTxn, request: PutRequest) -> bytes | None:
-    """Put as the request says and return the previous KeyValue if it asks for it. Raises KEY_NOT_FOUND."""
+    """Execute a put, and return the previous KeyValue if it was requested. Raises KEY_NOT_FOUND."""
     key = request.key
     value = request.value
     lease = request.lease
@@ -341,7 +341,7 @@ def put_in(txn: WriteTxn, request: PutRequest) -> bytes | None:
 
 
 class Execution(Write):
-    """All three passes of a transaction that writes. `answer` is False when nobody waits: then there is none."""
+    """All three passes of a writing transaction. If `answer` is False, no response is built."""
 
     def __init__(
         self, store: Store, lessor: Lessor, txn: WriteTxn, request: TxnRequest, answer: bool, response_max: int
@@ -355,8 +355,8 @@ class Execution(Write):
         self._steps = self._planning.steps
         self._check: Check | None = Check(store, lessor)
         self._at = 0  # the next step
-        self._deletion: Deletion | None = None  # of that step, when a part of it is done
-        self._listing: RangeScan | None = None  # the same
+        self._deletion: Deletion | None = None  # set while that step is a partly executed deletion
+        self._scan: RangeScan | None = None  # set while that step is a partly read range
         self._nested = 0
 
     def step(self, limit: int) -> int:
@@ -374,12 +374,12 @@ class Execution(Write):
         kinds = self._steps.kinds
         while self._at < len(kinds) and limit > 0:
             limit = self._execute(kinds[self._at], self._steps.ops[self._at], limit)
-            if self._deletion is None and self._listing is None:
+            if self._deletion is None and self._scan is None:
                 self._at += 1
         return len(kinds) - self._at
 
     def _execute(self, kind: int, op: RequestOp, limit: int) -> int:
-        """Execute an operation, or a part of it; return what is left of the limit."""
+        """Execute an operation, or a chunk of it. Return the remaining limit."""
         if kind == _OP_PUT:
             before = self._txn.size
             prev = put_in(self._txn, op.request_put)
@@ -417,25 +417,25 @@ class Execution(Write):
             self._respond(message_field(1, revision_header(found.rev) + found.fields))
             read = self._txn.size - before
             return limit - 1 - max(len(found.fields) // _RECORD_BYTES, read // BYTES_A_RECORD)
-        listing = self._listing
-        if listing is None:
+        scan = self._scan
+        if scan is None:
             rows = min(limit, PART_ROWS)
-            self._listing = listing = RangeScan(self._store, request, rows, self._txn.walked(), True)
+            self._scan = scan = RangeScan(self._store, request, rows, self._txn.walked(), True)
             response.begin(3)
             response.begin(1)
-            response.add(revision_header(listing.rev))
-        while not listing.finished:
+            response.add(revision_header(scan.rev))
+        while not scan.finished:
             if limit <= 0:
                 return 0
-            worked = listing.work()
-            records = listing.step()
+            worked = scan.work()
+            records = scan.step()
             fields = kvs_fields(records)
             response.add(fields)
-            limit -= 1 + max(len(records), len(fields) // _RECORD_BYTES, listing.work() - worked)
-        response.add(range_end_fields(listing.more, listing.count))
+            limit -= 1 + max(len(records), len(fields) // _RECORD_BYTES, scan.work() - worked)
+        response.add(range_end_fields(scan.more, scan.count))
         response.end()
         response.end()
-        self._listing = None
+        self._scan = None
         return limit
 
     def _delete(self, request: DeleteRangeRequest, limit: int) -> int:

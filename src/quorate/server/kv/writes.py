@@ -1,4 +1,4 @@
-"""Writes to the keys, done in steps, so that others have their turn when one touches many."""
+"""Writes that run in steps, so that a write to many keys does not block the loop."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ from quorate.lease.lessor import Lease, Lessor
 from quorate.mvcc.store import Deletion, WriteTxn
 from quorate.server.shared.encode import Parts, prevs_fields
 
-_SORTED_AT_ONCE: Final = 2_000  # keys
+_SORT_BATCH_SIZE: Final = 2_000  # keys
 
 
 class Write:
-    """One write. `response` has the response's fields after its header when all is done."""
+    """One write. When it is done, `response` holds the response's fields after the header."""
 
     def __init__(self, response_max: int) -> None:
-        """`response_max`: how long the response may be, in bytes."""
+        """`response_max` is the maximum length of the response in bytes."""
         self.response = Parts(response_max)
 
     def step(self, limit: int) -> int:
-        """Touch some `limit` keys; return how much is left, 0 when all is done. An RpcError has changed nothing."""
+        """Process about `limit` keys. Return 0 when done. If this raises an RpcError, nothing has changed."""
         raise NotImplementedError
 
     def delete(self, deletion: Deletion, limit: int) -> int:
-        """Delete `limit` keys at most, with their records into the response if they are wanted; return what is left."""
+        """Delete at most `limit` keys, adding their records to the response if requested. Return how many remain."""
         left = deletion.step(limit)
         if deletion.prevs:
             self.response.add(prevs_fields(deletion.prevs))
@@ -36,7 +36,7 @@ class Write:
 
 
 class RangeDeletion(Write):
-    """A DeleteRangeRequest's."""
+    """Executes a DeleteRangeRequest."""
 
     def __init__(self, deletion: Deletion, response_max: int) -> None:
         super().__init__(response_max)
@@ -48,7 +48,7 @@ class RangeDeletion(Write):
 
 
 class LeaseRevocation(Write):
-    """A LeaseRevokeRequest's: the lease goes after its keys, which go in order. Its response has no fields."""
+    """Executes a LeaseRevokeRequest: deletes the lease's keys in order, then the lease. The response has no fields."""
 
     def __init__(self, txn: WriteTxn, lessor: Lessor, lease: Lease) -> None:
         super().__init__(0)
@@ -62,8 +62,8 @@ class LeaseRevocation(Write):
     def step(self, limit: int) -> int:
         """Sort keys, then delete them, then the lease."""
         if self._unsorted:
-            self._runs.append(sorted(self._unsorted[-_SORTED_AT_ONCE:]))
-            del self._unsorted[-_SORTED_AT_ONCE:]
+            self._runs.append(sorted(self._unsorted[-_SORT_BATCH_SIZE:]))
+            del self._unsorted[-_SORT_BATCH_SIZE:]
             if self._unsorted:
                 return len(self._unsorted)
             self._keys = merge(*self._runs)

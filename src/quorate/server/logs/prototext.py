@@ -1,11 +1,13 @@
-"""Messages as text, as etcd's log lines hold them: in the form of Go's protobuf library, and puts and values that are
-compared in the older form, with a space (␠) behind each field.
+"""Formats protobuf messages as they appear in etcd's log lines.
+
+Most use the text format of Go's protobuf library. Puts and value compares use the older format, which has a space (␠)
+after each field.
 
     key:"a" range_end:"b" limit:10 sort_order:DESCEND
     compare:<target:VERSION key:"a" version:1> success:<request_put:<key:"a" value_size:3␠>> failure:<>
 
-The value of a put or a comparison is never shown, only its size. Texts stay short, whatever is asked for: of a longer
-string the first KiB is shown, of a long transaction what comes first.
+The value of a put or compare is never shown, only its size. The output is bounded: strings are cut after 1 KiB, and
+long transactions are truncated.
 
 Source: etcd's api/etcdserverpb/raft_internal_stringer.go.
 """
@@ -24,8 +26,8 @@ from quorate.proto.rpc_pb2 import Compare, PutRequest, TxnRequest
 LONGEST: Final = 1024
 """How many bytes of a string are shown."""
 
-_ROOM: Final = 32 << 10
-"""How many characters a transaction may take, where each piece counts for _PIECE more."""
+_TXN_CHARS_MAX: Final = 32 << 10
+"""The maximum characters for a transaction. Each piece counts as its length plus _PIECE."""
 
 _PIECE: Final = 16
 
@@ -34,14 +36,14 @@ _OCTAL: Final = {byte: f"\\{byte:03o}" for byte in (*range(32), *range(127, 256)
 _QUOTED: Final = (
     {code: f"\\x{code:02x}" for code in (*range(32), 127)}
     | {code: f"\\u{code:04x}" for code in range(0x80, 0xA0)}
-    | {0xDC00 + byte: f"\\x{byte:02x}" for byte in range(0x80, 0x100)}  # bytes that are no UTF-8
+    | {0xDC00 + byte: f"\\x{byte:02x}" for byte in range(0x80, 0x100)}  # invalid UTF-8
     | _ESCAPES
 )
 _SECRET: Final = frozenset(["password", "hashedPassword", "simple_token"])
 
 
 class Loggable:
-    """A request as text, made when it is asked for."""
+    """A log field that formats a request only if the line is written."""
 
     def __init__(self, message: Message) -> None:
         self._message = message
@@ -53,12 +55,12 @@ class Loggable:
 def loggable(message: Message) -> str:
     """Return a request's text, without values and passwords.
 
-    Transactions in the log of a real leader may nest too deep for recursion.
+    This is iterative, because entries from upstream etcd can nest too deep for recursion.
     """
     if not isinstance(message, TxnRequest):
         return _fields(message)
     parts: list[str] = []
-    room = _ROOM
+    left = _TXN_CHARS_MAX
     rest = [_pieces(message)]  # the innermost last
     while rest:
         piece = next(rest[-1], None)
@@ -66,17 +68,17 @@ def loggable(message: Message) -> str:
             rest.pop()
         elif isinstance(piece, TxnRequest):
             rest.append(_pieces(piece))
-        elif room < 0:
+        elif left < 0:
             parts.append("...")
             break
         else:
             parts.append(piece)
-            room -= len(piece) + _PIECE
+            left -= len(piece) + _PIECE
     return "".join(parts)
 
 
 def _pieces(txn: TxnRequest) -> Iterator[str | TxnRequest]:
-    """Return the text of a transaction with the nested ones as they are."""
+    """Yield the text of a transaction in pieces. Nested transactions are yielded unformatted."""
     yield "compare:<"
     for place, compare in enumerate(txn.compare):
         yield f" {_fields(compare)}" if place > 0 else _fields(compare)
@@ -126,7 +128,7 @@ def _one(field: FieldDescriptor, value: object, older: bool) -> str:
 
 
 def _string(data: bytes, older: bool) -> str:
-    """Return a string in quotes; the older form has all but printable ASCII as octal."""
+    """Return a quoted string. The older format escapes everything except printable ASCII in octal."""
     shown = data[:LONGEST]
     if older:
         text = shown.decode("latin-1").translate(_OCTAL)

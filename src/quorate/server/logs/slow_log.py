@@ -1,10 +1,11 @@
-"""What the log says of requests that took long or failed, and where their time went.
+"""Logs requests that were slow or failed, and where their time went.
 
-    apply request took too long     one entry, or one read, over --warning-apply-duration; counted in slow_apply_total
-    failed to apply request         an entry whose request was refused by the state
-    trace[N] put                    a request that took over 100 ms in all, with the steps that took most of it
+    apply request took too long     an entry or a read exceeded --warning-apply-duration; counted in slow_apply_total
+    failed to apply request         the state machine refused an entry's request
+    trace[N] put                    a request took over 100 ms in total; lists its slowest steps
 
-Texts are made only when a line is really written: fields are objects with a `__str__`, which the log asks for last.
+Requests are formatted only if the line is written: the fields are objects with a `__str__`.
+
 Source: etcd's server/etcdserver/txn/util.go, pkg/traceutil/trace.go.
 """
 
@@ -48,7 +49,7 @@ _INNER: Final = {
 
 
 class _Request:
-    """An entry as text, made when it is asked for."""
+    """A log field that formats an entry only if the line is written."""
 
     def __init__(self, kind: int, request: object, data: bytes) -> None:
         self._kind = kind
@@ -76,14 +77,14 @@ class _Request:
 
 
 def _inner(kind: int, error: RpcError) -> str:
-    """Return the words that etcd has inside for an error that clients see in others."""
+    """Return etcd's internal text for an error, which differs from the text that clients see."""
     if kinds.AUTH_FIRST <= kind <= kinds.AUTH_LAST:
         return error.text.replace("etcdserver: ", "auth: ", 1)
     return _INNER.get(error.text, error.text)
 
 
 class SlowLog:
-    """Says what was slow. `warning_ns`: from when on an entry or a read is."""
+    """Logs slow requests. An entry or a read is slow if it takes longer than `warning_ns`."""
 
     def __init__(self, loop: Loop, log: Log, warning_ns: int, stats: ServerStats) -> None:
         self._loop = loop
@@ -94,7 +95,7 @@ class SlowLog:
     def entry(
         self, kind: int, request: object, data: bytes, response: bytes, error: RpcError | None, took_ns: int
     ) -> None:
-        """An entry was applied, and was slow or refused."""
+        """Log an applied entry that was slow or refused."""
         size = f"size:{len(response)}" if error is None else ""
         if took_ns > self.warning_ns:
             self._too_long("", _Request(kind, request, data), size, error, took_ns)
@@ -103,7 +104,7 @@ class SlowLog:
             self._log.warn(_UTIL, "failed to apply request", **fields, response=size, error=_inner(kind, error))
 
     def read(self, request: object, response_bytes: int, begun_ns: int, run_ns: int) -> None:
-        """A read that came at `begun_ns` and was run at `run_ns` is answered, and took longer than it should."""
+        """Log a slow read that arrived at `begun_ns`, started at `run_ns` and has just finished."""
         now_ns = self._loop.monotonic_ns()
         ranged = isinstance(request, pb.RangeRequest)
         text = Loggable(request) if isinstance(request, Message) else ""
@@ -116,7 +117,7 @@ class SlowLog:
             self._trace("range" if ranged else "transaction", _detail(request, response_bytes), steps)
 
     def write(self, kind: int, request: object, response: object, begun_ns: int, apply_ns: int, end_ns: int) -> None:
-        """A client's write that came at `begun_ns` is applied, after more than TRACE_NS."""
+        """Log the trace of a write that arrived at `begun_ns` and took more than TRACE_NS."""
         size = len(response) if isinstance(response, bytes) else 0
         steps = [("process raft request", apply_ns - begun_ns), ("apply request", end_ns - apply_ns)]
         if kind in _TRACED:
@@ -140,7 +141,7 @@ class SlowLog:
         end_ns = self._loop.time_ns()
         total_ns = sum([took_ns for _, took_ns in steps])
         least_ns = TRACE_NS // (len(steps) + 1)
-        said = [
+        reported = [
             f"trace[{number}] '{name}'  (duration: {format_duration(took_ns)})"
             for name, took_ns in steps
             if took_ns > least_ns
@@ -150,14 +151,14 @@ class SlowLog:
             "duration": format_duration(total_ns),
             "start": Moment(end_ns - total_ns),
             "end": Moment(end_ns),
-            "steps": said,
-            "step_count": len(said),
+            "steps": reported,
+            "step_count": len(reported),
         }
         self._log.info(_TRACE, f"trace[{number}] {operation}", **fields)
 
 
 def _detail(request: object, response_size: int) -> str:
-    """Return what a trace says of its request, "{key:a; req_size:9; }"."""
+    """Return the `detail` field of a trace, such as "{key:a; req_size:9; }"."""
     parts: list[str] = []
     if isinstance(request, pb.RangeRequest):
         parts = [f"range_begin:{_text(request.key)}", f"range_end:{_text(request.range_end)}"]

@@ -1,1 +1,1 @@
-"""Periodic work: automatic compaction, corruption checks and revision times."""
+"""Periodic work, in three independent modules: `auto_compaction`, `corruption` and `revision_times`."""

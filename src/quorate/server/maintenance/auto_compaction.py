@@ -21,11 +21,11 @@ SAMPLES_PER_INTERVAL: Final = 10
 
 
 class AutoCompaction:
-    """Drops history by one of two rules. Only the leader compacts; every member goes on noting revisions.
+    """Compacts history in one of two modes. Only the leader compacts, but every member samples revisions.
 
-    Mode revision keeps the last so many revisions, and compacts every five minutes. Mode periodic keeps the history of
-    the last period and compacts each period, but at least once an hour; it notes revisions ten times as often, so that
-    the oldest one noted is always a whole period old.
+    Revision mode keeps a number of revisions and compacts every five minutes. Periodic mode keeps the history of the
+    last period, and compacts once per period but at least hourly. It samples the revision ten times per compaction, and
+    keeps enough samples for the oldest to be a whole period old.
     """
 
     def __init__(self, parts: ServerParts, proposer: Proposer) -> None:
@@ -35,14 +35,14 @@ class AutoCompaction:
         by_revision = parts.config.auto_compaction_mode == COMPACTOR_REVISION
         self._mode = COMPACTOR_REVISION if by_revision else COMPACTOR_PERIODIC
         self._retention = parts.config.auto_compaction_retention
-        self._compact_ns = min(self._retention, HOUR)  # how often, in mode periodic
+        self._compact_ns = min(self._retention, HOUR)  # the compaction interval in periodic mode
         self._look_ns = max(1, self._compact_ns // SAMPLES_PER_INTERVAL)
         if by_revision:
             self._look_ns = REVISION_INTERVAL_NS
-        self._revs: list[int] = []  # those noted in mode periodic
+        self._revs: list[int] = []  # the samples in periodic mode
         self._at_ns = 0
         self._wait_ns = self._retention
-        self._last_ns = 0  # when we compacted, and to which revision
+        self._last_ns = 0  # the time and revision of the last compaction
         self._last_rev = 0
 
     def start(self, rev: int) -> None:
@@ -52,7 +52,7 @@ class AutoCompaction:
         self._at_ns = self._last_ns + self._look_ns
 
     def tick(self, rev: int, paused: bool) -> None:
-        """Compact if it is wanted and time; called every tick."""
+        """Compact if it is enabled and due. Called every tick."""
         now_ns = self._loop.monotonic_ns()
         if self._retention <= 0 or now_ns < self._at_ns:
             return
@@ -64,7 +64,7 @@ class AutoCompaction:
         self._proposer.propose(COMPACTION, CompactionRequest(revision=target), partial(self._compacted, target))
 
     def _oldest(self, rev: int, now_ns: int) -> int:
-        """Note a revision, and return the oldest one noted when the time has come, else 0."""
+        """Sample a revision. Return the oldest sample if a compaction is due, otherwise 0."""
         oldest = self._revs[0]
         self._revs.append(rev)
         if len(self._revs) > self._retention // self._look_ns + 1:
@@ -75,7 +75,7 @@ class AutoCompaction:
         return oldest
 
     def _compacted(self, rev: int, error: RpcError | None) -> None:
-        """Note that it is done, by us or by somebody else; if not, it is asked for again."""
+        """Record a finished compaction, even if a client compacted first. A failed one is retried later."""
         caller = f"v3compactor/{self._mode}.go"
         if error is None or error is COMPACTED:
             self._last_ns = self._loop.monotonic_ns()

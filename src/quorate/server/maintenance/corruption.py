@@ -1,14 +1,17 @@
-"""Whether all members hold the same history: the leader's checks, and the CORRUPT alarm for whoever differs.
+"""The leader's corruption checks, which compare all members' histories and raise the CORRUPT alarm.
 
-Two checks, each at its own interval and only while we lead:
-- periodic: our hash of now, the others' hashes of the same revision, then our hash once more after a linearizable read.
-  The first that cannot be (a changed hash of ours, a revision or compact revision ahead of the leader's, another hash
-  at the same compact revision) gets the alarm; later ones of the same pass are only logged.
-- compact hash: every compaction leaves a hash on each member. The newest one that all members have is compared; a
-  minority that differs gets the alarm, and without a majority member 0 does, which means the whole cluster.
+There are two checks, each with its own interval:
+- Periodic: the leader hashes its current revision, fetches the peers' hashes of that revision, and hashes again after a
+  linearizable read. The first inconsistency raises the alarm, and later ones in the same pass are only logged. An
+  inconsistency is a changed hash of the leader, a peer whose revision or compact revision is ahead of the leader's, or
+  a different hash at the same compact revision.
+- Compact hash: every compaction records a hash on each member. The newest one that all members have is compared. The
+  alarm is raised for each member outside the majority. Without a majority it is raised for member 0, which means the
+  whole cluster.
 
-The alarm goes through raft; from then on every member refuses writes. Nothing here blocks, and a pass that is under way
-puts off the next. A member that gives no answer is passed over. What a member checks before it starts: `bootcheck`.
+The alarm goes through Raft, and every member then refuses writes. Nothing here blocks, and a pass in progress delays
+the next one. A member that does not respond is skipped. The check at startup is in `boot.corruption_check`.
+
 Source: etcd server/etcdserver/corrupt.go and server.go (monitorKVHash, monitorCompactHash).
 """
 
@@ -57,7 +60,7 @@ class Corruption:
         self._compact_busy = False
         self.stopped = False
 
-    # -- Life
+    # -- Start, tick and shutdown
 
     def start(self) -> None:
         config = self._config
@@ -70,7 +73,7 @@ class Corruption:
             self._compact_ns = now_ns + config.compact_hash_check_ns
 
     def stop(self) -> None:
-        """Begin nothing more, and drop what is under way."""
+        """Start no more checks, and abandon those in progress."""
         self.stopped = True
         if self._periodic_ns:
             self.log.info(_SERVER, "server has stopped; stopping kv hash's monitor")
@@ -78,7 +81,7 @@ class Corruption:
             self.log.info(_SERVER, "server has stopped; stopping compact hash's monitor")
 
     def tick(self, leading: bool) -> None:
-        """Check if it is time and we lead."""
+        """Start the checks that are due, if this member leads."""
         now_ns = self._loop.monotonic_ns()
         if self.stopped:
             return
@@ -97,7 +100,7 @@ class Corruption:
         self._periodic_busy = False
 
     def compact_over(self) -> None:
-        """The pass over the hashes of compactions has ended; the interval counts from here."""
+        """End a compact hash pass. The next interval starts now."""
         self._compact_busy = False
         self._compact_ns = self._loop.monotonic_ns() + self._config.compact_hash_check_ns
 
@@ -113,7 +116,7 @@ class Corruption:
     # -- What the checks need
 
     def gather(self, rev: int, then: GatheredCallback) -> None:
-        """Ask all other members for their hash of a revision; call back with their answers, unless we have stopped."""
+        """Fetch all peers' hashes of a revision, and call back with them unless the checks have been stopped."""
         others = [member.id for member in self._cluster.member_list() if member.id != self.member_id]
         answers: list[PeerHash] = []
 
@@ -160,7 +163,7 @@ class _Periodic:
         self._alarmed = False
 
     def start(self) -> None:
-        """Hash our own history of now."""
+        """Hash the local history up to the current revision."""
         self._owner.store.hash_by_rev(0, self._hashed)
 
     def _hashed(self, found: int, rev: int, compact_rev: int) -> None:
@@ -206,7 +209,7 @@ class _Periodic:
         owner.periodic_over()
 
     def _compare_peer(self, answer: PeerHash, rev: int, compact_rev: int) -> None:
-        """Check an answer against our present revision and compact revision, and our hash of the first time."""
+        """Compare a peer's response with the current revision and compact revision, and with the first local hash."""
         log = self._owner.log
         peer: dict[str, object] = {"follower-peer-id": hex_id(answer.member_id)}
         if answer.rev > rev:
@@ -257,7 +260,7 @@ class _Compactions:
             self.next()
 
     def _compare(self, own: RevisionHash, answers: list[PeerHash]) -> bool:
-        """Compare; False when a member had nothing to compare with, so that an older hash should be tried."""
+        """Compare the hashes. Returns False if a member had no comparable hash, so an older one should be tried."""
         leader_id = self._owner.member_id
         groups: dict[int, list[int]] = {own.hash: [leader_id]}
         checked = 0

@@ -1,9 +1,9 @@
-"""When revisions were written: the log does not say it, so a running member takes notes, a second apart.
+"""Maps revisions to the times at which they were written.
 
-A note is a time and the revision that was current then; there is none for seconds without a write. A full list loses
-notes that are close together for their age, so that what is long ago is known less exactly, but never wrong by more
-than a small share of that time. While a member does not know what is current it is not asked to take notes, and for
-such times it does not answer.
+The Raft log has no timestamps, so a running member samples its current revision once per second. A sample ("note") is a
+time and a revision; seconds without a write have none. When the list is full, samples that are close together relative
+to their age are dropped. Old times are therefore less exact, but their error stays a small fraction of their age. A
+member takes no samples while it may be out of date, and reports such periods as unknown.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ from quorate.server.shared.parts import ServerParts
 
 APART_NS: Final = 1 * SECOND
 NOTES_MAX: Final = 20_000
-SHARE_MIN: Final = 8  # of NOTES_MAX parts of its age, by which a time may be wrong
-GAP_NS: Final = 3 * SECOND  # without a look at what is current, after which it is not known
+SHARE_MIN: Final = 8  # the smallest tolerated error of a time, in units of its age / NOTES_MAX
+GAP_NS: Final = 3 * SECOND  # a longer interval between two observations is an unknown period
 
 
 class RevisionTimes:
-    """The notes, in ascending order."""
+    """The samples, in ascending order."""
 
     def __init__(self, notes_max: int = NOTES_MAX) -> None:
         self._notes_max = notes_max
         self._times_ns: list[int] = []  # since 1970
         self._revisions: list[int] = []
-        self._looked_ns = 0  # when the last revision was still current
-        self._gaps: dict[int, int] = {}  # since when nothing was known, by the revision that was noted then
+        self._looked_ns = 0  # when the current revision was last observed
+        self._gaps: dict[int, int] = {}  # the start of each unknown period, by the first revision sampled after it
 
     def note(self, now_ns: int, revision: int) -> None:
-        """Take a note of what is current, unless there is one of this second or of this revision."""
+        """Add a sample, unless there already is one for this second or this revision."""
         times_ns, revisions = self._times_ns, self._revisions
-        while times_ns and times_ns[-1] > now_ns:  # somebody has set the clock back
+        while times_ns and times_ns[-1] > now_ns:  # the clock was set back
             times_ns.pop()
             self._gaps.pop(revisions.pop(), None)
         if not times_ns or revisions[-1] != revision:
@@ -52,16 +52,16 @@ class RevisionTimes:
         self._looked_ns = now_ns
 
     def _thin(self) -> None:
-        """Leave half of the notes at most, with the smallest share of their age between them that does."""
+        """Drop at least half of the samples, using the smallest tolerance that achieves this."""
         share = SHARE_MIN
         while len(self._times_ns) > self._notes_max // 2:
             self._keep_apart(share)
             share *= 2
 
     def _keep_apart(self, share: int) -> None:
-        """Drop notes between two that are no further apart than a share of their age, in parts of all notes."""
+        """Drop each sample whose neighbors are at most its age * `share` / `notes_max` apart."""
         times_ns, revisions = self._times_ns, self._revisions
-        end = 1  # of those that stay
+        end = 1  # the number of samples kept so far
         for place in range(1, len(times_ns) - 1):
             age_ns = times_ns[-1] - times_ns[place]
             if times_ns[place + 1] - times_ns[end - 1] <= age_ns * share // self._notes_max:
@@ -76,7 +76,7 @@ class RevisionTimes:
         del revisions[end:-1]
 
     def at(self, time_ns: int) -> tuple[int, int]:
-        """Return the last revision that was noted by a time, and when that was; zeros when that is not known."""
+        """Return the last revision sampled by `time_ns` and the time of that sample, or zeros if unknown."""
         place = bisect_right(self._times_ns, time_ns) - 1
         if place < 0:
             return 0, 0
@@ -87,7 +87,7 @@ class RevisionTimes:
         return (self._revisions[place], self._times_ns[place]) if known else (0, 0)
 
     def of(self, revision: int) -> int:
-        """Return when a revision was first seen; 0 when that is not known, or is still to come."""
+        """Return when a revision was first observed, or 0 if that is unknown or in the future."""
         place = bisect_left(self._revisions, revision)
         if place == len(self._revisions) or self._revisions[place] in self._gaps:
             return 0
@@ -95,7 +95,7 @@ class RevisionTimes:
 
 
 class RevisionNotes:
-    """A member's notes, taken while its revision is the cluster's: who was cut off, stopped or restarted asks first."""
+    """Samples revisions while the member is up to date. A read index confirms that after any interruption."""
 
     def __init__(self, parts: ServerParts, raft: RaftLoop, reads: Reads) -> None:
         self.times = RevisionTimes()
@@ -106,17 +106,17 @@ class RevisionNotes:
         self._raft = raft
         self._reads = reads
         self._up_to_date = False
-        self._asked: Callback | None = None  # the leader, whether it is
+        self._asked: Callback | None = None  # the callback of the read index in flight
 
     def tick(self, late_ns: int) -> None:
-        """Note what is current; the tick before was so long ago."""
+        """Sample the current revision. `late_ns` is the time since the previous tick."""
         leader = self._raft.leader
-        in_touch = leader != 0 and (leader == self._member_id or self._transport.active_since_ns(leader) != 0)
-        if late_ns > SECOND or not in_touch:
+        connected = leader != 0 and (leader == self._member_id or self._transport.active_since_ns(leader) != 0)
+        if late_ns > SECOND or not connected:
             self._up_to_date = False
         if self._up_to_date:
             self.times.note(self._loop.time_ns(), self._store.current_rev)
-        elif in_touch and self._asked is None and not self._raft.stopping:
+        elif connected and self._asked is None and not self._raft.stopping:
             self._asked = self._caught_up
             self._reads.linearizable(self._asked)
 
@@ -125,7 +125,7 @@ class RevisionNotes:
         self._up_to_date = error is None
 
     def pause(self) -> None:
-        """Take our revision for an old one until the leader says otherwise; nobody waits for its word."""
+        """Stop sampling until a new read index succeeds, and cancel the one in flight."""
         self._up_to_date = False
         if self._asked is not None:
             self._raft.reads.withdraw(self._asked)

@@ -1,14 +1,14 @@
-"""KV.RangeStream: a range in messages, each with some of its records; the last one has header, count and `more`.
+"""KV.RangeStream: sends a range as several messages. The last one carries the header, the count and `more`.
 
-The first message has 10 records. Each later one has twice as many as the one before if that was shorter than half of
-what a request may have, and half as many if it was longer than twice that. Merged, they are what Range answers. With a
-sort target but no order, each message is sorted by itself.
+The first message has 10 records. The number doubles after a message shorter than half of --max-request-bytes, and
+halves after one longer than twice that size. Merged, the messages equal the response of Range. With a sort target but
+no sort order, each message is sorted separately.
 
-All of it is of one revision, which is pinned: a compaction waits for the stream as it does for a long range, and may
-end it. The next message is made while the client reads the one before, and no further. What is long needs some of the
-memory for all long responses; where there is none, a message ends with what it has.
+All records are read at one pinned revision. As with a large range, a compaction waits for the stream for a limited time
+and then ends it. Only one message is prepared ahead of the client. A large message is charged to the budget
+`responses`, and ends early if that is exhausted.
 
-However long a message becomes, with a negative limit it has everything, each step reads, sorts or sends a part of it.
+Each step reads, sorts or sends only a chunk, even with a negative limit, which puts all records in one message.
 
 Source: etcd server/etcdserver/v3_server.go, rangeStream.
 """
@@ -39,12 +39,12 @@ _ALL: Final = 1 << 62
 
 
 class _Records:
-    """The records of a message: encoded as they come, or sorted in runs, which are merged while they leave."""
+    """The records of one message. They are encoded as they are read, or sorted in runs and merged while sending."""
 
     def __init__(self, selection: Selection) -> None:
         self.number = 0
-        self.size = 0  # of what is held for them
-        self.length = 0  # of their fields
+        self.size = 0  # bytes held in memory
+        self.length = 0  # bytes of the encoded fields
         self._selection = selection
         self._parts: deque[bytes] = deque()
         self._runs: list[list[Row]] = []
@@ -65,7 +65,7 @@ class _Records:
         self.length += length
 
     def short(self) -> bool:
-        """Tell whether they came all at once."""
+        """Return whether all records were read in one chunk."""
         return len(self._parts) + len(self._runs) <= 1
 
     def fields(self) -> Iterator[bytes]:
@@ -80,7 +80,7 @@ class _Records:
 
 
 class RangeStream(Job):
-    """One call. `target` is the length that messages should have, about."""
+    """One RangeStream call. `target` is the desired length of a message in bytes."""
 
     def __init__(self, reads: Reads, request: RangeRequest, call: ServerCall, target: int) -> None:
         self.client = call.peer()
@@ -92,24 +92,24 @@ class RangeStream(Job):
         by_value = request.sort_target == VALUE
         self._bare = request.keys_only and not by_value
         self._selection = Selection(0, 0, int(request.sort_target), request.keys_only and by_value, 0, 0, 0, 0)
-        self._walk: IndexCursor | None = None
+        self._cursor: IndexCursor | None = None
         self._auth_rev = 0
         self._start_ns = 0  # when the first record of the next message was read
         self._left = request.limit if request.limit > 0 else _ALL  # records that may still be sent
         # Records in the next message; 0 when none is to follow.
         self._wanted = min(FIRST_RECORDS, self._left) if request.limit >= 0 else _ALL
-        self._records = _Records(self._selection)  # for it
-        self._behind: list[bytes] = []  # the record behind them, if there is one
-        self._held = 0  # what of their size is beyond SHORT_RESPONSE_BYTES, of the budget
-        self._full = False  # they are enough
-        self._read = 0  # keys that the walk has passed
+        self._records = _Records(self._selection)  # the next message
+        self._lookahead: list[bytes] = []  # the record after that message, if there is one
+        self._held = 0  # bytes charged to the budget: the size beyond SHORT_RESPONSE_BYTES
+        self._full = False  # the message has enough records
+        self._read = 0  # keys that the cursor has passed
         self._sent = 0
         self._total = -1  # keys in the range, when that is known
         self._pieces: Iterator[bytes] | None = None  # of a message that is being sent
         self._waiting = False  # for the client to read
 
     def start(self) -> None:
-        """Read as soon as that is safe."""
+        """Start reading, after a read index unless the request is serializable."""
         if self._request.serializable:
             self._begin(None)
         else:
@@ -125,21 +125,21 @@ class RangeStream(Job):
         self._auth_rev = reads.authorizer.revision()
         self._start_ns = self._shared.loop.monotonic_ns()
         try:
-            walk = IndexCursor(reads.store, request.key, request.range_end, request.revision)
+            cursor = IndexCursor(reads.store, request.key, request.range_end, request.revision)
         except RpcError as refused:
             self._fail(refused)
             return
-        walk.pause()
-        self._walk = walk
-        self._total = walk.count()
+        cursor.pause()
+        self._cursor = cursor
+        self._total = cursor.count()
         call.on_drain = self._drained
         call.on_end = self.close
         if self.step() != DONE:
             self._shared.loop.scheduler.add(self)
 
     def close(self) -> None:
-        if self._walk is not None:
-            self._walk.close()
+        if self._cursor is not None:
+            self._cursor.close()
         self._release()
 
     def on_exception(self, error: Exception) -> None:
@@ -148,8 +148,8 @@ class RangeStream(Job):
 
     def step(self) -> int:
         """Read some records, or send a message or a piece of one."""
-        call, walk = self._call, self._walk
-        if call.ended or walk is None:
+        call, cursor = self._call, self._cursor
+        if call.ended or cursor is None:
             self.close()
             return DONE
         if self._pieces is not None:
@@ -157,7 +157,7 @@ class RangeStream(Job):
         if call.backpressured():
             return BLOCKED
         try:
-            if not self._gather(walk):
+            if not self._gather(cursor):
                 return MORE
         except RpcError as error:
             self._fail(error)
@@ -165,10 +165,10 @@ class RangeStream(Job):
         if call.queued_bytes() > 0:
             self._waiting = True
             return DONE
-        return self._send(walk)
+        return self._send(cursor)
 
     def _drained(self) -> None:
-        """The client has read the message before."""
+        """Resume after the client has read what was sent."""
         if self._waiting:
             self._waiting = False
             self._shared.loop.scheduler.add(self)
@@ -182,47 +182,47 @@ class RangeStream(Job):
 
     # Reading
 
-    def _gather(self, walk: IndexCursor) -> bool:
-        """Read on; True when the next message is complete."""
+    def _gather(self, cursor: IndexCursor) -> bool:
+        """Read the next chunk. Return True when the next message is complete."""
         if self._request.count_only:
-            return self._count(walk)
+            return self._count(cursor)
         if not self._full:
-            self._read_on(walk)
-        if walk.finished or self._records.number == self._wanted == self._left:
-            return self._count(walk)
+            self._read_on(cursor)
+        if cursor.finished or self._records.number == self._wanted == self._left:
+            return self._count(cursor)
         return self._full
 
-    def _read_on(self, walk: IndexCursor) -> None:
-        """Read some records, and keep one behind the message: it tells that there are more."""
+    def _read_on(self, cursor: IndexCursor) -> None:
+        """Read some records, plus one after the message to find out whether there are more."""
         message, rows = self._records, self._reads.part_rows
-        records = self._behind
-        if not walk.finished:
-            read = walk.step(min(rows, self._wanted + 1 - message.number - len(records)), part=rows)
+        records = self._lookahead
+        if not cursor.finished:
+            read = cursor.step(min(rows, self._wanted + 1 - message.number - len(records)), part=rows)
             self._read += len(read)
             if self._bare:
                 read = [only_key_and_revisions(record) for record in read]
             records = records + read
-        self._behind = []
-        if not walk.finished or message.number + len(records) > self._wanted:
-            self._behind = records[-1:]
+        self._lookahead = []
+        if not cursor.finished or message.number + len(records) > self._wanted:
+            self._lookahead = records[-1:]
             records = records[:-1]
         if records:
             message.add(records)
-        self._full = walk.finished or message.number == self._wanted or not self._hold(message.size)
+        self._full = cursor.finished or message.number == self._wanted or not self._hold(message.size)
 
-    def _count(self, walk: IndexCursor) -> bool:
-        """Find how many keys the range has, when nothing else is to be read; False: not yet."""
+    def _count(self, cursor: IndexCursor) -> bool:
+        """Count the rest of the range after the last record was read. Returns False if more steps are needed."""
         if self._total < 0:
-            if not walk.finished:
-                self._read += walk.skip(self._reads.part_rows)
-            if not walk.finished:
+            if not cursor.finished:
+                self._read += cursor.skip(self._reads.part_rows)
+            if not cursor.finished:
                 return False
             self._total = self._read
-        walk.close()
+        cursor.close()
         return True
 
     def _hold(self, size: int) -> bool:
-        """Take memory for the message; False when it should end with what it has."""
+        """Charge the message to the budget. Returns False if the message must end here."""
         more = max(0, size - SHORT_RESPONSE_BYTES) - self._held
         if more <= 0:
             return True
@@ -233,7 +233,7 @@ class RangeStream(Job):
         return True
 
     def _release(self) -> None:
-        """Let go of the message."""
+        """Free the message."""
         self._records.throw_away(self._shared)
         self._records = _Records(self._selection)
         self._pieces = None
@@ -244,12 +244,14 @@ class RangeStream(Job):
 
     # Sending
 
-    def _send(self, walk: IndexCursor) -> int:
-        """Send a message, or begin to if it is long."""
+    def _send(self, cursor: IndexCursor) -> int:
+        """Send a message, or start sending it if it is large."""
         reads, shared, call, records = self._reads, self._shared, self._call, self._records
-        more = len(self._behind) > 0
+        more = len(self._lookahead) > 0
         end = range_end_fields(more, max(0, self._total - self._sent))
-        size = len(revision_header(walk.now)) + records.length + len(end)  # as long as Range's answer would be
+        size = (
+            len(revision_header(cursor.now)) + records.length + len(end)
+        )  # the length that Range's response would have
         self._sent += records.number
         self._left -= records.number
         shared.stats.range_seconds.observe((shared.loop.monotonic_ns() - self._start_ns) / 1e9)
@@ -259,7 +261,7 @@ class RangeStream(Job):
             head = end = b""
         else:
             self._wanted = 0
-            head = reads.headers.header(walk.now)
+            head = reads.headers.header(cursor.now)
             end = range_end_fields(more, self._total)
         length = len(head) + records.length + len(end)
         tag = b"\n" + varint(length)
@@ -272,7 +274,7 @@ class RangeStream(Job):
         return MORE
 
     def _send_piece(self, pieces: Iterator[bytes]) -> int:
-        """Send a piece of a long message, unless the client has enough to read."""
+        """Send a piece of a large message, unless the client has too much unread data."""
         call = self._call
         if call.queued_bytes() >= call.portion():
             self._waiting = True
@@ -284,7 +286,7 @@ class RangeStream(Job):
         return MORE
 
     def _sent_all(self) -> int:
-        """Go on with the next message, or end the call."""
+        """Continue with the next message, or end the call."""
         self._release()
         if self._wanted > 0:
             self._start_ns = self._shared.loop.monotonic_ns()

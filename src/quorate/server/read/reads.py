@@ -1,8 +1,8 @@
-"""Reads: ranges, in one message or in several, and transactions that only read.
+"""Serves ranges and read-only transactions.
 
-A linearizable one waits in the `read_index` until this member has applied everything that was acknowledged before it
-came, unless that is certain already. What a read gives is of one revision, however long it takes: a short one is
-answered at once, a long one goes on as a job (`responses`).
+A linearizable read waits in `consensus.read_index` until this member has applied everything that was acknowledged
+before the read arrived, unless that is already certain. Each read sees one revision, however long it takes. A short
+read is answered immediately, and a long one continues as a job (see `responses`).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from quorate.server.shared.entry import RANGE
 from quorate.server.shared.parts import ServerParts
 from quorate.wire.rpc import ServerCall
 
-SLOWER: Final = 10  # a record takes so much longer to write where it is made into JSON
+SLOWER: Final = 10  # a record takes this many times longer to send as JSON
 
 
 class Reads:
@@ -59,7 +59,7 @@ class Reads:
         self._applier = applier
         self._slow_ns = responses.slow_ns
 
-    # -- What services ask
+    # -- For the gRPC services
 
     def range(self, request: RangeRequest, done: Completion) -> None:
         """Read a range. The caller has checked the key and the sort options."""
@@ -83,7 +83,7 @@ class Reads:
             self.wait(None, None, then)
 
     def when_current(self, resume: Callable[[], None], fail: Callable[[RpcError], None]) -> None:
-        """The same, with a call for each outcome."""
+        """Like `linearizable`, with separate callbacks for success and failure."""
 
         def then(error: RpcError | None) -> None:
             if error is None:
@@ -109,7 +109,7 @@ class Reads:
     # -- Answering
 
     def run(self, reads: list[Read]) -> None:
-        """Answer reads that may run now; when they take long, the rest of them in the next turn."""
+        """Run confirmed reads for one time slice, and leave the rest for the next iteration."""
         end_ns = self._loop.scheduler.slice_end(CLIENT, CLIENT_SLICE_NS)
         for place, read in enumerate(reads):
             if place & 7 == 7 and self._loop.monotonic_ns() > end_ns:
@@ -132,7 +132,7 @@ class Reads:
                     done.on_exception(error)
 
     def _range(self, request: RangeRequest, done: Completion, begun_ns: int) -> None:
-        """Answer a range; `begun_ns` is when a read came that has waited, else 0."""
+        """Serve a range. `begun_ns` is its arrival time if it has waited, otherwise 0."""
         refused = self.authorizer.read_error(done, request.key, request.range_end)
         if refused is not None:
             done.fail(refused)
@@ -143,10 +143,10 @@ class Reads:
                 rows = self.part_rows
                 if isinstance(done, ServerCall) and not done.wants_length():
                     rows = max(1, rows // SLOWER)
-                listing = RangeScan(self.store, request, rows)
+                scan = RangeScan(self.store, request, rows)
                 if self._loop.scheduler.busy():
-                    listing.begin_short()
-                _RangeJob(self, request, done, begun_ns or start_ns, start_ns, listing).begin()
+                    scan.begin_short()
+                _RangeJob(self, request, done, begun_ns or start_ns, start_ns, scan).begin()
                 return
             answer = run_range(self.store, request)
         except RpcError as error:
@@ -181,7 +181,7 @@ class Reads:
 
 
 class _RangeJob(Response):
-    """The answer to a range."""
+    """Builds the response to a range."""
 
     def __init__(
         self,
@@ -190,48 +190,48 @@ class _RangeJob(Response):
         done: Completion,
         begun_ns: int,
         start_ns: int,
-        listing: RangeScan,
+        scan: RangeScan,
     ) -> None:
         super().__init__(reads.responses, request, done, begun_ns, start_ns)
-        self._listing = listing
-        self._left: Position | None = None  # where what was kept ends, if that is not all
-        self.add(reads.headers.header(listing.rev))
+        self._scan = scan
+        self._left: Position | None = None  # where the buffered records end, if the rest must be read again
+        self.add(reads.headers.header(scan.rev))
 
     def pause(self) -> None:
-        self._listing.pause()
+        self._scan.pause()
 
     def close(self) -> None:
         super().close()
-        self._listing.close()
+        self._scan.close()
 
     def gather(self) -> bool:
-        listing = self._listing
-        if not listing.finished:
-            place = listing.place()
-            records = listing.step()
+        scan = self._scan
+        if not scan.finished:
+            place = scan.place()
+            records = scan.step()
             if self._left is None and records and not self._kept(records):
                 self._left = place
             if self._left is not None:
                 self.length += kvs_length(records)
-            self.take(listing.grown())
-        if not listing.finished:
+            self.take(scan.grown())
+        if not scan.finished:
             return self.length > self.portion and self.call is not None and not self.call.wants_length()
         shared = self.shared
         shared.stats.range_seconds.observe((shared.loop.monotonic_ns() - self.start_ns) / 1e9)
-        end = range_end_fields(listing.more, listing.count)
+        end = range_end_fields(scan.more, scan.count)
         if self._left is None:
             self.add(end)
         else:
             self.length += len(end)
             self.whole = False
-            listing.go_back(self._left)
+            scan.go_back(self._left)
         return True
 
     def _kept(self, records: list[bytes]) -> bool:
-        """Keep records for the response; False when they should be read again instead."""
+        """Buffer records for the response. Returns False if they must be read again later instead."""
         fields = kvs_fields(records)
         call = self.call
-        if call is None or not self._listing.in_key_order:
+        if call is None or not self._scan.in_key_order:
             self.take(len(fields))
         elif call.wants_length():
             memory = self.shared.memory
@@ -241,18 +241,18 @@ class _RangeJob(Response):
         return True
 
     def rest(self) -> bytes | None:
-        """Return the next records behind those that were gathered."""
-        listing = self._listing
-        if listing.finished:
+        """Return the next records after the buffered ones."""
+        scan = self._scan
+        if scan.finished:
             return None
-        fields = kvs_fields(listing.step())
-        if listing.finished:
-            fields += range_end_fields(listing.more, listing.count)
+        fields = kvs_fields(scan.step())
+        if scan.finished:
+            fields += range_end_fields(scan.more, scan.count)
         return fields
 
 
 class _TxnJob(Response):
-    """The answer to a transaction that only reads."""
+    """Builds the response to a read-only transaction."""
 
     def __init__(
         self,
@@ -267,46 +267,46 @@ class _TxnJob(Response):
         self._reads = reads
         self._check = check
         self._planning: Planning | None = Planning(reads.store, request, False)
-        self._listings: deque[RangeScan] = deque()
-        self._fields: list[bytes] = []  # of the present range
+        self._scans: deque[RangeScan] = deque()
+        self._fields: list[bytes] = []  # of the current range
 
     def pause(self) -> None:
         if self._planning is not None:
             self._planning.pause()
-        for listing in self._listings:
-            listing.pause()
+        for scan in self._scans:
+            scan.pause()
 
     def close(self) -> None:
         super().close()
         if self._planning is not None:
             self._planning.close()
-        for listing in self._listings:
-            listing.close()
-        self._listings.clear()
+        for scan in self._scans:
+            scan.close()
+        self._scans.clear()
         self._fields = []
 
     def gather(self) -> bool:
-        """Compare, then read records, of as many short ranges as make a part together."""
+        """Evaluate the compares, then read one chunk, which may span several short ranges."""
         if not self.plan():
             return False
         rows = 0
-        while self._listings:
-            listing = self._listings[0]
-            if not listing.finished:
-                before = listing.work()
-                records = listing.step()
-                rows += max(len(records), listing.work() - before) + 1
+        while self._scans:
+            scan = self._scans[0]
+            if not scan.finished:
+                before = scan.work()
+                records = scan.step()
+                rows += max(len(records), scan.work() - before) + 1
                 fields = kvs_fields(records)
-                self.take(len(fields) + listing.grown())
+                self.take(len(fields) + scan.grown())
                 self._fields.append(fields)
-            if listing.finished:
-                self._end_range(listing)
+            if scan.finished:
+                self._end_range(scan)
             if rows >= self._reads.part_rows or self.needed > self.portion:
-                return not self._listings
+                return not self._scans
         return True
 
     def plan(self) -> bool:
-        """Compare; True when it is clear what is to be read."""
+        """Evaluate the compares. Return True once the ranges to read are known."""
         planning = self._planning
         if planning is None:
             return True
@@ -317,7 +317,7 @@ class _TxnJob(Response):
         if self._check.step(steps, reads.part_rows):
             return False
         for op in steps.ops:
-            self._listings.append(RangeScan(reads.store, op.request_range, reads.part_rows, planning.rev))
+            self._scans.append(RangeScan(reads.store, op.request_range, reads.part_rows, planning.rev))
         self.add(reads.headers.header(planning.rev) + (b"\x10\x01" if steps.succeeded[0] else b""))
         planning.close()
         self._planning = None
@@ -325,12 +325,12 @@ class _TxnJob(Response):
             self.pause()
         return True
 
-    def _end_range(self, listing: RangeScan) -> None:
-        """Put a range's response into the transaction's: two messages, each with its length before it."""
-        self._listings.popleft()
-        listing.close()
-        self.release(listing.held)
-        parts = [revision_header(listing.rev), *self._fields, range_end_fields(listing.more, listing.count)]
+    def _end_range(self, scan: RangeScan) -> None:
+        """Append a range's response to the transaction's, as two nested length-prefixed messages."""
+        self._scans.popleft()
+        scan.close()
+        self.release(scan.held)
+        parts = [revision_header(scan.rev), *self._fields, range_end_fields(scan.more, scan.count)]
         self._fields = []
         inner = sum(map(len, parts))
         head = b"\n" + varint(inner)

@@ -1,10 +1,10 @@
-"""Long responses: built in steps, and sent while they are built, as fast as the client reads.
+"""Large responses: built in steps, and sent while they are built, as fast as the client reads.
 
-    gather    records become the response's fields; a client keeps KEPT_RANGE_BYTES, all clients half of the budget
-    measure   the rest is only counted, because a gRPC message begins with its length
-    send      what was gathered, then the rest, read again; this pauses while the client has unread data
+    gather    records are encoded and buffered, up to KEPT_RANGE_BYTES per client and half of the budget in total
+    measure   the rest is only measured, because a gRPC message begins with its length
+    send      first the buffered part, then the rest, which is read again; pauses while the client has unread data
 
-A range of any length therefore costs little memory. Transactions and sorted ranges must be gathered completely. They
+A range of any length therefore costs little memory. Transactions and sorted ranges must be buffered completely. They
 are charged to the budget `responses`, of which one client may use half. Short responses are not charged.
 """
 
@@ -27,39 +27,39 @@ from quorate.server.shared.parts import ServerParts
 from quorate.server.shared.stats import READONLY_TXN
 from quorate.wire.rpc import ServerCall
 
-AT_ONCE_STEPS: Final = 4  # where no time passes, as in a simulation
-JOINED_BYTES: Final = 1 << 20  # of a response, at once
-FREED_PARTS: Final = 16  # at a time: some megabytes, which take the system as many tenths of a millisecond
+INLINE_STEPS: Final = 4  # bounds `begin` if the clock stands still, as in the simulator
+JOINED_BYTES: Final = 1 << 20  # of a response are joined per step
+FREED_PARTS: Final = 16  # per step: a few megabytes, each of which takes about 0.1 ms to free
 _ALL: Final = 1 << 62
 
 
 class Responses:
-    """What the responses of a member share."""
+    """The state that all responses of a member share."""
 
     def __init__(self, parts: ServerParts, slow: SlowLog) -> None:
         self.loop = parts.loop
         self.stats = parts.stats
         self.slow = slow
-        self.slow_ns = min(parts.config.warning_apply_ns, TRACE_NS)  # from when on a read is logged
+        self.slow_ns = min(parts.config.warning_apply_ns, TRACE_NS)  # a slower read is logged
         self.memory = parts.budgets.responses
         self._waste: list[object] = []
 
     def answered(self, request: object, success: bool, begun_ns: int) -> None:
-        """Count a read that came at `begun_ns`."""
+        """Record the latency of a read that arrived at `begun_ns`."""
         kind = RANGE if isinstance(request, RangeRequest) else READONLY_TXN
         self.stats.answered(kind, success, self.loop.monotonic_ns() - begun_ns)
 
     def keep(self, call: ServerCall, client: str, size: int) -> None:
-        """Hold memory for a whole response as long as its call is still writing it."""
+        """Charge a complete response to the budget for as long as its call is still sending it."""
         if not call.ended and self.memory.take(client, size, self.memory.limit):
-            self.loop.later(RETRY_NS, lambda: self._glance(call, client, size))
+            self.loop.later(RETRY_NS, lambda: self._poll(call, client, size))
 
-    def _glance(self, call: ServerCall, client: str, size: int) -> None:
+    def _poll(self, call: ServerCall, client: str, size: int) -> None:
         self.memory.release(client, size)
         self.keep(call, client, size)
 
     def throw_away(self, parts: Collection[object]) -> None:
-        """Free what nobody will read, in slices: many clients may go at once, and each leave much."""
+        """Free unsent parts in steps, because many clients with large responses may disconnect at once."""
         if len(parts) > FREED_PARTS:
             if not self._waste:
                 self.loop.scheduler.submit(BACKGROUND, self._free)
@@ -71,11 +71,11 @@ class Responses:
             self.loop.scheduler.submit(BACKGROUND, self._free)
 
     def deliver(self, done: Completion, response: Parts) -> None:
-        """Give the long response to a write, which has been done."""
+        """Send the large response of a write that has been applied."""
         _ReadyResponse(self, done, response, written=True).begin()
 
     def send(self, done: Completion, fields: list[bytes]) -> None:
-        """Give a response, perhaps a long one, whose fields are there."""
+        """Send a response, possibly a large one, whose fields are already encoded."""
         response = Parts(MESSAGE_MAX)
         for part in fields:
             response.add(part)
@@ -83,7 +83,7 @@ class Responses:
 
 
 class Response(Job):
-    """A response in the making: `gather` until it is whole or may begin to leave, then send it."""
+    """A response being built. `gather` runs until the response is complete or can start to be sent."""
 
     def __init__(self, shared: Responses, request: object, done: Completion, begun_ns: int, start_ns: int) -> None:
         self.client = done.peer() if isinstance(done, ServerCall) else ""
@@ -92,26 +92,26 @@ class Response(Job):
         self.done = done
         self.begun_ns = begun_ns
         self.start_ns = start_ns
-        self.call = done if isinstance(done, ServerCall) and done.portion() > 0 else None  # takes it in parts
+        self.call = done if isinstance(done, ServerCall) and done.portion() > 0 else None  # set if it can stream
         self.portion = self.call.portion() if self.call is not None else _ALL
         self.parts: deque[bytes] = deque()
         self.length = 0  # of the whole response, as far as it is known
         self.length_max = MESSAGE_MAX
         self.short = min(self.portion, SHORT_RESPONSE_BYTES)
-        self.needed = 0  # bytes
-        self.held = 0  # what is `needed` beyond `short`, of the memory for all
-        self.whole = True  # what was gathered is all of it, when `gather` has come to the end
+        self.needed = 0  # bytes in memory
+        self.held = 0  # bytes charged to the budget: `needed` beyond `short`
+        self.whole = True  # everything was buffered; valid once `gather` has finished
         self.sending = False
-        self._joined: BytesIO | None = None  # of a response that must be whole, as far as it is
+        self._joined: BytesIO | None = None  # the joined parts of a response that cannot be streamed
 
     def begin(self) -> None:
-        """Do the first steps now, for STEP_NS, and the others when their turn comes.
+        """Run the first steps immediately, for up to STEP_NS, and schedule the rest.
 
-        While there are jobs one step must do: many clients may ask for much together.
+        If other jobs are waiting, only one step runs now, because many clients may request large ranges at once.
         """
         end_ns = self.start_ns + STEP_NS
         try:
-            for _ in range(1 if self.shared.loop.scheduler.busy() else AT_ONCE_STEPS):
+            for _ in range(1 if self.shared.loop.scheduler.busy() else INLINE_STEPS):
                 state = self.step()
                 if state == DONE:
                     return
@@ -126,7 +126,7 @@ class Response(Job):
         self.shared.loop.scheduler.add(self)
 
     def step(self) -> int:
-        """Go on."""
+        """Gather, join or send the next chunk."""
         call = self.call
         if call is not None and call.ended:
             self.close()
@@ -154,16 +154,16 @@ class Response(Job):
         self.done.on_exception(error)
 
     def pause(self) -> None:
-        """Keep what is still to be read."""
+        """Pin the revision, so that reading can continue later."""
         raise NotImplementedError
 
     def take(self, size: int) -> None:
-        """Hold so much memory. Raises RpcError when there is none."""
+        """Charge `size` bytes to the budget. Raises RpcError if the budget or the client's share is exhausted."""
         if not self.hold(size, self.shared.memory.limit // 2):
             raise self.shared.memory.reject()
 
     def hold(self, size: int, share: int) -> bool:
-        """Hold so much memory if there is room, and the client stays within its share."""
+        """Charge `size` bytes to the budget. Returns False if that would exceed the budget or the client's `share`."""
         more = max(0, self.needed + size - self.short) - self.held
         if more > 0 and not self.shared.memory.take(self.client, more, share):
             return False
@@ -172,7 +172,7 @@ class Response(Job):
         return True
 
     def release(self, size: int) -> None:
-        """Give back memory for what has been sent, or is not needed any more."""
+        """Return bytes to the budget after they were sent or discarded."""
         self.needed = max(0, self.needed - size)
         less = self.held - max(0, self.needed - self.short)
         if less > 0:
@@ -180,40 +180,40 @@ class Response(Job):
             self.shared.memory.release(self.client, less)
 
     def close(self) -> None:
-        """Let go of everything."""
+        """Free the response and return its bytes to the budget."""
         self.release(self.needed)
         self.shared.throw_away(self.parts)
         self.parts.clear()
 
     def gather(self) -> bool:
-        """Read a part; True when the response may be given."""
+        """Read a chunk. Return True when the response can be sent."""
         raise NotImplementedError
 
     def rest(self) -> bytes | None:
-        """Return the next part behind those that were gathered, perhaps an empty one; None at the end."""
+        """Return the next part after the buffered ones, which may be empty, or None at the end."""
         return None
 
     def add(self, part: bytes) -> None:
-        """Keep a part of the response."""
+        """Buffer a part of the response."""
         self.parts.append(part)
         self.length += len(part)
 
     def note(self) -> None:
-        """Count the answer, and say if it was slow."""
+        """Record the read's latency, and log it if it was slow."""
         shared = self.shared
         shared.answered(self.request, True, self.begun_ns)
         if shared.loop.monotonic_ns() - self.begun_ns > shared.slow_ns:
             shared.slow.read(self.request, self.length, self.begun_ns, self.start_ns)
 
     def _answer(self) -> int:
-        """Give the response if it is short, or begin to send it, or to put it together."""
+        """Send the response if it is short. Otherwise start streaming or joining it."""
         self.note()
         if self.length > self.length_max:
             text = f"grpc: trying to send message larger than max ({self.length} vs. {self.length_max})"
-            if self.length_max < MESSAGE_MAX:  # only of a write's response
+            if self.length_max < MESSAGE_MAX:  # only a write's response has a lower limit
                 text = (
-                    f"etcdserver: the write is done, but its response of {self.length} bytes is longer than "
-                    f'the memory budget "responses" ({self.length_max} bytes); read in ranges with a limit'
+                    f"etcdserver: the write was applied, but its response of {self.length} bytes exceeds "
+                    f'the memory budget "responses" ({self.length_max} bytes); read the keys separately, with a limit'
                 )
             raise RpcError(RESOURCE_EXHAUSTED, text)
         if self.call is None or (self.whole and self.length <= self.portion):
@@ -228,7 +228,7 @@ class Response(Job):
         return MORE
 
     def _join(self, joined: BytesIO) -> int:
-        """Put some parts together, and give the response behind the last one."""
+        """Join some parts, and send the response after the last one."""
         size = 0
         while self.parts and size < JOINED_BYTES:
             part = self.parts.popleft()
@@ -247,7 +247,7 @@ class Response(Job):
             self.shared.keep(self.done, self.client, held)
 
     def _send(self, call: ServerCall) -> int:
-        """Send a part, unless the client has enough to read."""
+        """Send a part, unless the client has too much unread data."""
         if call.queued_bytes() >= self.portion:
             call.on_drain = self._resume
             call.on_end = self.close
@@ -271,7 +271,7 @@ class Response(Job):
         return MORE
 
     def _resume(self) -> None:
-        """The client has read."""
+        """Resume after the client has read what was sent."""
         call = self.call
         if call is not None:
             call.on_drain = None
@@ -280,7 +280,7 @@ class Response(Job):
 
 
 class _ReadyResponse(Response):
-    """A long response that is complete from the beginning."""
+    """A large response that is already complete."""
 
     def __init__(self, shared: Responses, done: Completion, response: Parts, written: bool) -> None:
         now_ns = shared.loop.monotonic_ns()
@@ -292,14 +292,14 @@ class _ReadyResponse(Response):
         self._fits = self.hold(response.length, shared.memory.limit)
 
     def note(self) -> None:
-        """It is no read, or not one that counts."""
+        """Record nothing, because this is not a range or a read-only transaction."""
 
     def pause(self) -> None:
-        """Nothing is still to be read."""
+        """Pin nothing, because everything has been read."""
 
     def gather(self) -> bool:
-        """There is nothing to gather."""
+        """Fail if the response did not fit the budget."""
         if not self._fits:
             error = self.shared.memory.reject()
-            raise RpcError(error.code, f"{error.text}; the write is done") if self._written else error
+            raise RpcError(error.code, f"{error.text}; the write was applied") if self._written else error
         return True

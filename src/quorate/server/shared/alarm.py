@@ -1,7 +1,9 @@
-"""Alarms: conditions of members that all members know, kept in bucket `alarm` (key: AlarmMember, value: empty).
+"""Cluster-wide alarms, stored in the bucket `alarm` (key: AlarmMember, value: empty).
 
-Contract: changed only by entries of the log. NOSPACE stops writes that need room, CORRUPT stops all writes. Each
-entry asks for `no_space` and `corrupt`, so both are plain attributes. Source: etcd server/etcdserver/api/v3alarm.
+Contract: only Raft entries change them. NOSPACE refuses writes that need space, and CORRUPT refuses all writes.
+`no_space` and `corrupt` are plain attributes, because every entry checks them.
+
+Source: etcd server/etcdserver/api/v3alarm.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ class Alarms:
         self._note()
 
     def list(self, alarm: int = NONE) -> list[tuple[int, int]]:
-        """Return the raised alarms of a type (NONE: of all), by type and member."""
+        """Return the raised alarms of a type, or all of them for NONE, sorted by type and member."""
         return [pair for pair in sorted(self._raised) if alarm in (NONE, pair[0])]
 
     def has(self, alarm: int, member_id: int) -> bool:

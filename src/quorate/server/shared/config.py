@@ -1,4 +1,4 @@
-"""The settings that the server needs. The command line fills them in; nothing here is read from a file."""
+"""The server's settings. The command line fills them in; this module reads no files."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ COMPACTOR_REVISION: Final = "revision"
 
 @dataclass
 class ServerConfig:
-    """What a member is told about itself. Durations are nanoseconds, sizes bytes, unless a name says otherwise.
+    """A member's settings. Durations are in nanoseconds and sizes in bytes, unless the name says otherwise.
 
-    What `flag` declares is a setting of the command; the rest follows from several of them, or is for tests.
+    Fields declared with `flag` are command-line flags. The others are derived from flags, or exist for tests.
     """
 
     # fmt: off
@@ -29,7 +29,7 @@ class ServerConfig:
     data_dir: str = "default.etcd"
     dedicated_wal_dir: str = flag("wal-dir", "string", "", "Path to the dedicated wal directory.")
     client_urls: list[str] = field(default_factory=list)
-    """The advertised client URLs, which the member publishes through the log at start."""
+    """The advertised client URLs, which the member publishes through the Raft log at startup."""
 
     tick_ns: int = 100 * MILLISECOND
     election_ticks: int = 10
@@ -37,7 +37,7 @@ class ServerConfig:
         "Whether to fast-forward initial election ticks on boot for faster election.")
     peer_read_timeout_ns: int = flag("raft-read-timeout", "duration", 5 * SECOND,
         "Read timeout set on each rafthttp connection", yaml=False)
-    """How long a connection to another member may be silent, and how long the first election waits for two of these."""
+    """The read timeout of a peer connection. Also how long a start waits for two peers to fast-forward its election."""
 
     peer_write_timeout_ns: int = flag("raft-write-timeout", "duration", 5 * SECOND,
         "Write timeout set on each rafthttp connection", yaml=False)
@@ -51,7 +51,7 @@ class ServerConfig:
         "Number of entries for a slow follower to catch up after compacting the raft storage entries.",
         old="experimental-snapshot-catchup-entries")
     snapshot_log_bytes: int = 256 << 20
-    """The log is in memory: so much new data calls for a snapshot, too, and no more is kept from before one."""
+    """The Raft log is in memory, so this much new data also triggers a snapshot. No more is kept after a snapshot."""
 
     max_snapshots: int = flag("max-snapshots", "uint", 5,
         "Maximum number of snapshot files to retain (0 is unlimited). Deprecated in v3.6 and will be decommissioned in "
@@ -76,7 +76,7 @@ class ServerConfig:
         "Interpret 'auto-compaction-retention' one of: periodic|revision. 'periodic' for duration based retention, "
         "defaulting to hours if no time unit is provided (e.g. '5m'). 'revision' for revision number based retention.")
     auto_compaction_retention: int = 0
-    """Nanoseconds in mode periodic, revisions in mode revision; 0: off."""
+    """Nanoseconds in periodic mode, revisions in revision mode; 0: off."""
 
     lease_checkpoint: bool = False
     lease_checkpoint_persist: bool = False
@@ -84,10 +84,10 @@ class ServerConfig:
     """Renew a known lease before everything that is committed has been applied."""
 
     priority_request: bool = False
-    """Take revocations of leases when other requests are refused, as too much waits to be applied."""
+    """Accept lease revocations at an apply backlog at which other requests are refused."""
 
     initial_corrupt_check: bool = False
-    """Compare the history with the other members' before a start that is not the first."""
+    """Compare this member's history with its peers' at every restart."""
 
     corrupt_check_ns: int = flag("corrupt-check-time", "duration", 0,
         "Duration of time between cluster corruption check passes.", old="experimental-corrupt-check-time")
@@ -101,7 +101,7 @@ class ServerConfig:
         old="experimental-compact-hash-check-time")
     downgrade_check_ns: int = flag("downgrade-check-time", "duration", 5 * SECOND,
         "Duration of time between two downgrade status checks.", old="experimental-downgrade-check-time")
-    """How often the leader looks whether a downgrade is complete; 0: never."""
+    """How often the leader checks whether a downgrade is complete; 0: never."""
 
     auth_token: str = flag("auth-token", "string", "simple",
         "Specify a v3 authentication token type and its options ('simple' or 'jwt').")
@@ -112,13 +112,13 @@ class ServerConfig:
         "Specify the cost / strength of the bcrypt algorithm for hashing auth passwords. Valid values are between 4 "
         "and 31.")
     client_cert_auth: bool = False
-    """A client without a token is the user that its verified certificate names."""
+    """Authenticate a client without a token as the CommonName of its verified certificate."""
 
     range_part_rows: int = 1_000
-    """How many keys a read looks at before others get their turn."""
+    """How many keys a read scans before it yields to other work."""
 
     write_part_keys: int = 2_000
-    """How many keys a write changes before others get their turn."""
+    """How many keys a write changes before it yields to other work."""
 
     watch_step_cost: int = WATCH_STEP_COST
 
@@ -126,18 +126,18 @@ class ServerConfig:
         "Maximum total memory (in bytes, at least 134217728) for clients' requests, responses and watches. All memory "
         "budgets are scaled to this sum. Set to 0 to use their default sizes, which add up to 4294967296.")
     max_response_memory_bytes: int = flag("max-response-memory-bytes", "int64", RESPONSES_BYTES,
-        "Maximum total memory for building large responses, before --max-client-memory-bytes scales it.")
+        "Maximum total memory (in bytes) for buffering large responses, before --max-client-memory-bytes scales it.")
     load_slice: int = 1_000
-    """How many revisions of a received snapshot are loaded before other things get their turn."""
+    """How many revisions of a received snapshot are loaded per step."""
 
     warning_apply_ns: int = flag("warning-apply-duration", "duration", 100 * MILLISECOND,
         "Warning is generated if requests take more than this duration.", old="experimental-warning-apply-duration")
     sync_inline_ns: int = 1 * MILLISECOND
-    """An fsync runs on the loop while the average of the recent ones is below this; 0: never."""
+    """An fsync runs on the loop while the average duration of recent ones is below this; 0: never."""
 
     sync_inline_entries: int = 512
     sync_inline_bytes: int = 1 << 20
-    """The largest batch whose fsync runs on the loop. To ask a thread pays when there is plenty to do meanwhile."""
+    """The largest batch whose fsync runs on the loop. For larger ones, the loop has enough work to justify a thread."""
     # fmt: on
 
     def __post_init__(self) -> None:
@@ -155,7 +155,7 @@ class ServerConfig:
 
     @property
     def member_dir(self) -> str:
-        """The directory of everything that belongs to the member."""
+        """The directory that holds the member's files."""
         return f"{self.data_dir}/member"
 
     @property
@@ -173,15 +173,15 @@ class ServerConfig:
 
     @property
     def request_timeout_ns(self) -> int:
-        """How long a request may wait for the cluster (etcd: ReqTimeout): 5 s and two elections."""
+        """How long a request may wait for the cluster (etcd: ReqTimeout): 5 s plus two election timeouts."""
         return 5 * SECOND + 2 * self.election_ns
 
     @property
     def request_timeout_ticks(self) -> int:
-        """The same in ticks."""
+        """The request timeout in ticks."""
         return max(1, self.request_timeout_ns // self.tick_ns)
 
     @property
     def min_lease_ttl_s(self) -> int:
-        """The shortest lease: one and a half elections, rounded up to whole seconds."""
+        """The minimum lease TTL: 1.5 election timeouts, rounded up to whole seconds."""
         return -(-(3 * self.election_ticks // 2) * self.tick_ns // SECOND)

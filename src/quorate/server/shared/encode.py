@@ -1,11 +1,14 @@
-"""Responses as bytes: the header, and splicing. Nothing here builds a protobuf object.
+"""Encodes responses by splicing bytes, without building protobuf objects.
 
-A response is `header ++ fields`, where the header is field 1 and what the store gives (encoded KeyValue) is spliced in:
+A response is its header (field 1) followed by its other fields. Encoded KeyValue messages from the store are spliced in
+unchanged:
 
     0a LEN | 08 cluster_id 10 member_id 18 revision 20 raft_term | 12 LEN KeyValue 12 LEN KeyValue ...
 
-Example: cluster 1, member 2, revision 3, term 4 is `0a 08 08 01 10 02 18 03 20 04`. As in every proto3 writer, fields
-that are zero are left out. Source: etcd's api/etcdserverpb/rpc.proto.
+Example: cluster 1, member 2, revision 3, term 4 is `0a 08 08 01 10 02 18 03 20 04`. As in every proto3 encoder, fields
+that are zero are omitted.
+
+Source: etcd's api/etcdserverpb/rpc.proto.
 """
 
 from __future__ import annotations
@@ -15,41 +18,41 @@ from typing import Final
 
 from quorate.base.protowire import BYTES, field_length, message_field, message_fields, varint, varint_field
 
-MESSAGE_MAX: Final = (1 << 31) - 1  # bytes that gRPC takes
-AT_ONCE: Final = 1_000  # elements of a list at a step
-AT_ONCE_BYTES: Final = 256 << 10  # of them, unless one has more
+MESSAGE_MAX: Final = (1 << 31) - 1  # the largest gRPC message, in bytes
+BATCH_SIZE: Final = 1_000  # list elements per step
+BATCH_BYTES: Final = 256 << 10  # bytes per step, unless a single element is larger
 
 
 class Parts:
-    """A message in the making, in parts that nobody joins. One within it begins with its length, known at its end.
+    """A message under construction, kept as a list of parts. A nested message's length is filled in when it ends.
 
-    What goes beyond `length_max` is counted and not kept: such a message will not be sent.
+    Data beyond `length_max` is counted but not kept, because such a message will not be sent.
     """
 
     def __init__(self, length_max: int) -> None:
         self.parts: list[bytes] = []
         self.length = 0
         self.length_max = length_max
-        self._around: list[tuple[bytes, int, int]] = []  # tags, where they belong, and the length before them
+        self._around: list[tuple[bytes, int, int]] = []  # open nested messages: tag, index in `parts`, length before
 
     def add(self, part: bytes) -> None:
-        """Take whole fields."""
+        """Append complete fields."""
         self.length += len(part)
         if self.length <= self.length_max:
             self.parts.append(part)
 
     def put_first(self, part: bytes) -> None:
-        """Put whole fields before all others, when everything is there."""
+        """Prepend complete fields. No nested message may be open."""
         self.length += len(part)
         self.parts.insert(0, part)
 
     def begin(self, number: int) -> None:
-        """Begin a message within this one, as the field with that number."""
+        """Begin a nested message as the field with this number."""
         self._around.append((varint(number << 3 | BYTES), len(self.parts), self.length))
         self.parts.append(b"")
 
     def end(self) -> None:
-        """End the one that was begun last."""
+        """End the innermost nested message."""
         tag, place, before = self._around.pop()
         head = tag + varint(self.length - before)
         self.parts[place] = head
@@ -57,7 +60,7 @@ class Parts:
 
 
 class Headers:
-    """The response headers of one member, with all that seldom changes encoded beforehand."""
+    """Encodes one member's response headers, and caches the parts that rarely change."""
 
     def __init__(self, cluster_id: int, member_id: int) -> None:
         self._start = varint_field(1, cluster_id) + varint_field(2, member_id)
@@ -66,7 +69,7 @@ class Headers:
         self._cached = b""
 
     def set_term(self, term: int) -> None:
-        """Take the raft term that headers show from now on."""
+        """Set the Raft term for later headers."""
         self._end = varint_field(4, term)
         self._revision = -1
 
@@ -89,7 +92,7 @@ def put_fields(prev: bytes | None) -> bytes:
 
 
 def prevs_fields(prevs: list[bytes]) -> bytes:
-    """Return the fields of a DeleteRangeResponse that hold what was deleted."""
+    """Return the fields of a DeleteRangeResponse that hold the deleted records."""
     return message_fields(3, prevs)
 
 
@@ -107,7 +110,7 @@ def kvs_fields(kvs: list[bytes]) -> bytes:
 
 
 def kvs_length(kvs: list[bytes]) -> int:
-    """Return how many bytes `kvs_fields` would give."""
+    """Return the length that the result of `kvs_fields` would have."""
     length = 0
     for kv in kvs:
         length += field_length(kv)
@@ -115,18 +118,18 @@ def kvs_length(kvs: list[bytes]) -> int:
 
 
 def range_end_fields(more: bool, count: int) -> bytes:
-    """Return the fields of a RangeResponse behind its records."""
+    """Return the fields of a RangeResponse after its records."""
     return (b"\x18\x01" if more else b"") + varint_field(4, count)
 
 
 def portions(values: Iterable[bytes]) -> Iterator[list[bytes]]:
-    """Give the elements of a list in lists of what a step can take."""
+    """Split values into lists that are small enough for one step."""
     portion: list[bytes] = []
     size = 0
     for value in values:
         portion.append(value)
         size += len(value)
-        if len(portion) == AT_ONCE or size >= AT_ONCE_BYTES:
+        if len(portion) == BATCH_SIZE or size >= BATCH_BYTES:
             yield portion
             portion, size = [], 0
     if portion:

@@ -1,18 +1,20 @@
-"""The data of a log entry: an InternalRaftRequest that is spliced together here and parsed only when it is foreign.
+"""The data of a Raft entry: an InternalRaftRequest, which is spliced together here and parsed only if necessary.
 
     | tag of the request's field, LEN | the request's bytes as the client sent them | a2 06 LEN 08 <ID> |
 
 Example: PutRequest `0a 01 6b` (key "k") with ID 0x1234_0000_0000_0100 becomes
 `22 03 0a 01 6b  a2 06 0a 08 80 82 80 80 80 80 80 9a 12`: field 4, then field 100 (header) with its field 1 (ID).
 
-An ID is (member ID & 0xFFFF) << 48 | counter; all IDs of a member encode to the same number of bytes, so the entry's
-last bytes name the request, and a member recognizes its own proposals without parsing. With authentication enabled the
-user and the auth revision come before it, as a field 100 of their own (`a2 06 LEN 12 LEN <username> 18 <revision>`);
-decoders merge the two.
+An ID is (member ID & 0xFFFF) << 48 | counter. All IDs of a member encode to the same number of bytes, so the last bytes
+of an entry identify the request, and a member recognizes its own proposals without parsing. With authentication
+enabled, the user and the auth revision precede the ID in a separate field 100 (`a2 06 LEN 12 LEN <username> 18
+<revision>`). Decoders merge the two.
 
-Empty data is a leader's first entry. Data that is no InternalRaftRequest may be a v2 Request: etcd up to 3.5 wrote
-member attributes and the cluster version so. Telling them apart rests on strict decoding: the method "PUT" in field 2
-is not a valid message. What is neither is corruption, and not to be passed over: other members may have executed it.
+An entry without data is a leader's first entry. Data that is not an InternalRaftRequest may be a v2 Request, which etcd
+up to 3.5 wrote for member attributes and the cluster version. Strict decoding distinguishes the two, because the method
+"PUT" in field 2 is not a valid message. Anything else is corruption. It must not be skipped, because other members may
+have executed it.
+
 Source: etcd's api/etcdserverpb/raft_internal.proto, pkg/idutil/id.go, server/etcdserver/apply_v2.go.
 """
 
@@ -67,9 +69,9 @@ DOWNGRADE_VERSION_TEST: Final = 9900
 NAMES: Final = {field.number: field.name for field in InternalRaftRequest.DESCRIPTOR.fields}
 
 MAX_TXN_LEVELS: Final = 49
-"""How deep the transactions of our own clients nest.
+"""The maximum nesting depth of a transaction that Quorate accepts from a client.
 
-Each level is two messages; with a request inside and the entry around it these are 100, and every decoder takes that.
+Each level is two messages. With the innermost request and the enclosing entry that is 100, which every decoder accepts.
 """
 
 _V2_METHODS: Final = frozenset(("PUT", "POST", "DELETE", "QGET", "SYNC"))
@@ -79,10 +81,10 @@ _COUNTER_MASK: Final = (1 << _COUNTER_BITS) - 1
 
 
 class RequestIds:
-    """Makes the IDs of a member's proposals, as the bytes that end the entry."""
+    """Generates the IDs of a member's proposals, encoded as the last bytes of the entry."""
 
     def __init__(self, member_id: int, now_ns: int) -> None:
-        """Start from the time, so that IDs of an earlier run do not return."""
+        """Seed the counter from the time, so that IDs from before a restart are not reused."""
         self._member_bits = (member_id & 0xFFFF) << _COUNTER_BITS
         self._counter = (now_ns // 1_000_000 & (1 << 40) - 1) << 8
         width = varint_size(self._member_bits | _COUNTER_MASK)
@@ -92,7 +94,7 @@ class RequestIds:
         self.suffix_bytes = len(self._head) + width
 
     def _encode_high(self) -> bytes:
-        # Padded to the full width by continuation bits, which every decoder takes.
+        # Pad to the full width with continuation bytes, which every decoder accepts.
         number = varint((self._member_bits | self._counter) >> 14)
         missing = self._high_width - len(number)
         if missing == 0:
@@ -108,7 +110,7 @@ class RequestIds:
         return self._head + CONTINUED[low & 0x7F] + CONTINUED[low >> 7] + self._high
 
     def next_id(self) -> int:
-        """Return the next ID as a number, for those that do not travel in an entry's header."""
+        """Return the next ID as a number, for uses other than an entry's header."""
         self._counter = self._counter + 1 & _COUNTER_MASK
         if self._counter & 0x3FFF == 0:
             self._high = self._encode_high()
@@ -121,7 +123,7 @@ def entry_data(kind: int, raw: bytes, suffix: bytes) -> bytes:
 
 
 class ParsedEntry:
-    """A foreign entry's request: its kind, the message of that field (None for EMPTY), and who proposed it."""
+    """A parsed entry: its kind, its request message (None for EMPTY), and the user who proposed it."""
 
     def __init__(self, kind: int, request: object, username: str = "", auth_revision: int = 0) -> None:
         self.kind = kind
@@ -131,7 +133,7 @@ class ParsedEntry:
 
 
 def parse_entry(data: bytes, index: int) -> ParsedEntry:
-    """Return the request in an entry's data. CorruptError when it is neither form, or of a kind that we do not know."""
+    """Parse an entry's data. Raises CorruptError if it is neither a v3 nor a v2 request, or of an unknown kind."""
     if not data:
         return ParsedEntry(EMPTY, None)
     internal = InternalRaftRequest()
@@ -144,16 +146,16 @@ def parse_entry(data: bytes, index: int) -> ParsedEntry:
         try:
             internal = _parse_deep(data)
         except (DecodeError, ValueError) as error:
-            raise CorruptError("raft log", -1, f"entry {index}: neither a request of v3 nor of v2: {error}") from error
+            raise CorruptError("raft log", -1, f"entry {index}: not a valid v3 or v2 request: {error}") from error
     for descriptor, value in internal.ListFields():
         if descriptor.number not in (1, _HEADER_FIELD):
             header = internal.header
             return ParsedEntry(descriptor.number, value, header.username, header.auth_revision)
-    raise CorruptError("raft log", -1, f"entry {index}: a request of an unknown kind; a newer etcd wrote this log")
+    raise CorruptError("raft log", -1, f"entry {index}: request of an unknown kind, probably written by a newer etcd")
 
 
 def _v2_request(data: bytes) -> Request | None:
-    """Return the v2 request that the data are, None when they are none; nearly all bytes parse as one."""
+    """Parse data as a v2 request, or return None. The method is checked, because almost any bytes would parse."""
     request = Request()
     try:
         request.ParseFromString(data)
@@ -161,20 +163,20 @@ def _v2_request(data: bytes) -> Request | None:
         return None
     for name in ("Method", "Path", "Val"):
         value = getattr(request, name)
-        if isinstance(value, bytes):  # so protobuf gives a string of this old form that is no UTF-8
+        if isinstance(value, bytes):  # protobuf returns bytes for a proto2 string that is not UTF-8
             setattr(request, name, value.decode(errors="replace"))
     return request if request.Method in _V2_METHODS else None
 
 
 def _parse_deep(data: bytes) -> InternalRaftRequest:
-    """Parse a request that the protobuf library refuses, and real etcd takes from clients.
+    """Parse a request that upstream etcd accepts but the protobuf library refuses.
 
-    It nests deeper (Go's limit is 10,000 messages), and what clients send in fields that nobody knows is logged as
-    well: that is left out. Or a name is no UTF-8, which etcd up to 3.6 does not ask for. Raises DecodeError or
-    ValueError when something else is wrong with the data.
+    The request may nest deeper than the library allows (Go's limit is 10,000 messages), even inside unknown fields,
+    which etcd logs too and which are dropped here. Or it may contain a name that is not UTF-8, which etcd up to 3.6
+    allows. Raises DecodeError or ValueError for any other defect.
     """
     internal = InternalRaftRequest()
-    messages: list[tuple[Message, int, int]] = [(internal, 0, len(data))]  # and where the bytes of each are
+    messages: list[tuple[Message, int, int]] = [(internal, 0, len(data))]  # each with the span of its bytes
     place = 0
     while place < len(messages):
         message, start, end = messages[place]

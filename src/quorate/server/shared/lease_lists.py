@@ -1,7 +1,7 @@
-"""Lists of leases, and of the keys of one: however long they are, they are sorted and encoded in slices.
+"""Builds the list of all leases, and the list of one lease's keys, sorting and encoding them in steps.
 
-Both become fields of a response, and count against the memory for responses from their first part on. What is listed is
-taken when a list begins: in its client's first turn.
+Both become fields of a response, and a long list is charged to the budget `responses` while it is built. A list shows
+the leases or keys that exist at its first step.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from quorate.lease.lessor import Lease, Lessor
 from quorate.sched.budget import Budget
 from quorate.sched.limits import SHORT_RESPONSE_BYTES
 from quorate.sched.scheduler import DONE, MORE, Job
-from quorate.server.shared.encode import AT_ONCE, portions
+from quorate.server.shared.encode import BATCH_SIZE, portions
 
-SORTED_BYTES: Final = 16 * AT_ONCE  # what is held while that many are sorted
+SORTED_BYTES: Final = 16 * BATCH_SIZE  # charged for each batch while it is sorted
 
 _KEY: Final = 5  # of a LeaseTimeToLiveResponse
 _STATUS: Final = 2  # of a LeaseLeasesResponse
@@ -29,9 +29,10 @@ _ID: Final = 1
 
 @dataclass
 class LeaseView:
-    """What the leader says of a lease, whose times are in seconds.
+    """The leader's view of a lease. Times are in seconds.
 
-    `keys`: its keys as fields of a LeaseTimeToLiveResponse, in parts; none when nobody has asked for them.
+    `keys` holds the lease's keys as encoded fields of a LeaseTimeToLiveResponse. It is empty unless they were
+    requested.
     """
 
     ttl_s: int
@@ -40,7 +41,7 @@ class LeaseView:
 
 
 def key_fields(lease: Lease) -> Iterator[bytes]:
-    """Give a lease's keys, in order, in parts; empty ones while they are sorted."""
+    """Yield a lease's keys as encoded fields, in order. Yields b"" for each step of sorting."""
     runs: list[list[bytes]] = []
     for run in portions(list(lease.keys)):
         runs.append(sorted(run))
@@ -50,22 +51,22 @@ def key_fields(lease: Lease) -> Iterator[bytes]:
 
 
 def status_fields(lessor: Lessor, refusal: Callable[[list[Lease]], RpcError | None]) -> Iterator[bytes]:
-    """Give all leases, those that end first first, as `key_fields` does. Raises what `refusal` says of some of them."""
+    """Yield all leases by ascending expiry, like `key_fields`. Raises the error that `refusal` returns for a batch."""
     unsorted = lessor.leases()
     runs: list[list[Lease]] = []
     while unsorted:
-        some = unsorted[-AT_ONCE:]
-        del unsorted[-AT_ONCE:]
+        some = unsorted[-BATCH_SIZE:]
+        del unsorted[-BATCH_SIZE:]
         error = refusal(some)
         if error is not None:
             raise error
         runs.append(sorted(some, key=_by_expiry))
         yield b""
     leases = merge(*runs, key=_by_expiry)
-    part = list(islice(leases, AT_ONCE))
+    part = list(islice(leases, BATCH_SIZE))
     while part:
         yield message_fields(_STATUS, [varint_field(_ID, lease.id) for lease in part])
-        part = list(islice(leases, AT_ONCE))
+        part = list(islice(leases, BATCH_SIZE))
 
 
 def _by_expiry(lease: Lease) -> tuple[int, int]:
@@ -73,7 +74,7 @@ def _by_expiry(lease: Lease) -> tuple[int, int]:
 
 
 class ListJob(Job):
-    """Makes a list; `then` is given its parts, or the error that they raise, or that there is no memory for them."""
+    """Builds a list, and calls `then` with its parts, or with an error from `parts` or from the budget."""
 
     def __init__(
         self, client: str, memory: Budget, parts: Iterator[bytes], then: Callable[[list[bytes], RpcError | None], None]
@@ -101,7 +102,7 @@ class ListJob(Job):
         return MORE
 
     def _hold(self, size: int) -> None:
-        """Hold memory, unless the list is short."""
+        """Charge the budget, unless the list is short."""
         self._length += size
         if self._length > SHORT_RESPONSE_BYTES:
             if not self._memory.take(self.client, size, self._memory.limit // 2):
@@ -109,7 +110,7 @@ class ListJob(Job):
             self._held += size
 
     def _end(self, error: RpcError | None) -> int:
-        """Give memory and list back: whoever answers with it holds what he needs."""
+        """Release the budget and pass the list on. The code that sends the response charges it again."""
         self._memory.release(self.client, self._held)
         self._then(self._made, error)
         return DONE

@@ -1,4 +1,4 @@
-"""What a start makes, and the node is composed of: the constructors in this room take what they need from here."""
+"""`ServerParts`: what a start produces, and what the constructors in `server` take their dependencies from."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from quorate.storage.wal import Wal
 
 @dataclass
 class ServerParts:
-    """What a member is put together from (by server.bootstrap, or by a test).
+    """The parts of a member, built by `boot.bootstrap` or by a test.
 
-    `backend` is open and its buckets exist; `lessor.recover()`, `store.restore()` and `alarms.recover()` have been
-    called (in this order). `cluster` is loaded from the backend and attached to it. `raft_storage` holds the snapshot,
-    hard state and entries of the WAL, and `node` was made over it with `applied` = the snapshot's index, so that it
-    delivers every later entry again. The server takes over: backend.before_commit is its own from now on.
+    `backend` is open and its buckets exist. `lessor.recover()`, `store.restore()` and `alarms.recover()` have been
+    called, in this order. `cluster` is loaded from the backend and attached to it. `raft_storage` holds the WAL's
+    snapshot, hard state and entries. `node` uses it, with `applied` set to the snapshot's index, so that every later
+    entry is delivered again. The server takes ownership of the parts, and sets `backend.before_commit`.
     """
 
     loop: Loop
@@ -48,12 +48,12 @@ class ServerParts:
     alarms: Alarms
     transport: Transport
     first_peers: dict[int, list[str]] = field(default_factory=dict)
-    """Peer URLs by id, this member's among them, which a first start knows before the log tells."""
+    """Peer URLs by member ID, including this member's. Set on a first start, before the Raft log provides them."""
 
     stats: ServerStats = field(default_factory=ServerStats)
     ticks: Ticks = field(default_factory=Ticks)
 
     def close(self) -> None:
-        """Let go of the files, before there is a server."""
+        """Close the files, if no server has taken them over."""
         self.wal.close()
         self.backend.close()

@@ -1,8 +1,9 @@
-"""What a member answers to GET /members/hashkv: the hash of its history up to a revision, or why there is none.
+"""The request and response of GET /members/hashkv: a member's hash of its history up to a revision.
 
     {"header":{"revision":7},"hash":2886734853,"compact_revision":3,"hash_revision":5}
 
-`header.revision` is the revision that was current when it was asked; zero fields may be absent.
+`header.revision` is the member's current revision at the time of the request. Fields that are zero may be absent.
+
 Source: etcd server/etcdserver/corrupt.go (HashKVHandler, HashByRev).
 """
 
@@ -14,7 +15,7 @@ from typing import Final
 
 HASH_KV_PATH: Final = "/members/hashkv"
 
-# Reasons for no hash that are told apart; any other text may stand in their place.
+# The errors that callers distinguish. `PeerHash.error` may also hold any other text.
 COMPACTED_TEXT: Final = "etcdserver: mvcc: required revision has been compacted"
 FUTURE_REV_TEXT: Final = "etcdserver: mvcc: required revision is a future revision"
 OTHER_CLUSTER: Final = "rafthttp: cluster ID mismatch"
@@ -22,7 +23,7 @@ OTHER_CLUSTER: Final = "rafthttp: cluster ID mismatch"
 
 @dataclass
 class PeerHash:
-    """A member's answer. `error`: why there is no hash, "" when there is one; then the numbers count."""
+    """A member's response. The numbers are valid only if `error` is empty."""
 
     member_id: int
     error: str
@@ -37,7 +38,7 @@ def hash_question(rev: int) -> bytes:
 
 
 def read_hash(member_id: int, status: int, body: bytes) -> PeerHash:
-    """Return what a response says."""
+    """Parse a response."""
     text = body.decode("utf-8", "replace").strip()
     if status == 400 and "required revision has been compacted" in text:
         return PeerHash(member_id, COMPACTED_TEXT)

@@ -1,7 +1,7 @@
-"""What the node counts; `http.collect` reads it. Names follow etcd's metrics without their prefix.
+"""The server's counters and histograms, which `http.collect` exports. Names follow etcd's metrics without the prefix.
 
-Committed, applied and pending proposals are the server's own numbers (committed_index, applied_index,
-proposals_pending); the duration of syncs is counted by the WAL.
+The numbers of committed, applied and pending proposals are read from the server directly. The WAL measures the duration
+of fsyncs.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Final
 from quorate.base.histogram import APPLY_SECONDS, DISK_SECONDS, Histogram
 
 READONLY_TXN: Final = 0
-"""Stands for transactions that only read, among the kinds of requests in the log (server.entry)."""
+"""The kind for read-only transactions, in addition to the kinds in `shared.entry`."""
 
 
 class ServerStats:
@@ -35,7 +35,7 @@ class ServerStats:
         """How long entries took to be applied, by 2 * kind of request + whether it succeeded (see `applied`)."""
 
         self.requests: dict[int, Histogram] = {}
-        """How long requests took from their coming to their answer, by the same keys."""
+        """The latency of requests from arrival to response, with the same keys."""
 
         self.range_seconds = Histogram(APPLY_SECONDS)
         self.failed_range_seconds = Histogram(APPLY_SECONDS)
@@ -50,7 +50,7 @@ class ServerStats:
         histogram.observe(took_ns / 1e9)
 
     def answered(self, kind: int, success: bool, took_ns: int) -> None:
-        """Count a request that has its answer, or that has waited in vain."""
+        """Record the latency of a request that has succeeded or failed."""
         key = kind * 2 + success
         histogram = self.requests.get(key)
         if histogram is None:

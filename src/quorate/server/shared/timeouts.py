@@ -1,4 +1,4 @@
-"""Why a request was not answered in time: the leader failed, the connection to it was lost, or nobody can tell.
+"""Chooses the error for a request that timed out: leader failure, lost connection, or unknown cause.
 
 Source: etcd's server/etcdserver/server.go (parseProposeCtxErr) and cluster_util.go (isConnectedToQuorumSince).
 """
@@ -10,14 +10,14 @@ from quorate.server.shared.transport import Transport
 
 
 class Ticks:
-    """The clock of what waits for the log: a member that stalls gives nobody up for that."""
+    """The clock for request timeouts. It counts Raft ticks, so a stall of the member does not time requests out."""
 
     def __init__(self) -> None:
         self.now = 0
 
 
 class Timeouts:
-    """Finds the error for one member; `ticks` is its clock."""
+    """Chooses timeout errors for one member."""
 
     def __init__(self, member_id: int, election_ticks: int, tick_ns: int, transport: Transport, ticks: Ticks) -> None:
         self._member_id = member_id
@@ -27,10 +27,10 @@ class Timeouts:
         self._ticks = ticks
 
     def reason(self, start_tick: int, now_ns: int, leader: int, led_since_tick: int, members: list[int]) -> RpcError:
-        """Return the error of a request made at `start_tick`. `leader` has led since `led_since_tick` (0: nobody).
+        """Return the error for a request from `start_tick`. `leader` (0: none) has led since `led_since_tick`.
 
-        A request made within two election timeouts before the present leader was elected was probably lost with the
-        leader before.
+        A request made within two election timeouts before the current leader's election was probably lost with the
+        previous leader.
         """
         if led_since_tick - 2 * self._election_ticks < start_tick < led_since_tick:
             return TIMEOUT_DUE_TO_LEADER_FAIL
@@ -44,6 +44,6 @@ class Timeouts:
         return TIMEOUT
 
     def _connected(self, member_id: int, start_ns: int) -> bool:
-        """Tell whether the connection to a member has stood since a time."""
+        """Return whether a member has been connected continuously since before `start_ns`."""
         since_ns = self._transport.active_since_ns(member_id)
         return 0 < since_ns < start_ns

@@ -1,4 +1,4 @@
-"""What the node needs of the network to its peers, which `peer` implements."""
+"""The server's interface to its peers. The package `peer` implements it."""
 
 # ruff: noqa: ARG002 (a network without members has no use for what it is told)
 
@@ -18,56 +18,56 @@ from quorate.server.shared.peer_hash import PeerHash
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Transport:
-    """Messages to other members. Nothing here blocks; nothing is promised to arrive.
+    """Sends messages to other members. Nothing here blocks, and delivery is not guaranteed.
 
-    As it stands, this is the network of a single member: there is nobody.
+    This base class is the transport of a single member without peers.
     """
 
     def send(self, messages: list[Message]) -> None:
-        """Send raft messages. Snapshots may take their time; report their fate with RawNode's report methods."""
+        """Send Raft messages. A snapshot may take long; its outcome is reported through RawNode's report methods."""
 
     def has_capacity(self, leader_id: int, then: Callable[[], None]) -> bool:
-        """Tell whether proposals to the leader find room; if not, call `then` as soon as they may. Nobody repeats them.
+        """Return whether proposals can be sent to the leader now. If not, call `then` once they can.
 
-        To say yes is right where nothing is dropped for want of room.
+        Dropped proposals are not retried. A transport that never drops messages can always return True.
         """
         return True
 
     def flush(self) -> None:
-        """Put what was sent on the wire now, and not at the end of the turn. To do nothing is right, only slower."""
+        """Send queued messages now instead of at the end of the iteration. This affects only latency."""
 
     def add_peer(self, member_id: int, urls: list[str]) -> None:
-        """Begin to talk to a member."""
+        """Connect to a member."""
 
     def update_peer(self, member_id: int, urls: list[str]) -> None:
-        """A member has other URLs."""
+        """Change a member's URLs."""
 
     def remove_peer(self, member_id: int) -> None:
-        """Stop talking to a member."""
+        """Disconnect from a member."""
 
     def reset_peers(self, members: dict[int, list[str]]) -> None:
-        """Talk to exactly these members, by id, at these URLs; this member itself may be among them."""
+        """Replace the peers with these members, given as URLs by ID. The local member may be included."""
 
     def disowned_by(self) -> set[int]:
-        """Return the members that have said that we are not in the cluster any more."""
+        """Return the members that have reported this member as removed."""
         return set()
 
     def active_since_ns(self, member_id: int) -> int:
-        """Return since when the connection to a member stands (monotonic), 0 when it does not."""
+        """Return the monotonic time since which a member has been connected, or 0 if it is not."""
         return 0
 
     def active_peers(self) -> int:
-        """Return how many other members we are in touch with."""
+        """Return the number of connected peers."""
         return 0
 
     def server_version(self, member_id: int) -> Version | None:
-        """Return the server version that a member last told, None when it does not answer."""
+        """Return the server version that a member last reported, or None if it does not respond."""
         return None
 
     def renew_lease(
         self, leader_id: int, lease_id: int, limit_ns: int, then: Callable[[int, RpcError | None], None]
     ) -> None:
-        """Ask the leader to renew a lease: its TTL, 0 when there is no such lease, or the error."""
+        """Ask the leader to renew a lease. `then` gets the TTL (0 if the lease does not exist) or an error."""
         then(0, NO_LEADER)
 
     def lease_time_to_live(
@@ -78,13 +78,13 @@ class Transport:
         limit_ns: int,
         then: Callable[[LeaseView | None, RpcError | None], None],
     ) -> None:
-        """Ask the leader about a lease, with its keys or without (None: there is none)."""
+        """Ask the leader for a lease, optionally with its keys. `then` gets None if the lease does not exist."""
         then(None, NO_LEADER)
 
     def promote_member(self, leader_id: int, member_id: int, token: bytes, limit_ns: int, then: Callback) -> None:
-        """Ask the leader to promote a learner, for whom this token (b"": none) stands."""
+        """Ask the leader to promote a learner. `token` is the client's auth token, or b""."""
         then(NO_LEADER)
 
     def hash_kv(self, member_id: int, rev: int, limit_ns: int, then: Callable[[PeerHash], None]) -> None:
-        """Ask a member for its hash of a revision. To have no answer is right: a check passes that member over."""
+        """Ask a member for its hash of a revision. Corruption checks skip a member that does not respond."""
         then(PeerHash(member_id, "no response"))
