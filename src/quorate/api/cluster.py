@@ -4,7 +4,7 @@ Contract: URLs are validated here. The server checks the quorum rules and makes 
 headers have no revision, and members are sorted by ID.
 
 As in etcd, MemberAdd validates its URLs before it authenticates the caller. Validation takes time, so a request larger
-than _URLS_BYTES is refused as having bad URLs without being examined.
+than MEMBER_REQUEST_BYTES is refused as having bad URLs without being examined.
 
 Upstream etcd validates the URLs of MemberAdd only. If MemberUpdate has an invalid URL, every other upstream member
 crashes when it applies the change, and again after each restart. Quorate refuses such an update with MemberAdd's error.
@@ -14,23 +14,20 @@ Source: etcd's server/etcdserver/api/v3rpc/member.go.
 
 from __future__ import annotations
 
-from typing import Final
-
 from quorate import errors
 from quorate.api.check import Guard, add_unary, answer
 from quorate.auth.access import NEEDS_ROOT, NEEDS_USER, token_of
 from quorate.errors import RpcError
 from quorate.membership.member import Member, parse_urls
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limits import MEMBER_REQUEST_BYTES
 from quorate.server.core import Server
 from quorate.wire.rpc import Router, ServerCall
-
-_URLS_BYTES: Final = 8 << 10
 
 
 def _checked_urls(request: pb.MemberAddRequest | pb.MemberUpdateRequest) -> list[str]:
     """Return the URLs as `parse_urls` does; ValueError when they are not acceptable."""
-    if request.ByteSize() > _URLS_BYTES:
+    if request.ByteSize() > MEMBER_REQUEST_BYTES:
         raise ValueError("too many or too long URLs")
     return parse_urls(list(request.peerURLs))
 

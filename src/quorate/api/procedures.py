@@ -32,7 +32,7 @@ from quorate.interfaces import Completion
 from quorate.mvcc.watch.hub import WatchStream
 from quorate.mvcc.watch.watcher import WatchSink
 from quorate.proto import rpc_pb2 as pb
-from quorate.sched.limits import BACKLOG_BYTES, SHORT_KEY_BYTES
+from quorate.sched.limits import BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
 from quorate.sched.scheduler import BLOCKED, DONE
 from quorate.server.core import Server
 from quorate.server.kv.quota import LEASE_COST
@@ -135,7 +135,7 @@ class Task:
 def counted(server: Server, call: ServerCall, request: Message, procedure: Procedure) -> Procedure:
     """Run a procedure that may wait indefinitely, and charge its request to the budget `long_keys` meanwhile."""
     budget, held = server.budgets.long_keys, max(0, request.ByteSize() - SHORT_KEY_BYTES)
-    if not budget.take(call.peer(), held, budget.limit // 4):
+    if not budget.take(call.peer(), held, budget.limit // LONG_KEYS_SHARES):
         raise budget.reject()
     try:
         yield from procedure

@@ -17,6 +17,7 @@ from quorate.base.protowire import BYTES, FieldScanner
 from quorate.errors import UNIMPLEMENTED, RpcError
 from quorate.mvcc.select import ASCEND, KEY, NONE
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest, RequestOp, TxnRequest
+from quorate.sched.limits import TXN_OPERATIONS_MAX
 from quorate.server.kv.deleted_keys import KeyRanges
 from quorate.server.kv.ranges import is_filtered
 from quorate.server.shared.config import ServerConfig
@@ -24,7 +25,6 @@ from quorate.server.shared.entry import MAX_TXN_LEVELS
 
 _SORT_ORDERS: Final = 3
 _SORT_TARGETS: Final = 5
-_OPERATIONS_MAX: Final = 16_384  # operations and compares of a transaction, over all nesting levels
 _BRANCHES: Final = (TxnRequest.SUCCESS_FIELD_NUMBER, TxnRequest.FAILURE_FIELD_NUMBER)
 _NESTED: Final = RequestOp.REQUEST_TXN_FIELD_NUMBER
 
@@ -38,7 +38,7 @@ class Validator:
 
     def __init__(self, config: ServerConfig) -> None:
         self._max_txn_ops = config.max_txn_ops
-        self._operations_max = max(_OPERATIONS_MAX, 3 * config.max_txn_ops)
+        self._operations_max = max(TXN_OPERATIONS_MAX, 3 * config.max_txn_ops)
 
     def check_range(self, request: RangeRequest) -> RpcError | None:
         if not request.key:
@@ -93,7 +93,7 @@ class Validator:
         """Validate a whole transaction in one walk. A nested one may use the operations that its parents leave unused.
 
         Nesting is limited to MAX_TXN_LEVELS, because every member must be able to decode the entry. Each operation
-        blocks the loop for some microseconds, so all levels together are limited to _OPERATIONS_MAX, or to what
+        blocks the loop for some microseconds, so all levels together are limited to TXN_OPERATIONS_MAX, or to what
         --max-txn-ops allows on one level if that is more.
 
         Only one branch of a nested transaction runs, so both may put the same key. As in etcd, a nested put conflicts

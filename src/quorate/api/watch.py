@@ -36,7 +36,7 @@ from quorate.interfaces import Timer
 from quorate.mvcc.watch.hub import WatchError, WatchStream
 from quorate.mvcc.watch.watcher import FROM_KEY, WatchSink
 from quorate.proto.rpc_pb2 import WatchCreateRequest, WatchRequest
-from quorate.sched.limits import BACKLOG_BYTES, CONTROL_BACKLOG_BYTES, SHORT_KEY_BYTES
+from quorate.sched.limits import BACKLOG_BYTES, CONTROL_BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
 from quorate.server.core import Server
 from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Router, ServerCall
@@ -133,7 +133,7 @@ class _WatchCall(WatchSink):
     def _hold(self, size: int) -> bool:
         """Take bytes from the budget for long keys, or return them."""
         budget = self._server.budgets.long_keys
-        if size and not budget.take(self._stream.client, size, budget.limit // 4):
+        if size and not budget.take(self._stream.client, size, budget.limit // LONG_KEYS_SHARES):
             return False
         self._held += size
         return True

@@ -32,6 +32,8 @@ WATCH_REVISIONS_BYTES: Final = 960 * MIB  # large revisions on their way to watc
 LONG_KEYS_BYTES: Final = 256 * MIB  # keys of watches and of waiting locks, which are held indefinitely
 PROPOSALS_BYTES: Final = 256 * MIB  # uncommitted writes, which pile up while there is no leader
 TOKEN_WAITS_BYTES: Final = 64 * MIB  # calls whose auth token this member has not applied yet
+RESPONSES_SHARES: Final = 2  # one client's reads may use 1/2 of the budget for responses, so that others get some
+LONG_KEYS_SHARES: Final = 4  # one client may use 1/4 of the budget for long keys
 MIN_TOTAL_BYTES: Final = 128 * MIB  # below this the smallest budget would not hold one request
 
 # What a client gets regardless of the budgets, so that other clients cannot stop its ordinary requests.
@@ -44,6 +46,8 @@ REQUEST_OVERHEAD_BYTES: Final = 512 * KIB  # a gRPC message may exceed --max-req
 BACKLOG_BYTES: Final = MIB  # unsent bytes at which a producer pauses: enough to keep a fast link busy
 CONTROL_BACKLOG_BYTES: Final = 4 * MIB  # unread replies to a stream's own requests, at which its requests wait
 WEBSOCKET_CLOSE_NS: Final = 60 * SECOND  # for the reply to a close frame, which follows what the kernel has buffered
+TXN_OPERATIONS_MAX: Final = 16_384  # and compares, over all nesting levels: each blocks the loop for microseconds
+MEMBER_REQUEST_BYTES: Final = 8 * KIB  # of MemberAdd and MemberUpdate, whose URLs are slow to validate
 KEEPALIVES_MAX: Final = 1 << 16  # queued renewals of one stream: more than a client has leases
 KEPT_RANGE_BYTES: Final = 32 * MIB  # of a long range are buffered; the rest is measured, then read again
 QUEUED_CALL_BYTES: Final = 256  # charged for each queued request, however short

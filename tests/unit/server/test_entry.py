@@ -178,7 +178,7 @@ def test_what_cannot_be_parsed_is_corrupt() -> None:
     put = PutRequest(key=b"k", value=b"v").SerializeToString()
     for kind in (entry.PUT, entry.TXN, entry.LEASE_GRANT):
         data = entry_data(kind, b"\x0a\x05" + put, RequestIds(1, DAY_NS).next_suffix())
-        with pytest.raises(CorruptError, match="neither"):
+        with pytest.raises(CorruptError, match="not a valid v3 or v2 request"):
             parse_entry(data, 8)
     with pytest.raises(CorruptError, match="entry 9"):
         parse_entry(b"\xff\xff", 9)

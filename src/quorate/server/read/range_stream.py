@@ -27,7 +27,7 @@ from quorate.mvcc.index_cursor import IndexCursor
 from quorate.mvcc.record import only_key_and_revisions, without_value
 from quorate.mvcc.select import KEY, VALUE, Row, Selection
 from quorate.proto.rpc_pb2 import RangeRequest
-from quorate.sched.limits import KEPT_RANGE_BYTES, SHORT_RESPONSE_BYTES
+from quorate.sched.limits import KEPT_RANGE_BYTES, RESPONSES_SHARES, SHORT_RESPONSE_BYTES
 from quorate.sched.scheduler import BLOCKED, DONE, MORE, Job
 from quorate.server.read.reads import Reads
 from quorate.server.read.responses import Responses
@@ -227,7 +227,7 @@ class RangeStream(Job):
         if more <= 0:
             return True
         memory = self._shared.memory
-        if size > KEPT_RANGE_BYTES or not memory.take(self.client, more, memory.limit // 2):
+        if size > KEPT_RANGE_BYTES or not memory.take(self.client, more, memory.limit // RESPONSES_SHARES):
             return False
         self._held += more
         return True

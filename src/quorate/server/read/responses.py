@@ -18,7 +18,7 @@ from typing import Final
 from quorate.errors import RESOURCE_EXHAUSTED, RpcError, is_fatal
 from quorate.interfaces import Completion
 from quorate.proto.rpc_pb2 import RangeRequest
-from quorate.sched.limits import RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
+from quorate.sched.limits import RESPONSES_SHARES, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
 from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE, Job
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
 from quorate.server.shared.encode import MESSAGE_MAX, Parts
@@ -159,7 +159,7 @@ class Response(Job):
 
     def take(self, size: int) -> None:
         """Charge `size` bytes to the budget. Raises RpcError if the budget or the client's share is exhausted."""
-        if not self.hold(size, self.shared.memory.limit // 2):
+        if not self.hold(size, self.shared.memory.limit // RESPONSES_SHARES):
             raise self.shared.memory.reject()
 
     def hold(self, size: int, share: int) -> bool:

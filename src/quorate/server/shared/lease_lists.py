@@ -16,7 +16,7 @@ from quorate.base.protowire import message_fields, varint_field
 from quorate.errors import RpcError
 from quorate.lease.lessor import Lease, Lessor
 from quorate.sched.budget import Budget
-from quorate.sched.limits import SHORT_RESPONSE_BYTES
+from quorate.sched.limits import RESPONSES_SHARES, SHORT_RESPONSE_BYTES
 from quorate.sched.scheduler import DONE, MORE, Job
 from quorate.server.shared.encode import BATCH_SIZE, portions
 
@@ -105,7 +105,7 @@ class ListJob(Job):
         """Charge the budget, unless the list is short."""
         self._length += size
         if self._length > SHORT_RESPONSE_BYTES:
-            if not self._memory.take(self.client, size, self._memory.limit // 2):
+            if not self._memory.take(self.client, size, self._memory.limit // RESPONSES_SHARES):
                 raise self._memory.reject()
             self._held += size
 

@@ -1,0 +1,45 @@
+"""docs/limits.md is current, and covers every limit in `sched.limits`."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from quorate.sched import limits
+
+ROOT = Path(__file__).resolve().parents[3]
+GENERATOR = ROOT / "tools" / "gen_limits_doc.py"
+
+# Tuning values that a client cannot reach or observe.
+INTERNAL = {
+    "KIB", "MIB", "MILLISECOND", "SECOND", "FSYNC_YIELD_NS", "RETRY_NS", "RETRIED_JOBS", "UNTIMED_STEPS",
+    "QUEUED_CALL_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "WATCH_STEP_COST",
+    "output_high_bytes", "controls_per_frame", "streams_a_control", "small_data_bytes", "ping_without_calls",
+    "drain_ping_ns",
+}  # fmt: skip
+# These reach the page through `Budgets`, or are copies of constants that are on it.
+INDIRECT = {
+    "REQUESTS_BYTES", "UNSENT_BYTES", "RESPONSES_BYTES", "WATCH_REVISIONS_BYTES", "LONG_KEYS_BYTES", "PROPOSALS_BYTES",
+    "TOKEN_WAITS_BYTES", "max_concurrent_streams", "reserve_bytes", "slice_ns",
+}  # fmt: skip
+
+
+def test_page_is_current() -> None:
+    result = subprocess.run([sys.executable, GENERATOR, "--check"], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
+
+
+def test_generator_uses_every_limit() -> None:
+    source = (ROOT / "src" / "quorate" / "sched" / "limits.py").read_text()
+    names = {name for name in vars(limits) if name.isupper()} | set(re.findall(r"self\.(\w+) = ", source))
+    used = set(re.findall(r"\.(\w+)", GENERATOR.read_text()))
+    assert names - used - INTERNAL - INDIRECT == set()
+
+
+def test_page_names_only_existing_metrics() -> None:
+    named = set(re.findall(r"`((?:etcd|quorate|grpc|os|process)_\w+)`", (ROOT / "docs" / "limits.md").read_text()))
+    exported = "".join(path.read_text() for path in (ROOT / "src" / "quorate" / "http").glob("*.py"))
+    assert named
+    assert [name for name in named if f'"{name}"' not in exported] == []
