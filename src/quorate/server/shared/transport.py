@@ -1,6 +1,6 @@
 """The server's interface to its peers. The package `peer` implements it."""
 
-# ruff: noqa: ARG002 (a network without members has no use for what it is told)
+# ruff: noqa: ARG002 (the base class has no peers and ignores its arguments)
 
 from __future__ import annotations
 
