@@ -126,7 +126,7 @@ class ServerConfig:
         "Maximum total memory (in bytes, at least 134217728) for clients' requests, responses and watches. All memory "
         "budgets are scaled to this sum. Set to 0 to use their default sizes, which add up to 4294967296.")
     max_response_memory_bytes: int = flag("max-response-memory-bytes", "int64", RESPONSES_BYTES,
-        "Maximum total memory (in bytes) for buffering large responses, before --max-client-memory-bytes scales it.")
+        "Maximum total memory for building large responses, before --max-client-memory-bytes scales it.")
     load_slice: int = 1_000
     """How many revisions of a received snapshot are loaded per step."""
 
