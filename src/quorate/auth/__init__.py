@@ -1,8 +1,8 @@
-"""Users, roles and permissions: who may do what with which keys, and how a caller proves who they are.
+"""Authentication and authorization: users, roles, permissions and tokens.
 
-Reading order: ranges (what a set of granted ranges covers), store (users and roles as the log changes them and the
-backend keeps them; the checks), password (bcrypt, never on the loop), tokens (simple ones, in memory), jwt (signed
-ones), options (`--auth-token`), access (from a call's metadata to a user).
+Reading order: `ranges` (the union of granted key ranges) with `interval_tree`, `store` (users, roles and permission
+checks), `password` (bcrypt, off the event loop), `tokens` (simple tokens), `jwt` (signed tokens), `options`
+(`--auth-token`), `access` (identifying the user of a call).
 
-What a request needs is not here: server.permissions and the API room ask.
+The permissions that each request needs are defined in `server.kv.permissions` and in `api`.
 """

@@ -1,12 +1,12 @@
-"""From a call to the user behind it.
+"""Identifies the user of a call.
 
-    metadata "token", else "authorization" (with or without "Bearer ")   -> what the token says
-    neither, and client certificates are asked for                       -> the certificate's CommonName
-    nothing of it                                                        -> NOBODY, who may do nothing that needs a user
+    metadata "token", else "authorization" (with or without "Bearer ")   -> the token's user
+    no token, and client certificate authentication is enabled           -> the certificate's CommonName
+    otherwise                                                            -> NOBODY, who has no permissions
 
-Contract: asked only while authentication is enabled. Everything is answered at once except for one case: a simple token
-made by a log entry that this member has not applied yet. `wait` keeps such a call until the entry has been applied, or
-until it has waited too long. How many may wait is bounded; beyond that, the connection with the most loses its last.
+This is used only while authentication is enabled. The result is immediate, unless the call has a simple token whose
+Raft entry this member has not applied yet. `wait` holds such a call until the entry is applied or the wait times out.
+Waiting calls have a memory budget. If it is exceeded, the connection that uses the most loses its newest call.
 Source: etcd's server/auth/store.go (AuthInfoFromCtx, AuthInfoFromTLS).
 """
 
@@ -23,7 +23,7 @@ from quorate.sched.budget import Budget
 from quorate.sched.limits import TOKEN_WAIT_CALL_BYTES
 
 ANONYMOUS: Final = -1
-"""Whoever asks is served alike; a token that comes with the call is not looked at."""
+"""The method treats all callers alike, and ignores any token."""
 NEEDS_NOTHING: Final = 0
 NEEDS_USER: Final = 1
 NEEDS_ROOT: Final = 2
@@ -32,7 +32,7 @@ _BEARER: Final = b"Bearer "
 
 
 class Asker(Completion):
-    """Somebody who shows a token and is no call of gRPC's."""
+    """A caller that presents a token outside gRPC, such as an HTTP client."""
 
     def __init__(self, token: bytes | None) -> None:
         self._token = token or None
@@ -53,7 +53,7 @@ class _Waiting:
 
 
 class Access:
-    """Says who is behind a call."""
+    """Identifies the users of calls."""
 
     def __init__(self, store: AuthStore, tokens: Tokens, budget: Budget, client_cert_auth: bool = False) -> None:
         self._store = store
@@ -64,7 +64,7 @@ class Access:
         self._tick = 0
 
     def authenticated_user(self, call: Completion) -> AuthInfo | RpcError:
-        """Return the user behind a call, NOBODY, or INVALID_AUTH_TOKEN."""
+        """Return the user of a call, NOBODY, or INVALID_AUTH_TOKEN."""
         if call.as_root():
             return self._store.root()
         token = token_of(call)
@@ -76,14 +76,14 @@ class Access:
         return self._store.info(claim.username) if claim.revision < 0 else AuthInfo(claim.username, claim.revision)
 
     def _certified(self, call: Completion) -> AuthInfo:
-        # The JSON gateway's calls come with the server's own certificate, which speaks for nobody.
+        # Calls from the JSON gateway carry the server's own certificate, which does not identify a user.
         if not self._client_cert_auth or call.metadata(b"grpcgateway-accept") is not None:
             return NOBODY
         name = call.common_name()
         return NOBODY if name is None else self._store.info(name)
 
     def refusal(self, need: int, call: Completion) -> RpcError | None:
-        """Return why a call must not be served that needs some user, or the root role."""
+        """Return the error for a call that needs a user (NEEDS_USER) or the root role (NEEDS_ROOT); None if allowed."""
         who = self.authenticated_user(call)
         if isinstance(who, RpcError):
             return who
@@ -91,10 +91,10 @@ class Access:
             return self._store.admin_error(who)
         return USER_EMPTY if who is NOBODY else None
 
-    # -- Tokens of entries to come
+    # -- Tokens whose entry is not applied yet
 
     def early_index(self, call: Completion, applied_index: int) -> int:
-        """Return the index that a call must wait for, 0 when it need not."""
+        """Return the index that must be applied before a call's token can be checked, or 0 if it need not wait."""
         token = None if call.as_root() else token_of(call)
         index = 0 if token is None else self.tokens.index_of(token)
         return index if index > applied_index else 0
@@ -127,14 +127,14 @@ class Access:
         return bool(self._waiting)
 
     def applied(self, index: int) -> None:
-        """Let the calls go on that have waited for this index or one before."""
+        """Resume the calls that wait for this index or an earlier one."""
         ready = [one for one in self._waiting if one.index <= index]
         if ready:
             self._waiting = [one for one in self._waiting if one.index > index]
             self._end(ready, None)
 
     def tick(self, patience: int) -> None:
-        """Count a tick; refuse the calls that have waited for more than `patience` ticks, and let tokens expire."""
+        """Count a tick: expire tokens, and reject calls that have waited for more than `max_wait_ticks`."""
         self._tick += 1
         self.tokens.expire()
         if self._waiting and self._waiting[0].tick + patience < self._tick:

@@ -1,14 +1,15 @@
-"""What etcd answers for a range whose end is not behind its key, which has no keys.
+"""Reproduces etcd's permission check for an empty range, that is, one whose end is not greater than its key.
 
-A transaction may hold such a range, and whether its user may ask for it decides whether all the rest is executed. So
-members must agree, those of real etcd included, and there it depends on the shape of a red-black tree: the search does
-not go past a node that begins at the range's end or behind it. For example, with [a, c) and [e, g) granted the node of
-the first is the root; ("f", "A") is refused, although f is granted, and ("b", "A") is not.
+A transaction may contain such a range, and its permission check decides whether the whole transaction is executed. All
+members must therefore agree, including upstream etcd members. In etcd the result depends on the shape of a red-black
+tree, because the search does not continue past a node that begins at or after the range's end. For example, if [a, c)
+and [e, g) are granted, the first is the root. ("f", "A") is then denied although f is granted, and ("b", "A") is
+allowed.
 
     grants, in this order         tree                     search for ("f", "A")
-    (b"a", b"c") (b"e", b"g")     [a, c) --> [e, g)        f is not in [a, c), and a is behind A: not found
+    (b"a", b"c") (b"e", b"g")     [a, c) --> [e, g)        f is not in [a, c), and a > A: not found
 
-Contract: this is etcd's tree, rotation by rotation. An empty begin or end is behind all others.
+This tree must match etcd's, rotation by rotation. An empty begin or end sorts after all other keys.
 Source: etcd's pkg/adt/interval_tree.go (Insert, visit, Contains).
 """
 
@@ -39,7 +40,7 @@ class _Node:
         self.red = True
 
     def update_last(self) -> None:
-        """Bring `last` up to date, here and above."""
+        """Update `last` in this node and its ancestors."""
         node: _Node | None = self
         while node is not None:
             last = node.end
@@ -98,7 +99,7 @@ class IntervalTree:
             self._root.red = False
 
     def _rotate(self, node: _Node, side: int) -> None:
-        """Move a node to that side of its child on the other side."""
+        """Rotate so that `node` becomes the `side` child of its child on the other side."""
         child = node.children[1 - side]
         assert child is not None, "only a node with such a child is moved"
         inner = child.children[side]
@@ -118,7 +119,7 @@ class IntervalTree:
         child.update_last()
 
     def finds(self, key: bytes, end: bytes) -> bool:
-        """Tell whether the search for [key, end), whose end is not behind its key, meets an interval with the key."""
+        """Return whether etcd's search for the empty range [key, end) finds an interval that contains `key`."""
         wanted, limit = _place(key), _place(end)
         rest = [self._root]
         while rest:

@@ -1,13 +1,14 @@
-"""JSON web tokens: signed statements of who somebody is, which need no memory of ours.
+"""JSON Web Tokens (JWT): signed tokens, for which a member needs no stored state.
 
     {"alg":"RS256","typ":"JWT"} . {"exp":1700000300,"revision":7,"username":"alice"} . signature
 
-Contract: `sign` makes tokens that real etcd verifies with the same key, and `claim` believes those that it would
-believe: of the configured method only, not expired, with a text `username` and a number `revision`. Keys are loaded and
-checked once, at start. With a public key alone tokens can be verified and not made.
+`sign` creates tokens that upstream etcd verifies with the same key. `claim` accepts the tokens that etcd accepts: they
+use the configured method, have not expired, and have a string `username` and a numeric `revision`. Keys are loaded and
+checked once, at startup. With only a public key, tokens can be verified but not created.
 
-The revision is the one at which the token was made; key operations refuse it once users or roles have changed.
-Clocks come from the loop, so the library is used for signatures only. Verified tokens are remembered, up to a bound.
+`revision` is the auth revision at which the token was created. Key operations reject the token once users or roles have
+changed. Time comes from the event loop, so the JWT library is used only for signatures. A limited number of verified
+tokens is cached.
 Source: etcd's server/auth/jwt.go, options.go; RFC 7519.
 """
 
@@ -41,7 +42,7 @@ class KeyProblem(Exception):  # noqa: N818 (the text is what etcd prints)
 
 
 class _Believed:
-    """A token that was verified: what it says, and when it begins and ends to be valid, in nanoseconds."""
+    """A verified token: its claim and its validity period, in nanoseconds."""
 
     def __init__(self, claim: Claim, from_ns: int, until_ns: int) -> None:
         self.claim = claim
@@ -73,7 +74,7 @@ class JwtTokens(Tokens):
         body = _encode(json.dumps(claims, separators=(",", ":")).encode())
         signed = self._header + b"." + body
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # about short HMAC secrets, which etcd takes
+            warnings.simplefilter("ignore")  # warnings about short HMAC secrets, which etcd accepts
             signature: bytes = self._algorithm.sign(signed, self._signer)
         return (signed + b"." + _encode(signature)).decode()
 
@@ -105,7 +106,7 @@ class JwtTokens(Tokens):
 
 
 def _read_claims(claims: object) -> _Believed | None:
-    """Return what a token says, None or a ValueError when that is not to be believed."""
+    """Parse a token's claims. Return None, or raise ValueError, if they are invalid."""
     if not isinstance(claims, dict):
         return None
     username = claims.get("username")
@@ -121,7 +122,7 @@ def _read_claims(claims: object) -> _Believed | None:
             bounds.append(int(min(max(0, value), _NEVER_S) * SECOND))
         else:
             return None
-    username.encode()  # what is no UTF-8 cannot be said in the log, and nobody is called so
+    username.encode()  # raises if the name is not valid UTF-8; no user has such a name, and a Raft entry cannot hold it
     return _Believed(Claim(username, min(max(0, int(revision)), _MAX_REVISION)), bounds[0], bounds[1])
 
 
@@ -142,7 +143,7 @@ def _decode(text: bytes) -> bytes:
 
 
 def _load_keys(method: str, private: bytes, public: bytes) -> tuple[Any, Any]:
-    """Return what signs (None: nothing does) and what verifies."""
+    """Return the signing key (None if there is none) and the verification key."""
     if method.startswith("HS"):
         if not private:
             raise KeyProblem("auth: missing key data")

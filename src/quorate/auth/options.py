@@ -1,9 +1,9 @@
-"""`--auth-token`: which tokens a member makes and believes.
+"""Parses `--auth-token`, which selects the kind of tokens that a member issues and accepts.
 
     simple
     jwt,sign-method=RS256,pub-key=app.rsa.pub,priv-key=app.rsa,ttl=10m
 
-Contract: what etcd refuses is refused with its words, as a TokenOptionError. Key files are read through the Disk port.
+An option that etcd rejects raises TokenOptionError with etcd's text. Key files are read through the `Disk` interface.
 Source: etcd's server/auth/store.go (NewTokenProvider, decomposeOpts), options.go.
 """
 
@@ -23,7 +23,7 @@ _KNOWN: Final = ("sign-method", "pub-key", "priv-key", "ttl")
 
 
 class TokenOptionError(ValueError):
-    """The option is not acceptable; the text is what etcd says."""
+    """The option is invalid. The text is etcd's."""
 
 
 _INVALID: Final = "auth: invalid auth options"

@@ -1,12 +1,12 @@
-"""Passwords: bcrypt, computed where it cannot hold up the loop or the disk.
+"""Hashes and checks passwords with bcrypt, without blocking the event loop or the storage thread.
 
-One check takes as long as a thousand puts (that is its purpose), so the jobs go to `Loop.compute`, a thread of their
-own, one at a time. The connections that ask take turns, and what is asked by a call that has ended meanwhile is not
-computed. At most `JOBS_MAX` jobs wait; beyond that, the connection with the most loses its last.
+By design, one check takes as long as a thousand puts. Jobs therefore run one at a time in a separate thread
+(`Loop.compute`). Connections are served round-robin, and jobs of calls that have ended are skipped. At most `JOBS_MAX`
+jobs wait. Beyond that, a connection with at least the average number of jobs loses its newest one.
 
-Contract: hashes have Go's form, "$2a$<cost>$<22 characters of salt><31 of hash>", so that members of real etcd verify
-them. Only the first 72 bytes of a password count; a longer one is refused when it is set, as etcd does since 3.5.8, and
-cut when it is checked. Nothing here is logged.
+Hashes have Go's format, "$2a$<cost>$<22 characters of salt><31 of hash>", so upstream etcd members can verify them.
+Only the first 72 bytes of a password count. A longer password is rejected when it is set, as in etcd since 3.5.8, and
+truncated when it is checked. This module logs nothing.
 Source: golang.org/x/crypto/bcrypt.
 """
 
@@ -35,7 +35,7 @@ _TO_BCRYPT: Final = bytes.maketrans(_STANDARD, _BCRYPT)
 
 
 def hash_password(password: bytes, cost: int, salt: bytes) -> bytes:
-    """Return the bcrypt hash of a password of at most 72 bytes with 16 bytes of salt. Takes long."""
+    """Return the bcrypt hash of a password of at most 72 bytes, with 16 bytes of salt. Slow."""
     import bcrypt
 
     encoded = base64.b64encode(salt).rstrip(b"=").translate(_TO_BCRYPT)
@@ -43,7 +43,7 @@ def hash_password(password: bytes, cost: int, salt: bytes) -> bytes:
 
 
 def matches(password: bytes, hashed: bytes) -> bool:
-    """Tell whether a hash was made of this password; False for what is no hash. Takes long."""
+    """Return whether a password matches a hash; False if the hash is malformed. Slow."""
     import bcrypt
 
     try:
@@ -59,16 +59,16 @@ class Passwords:
         self._loop = loop
         self.cost = cost if MIN_COST <= cost <= MAX_COST else DEFAULT_COST
         self.nobody = b"$2a$%02d$" % self.cost + b"." * 53
-        """A hash that no password has; to check one against it takes as long as against a user's."""
+        """A hash that matches no password, but takes as long to check as a real user's."""
 
-        self._waiting: dict[str, deque[_Job]] = {}  # by the address of who asks; whose turn it is comes first
-        self._count = 0  # of those that wait
+        self._waiting: dict[str, deque[_Job]] = {}  # by client address, in round-robin order
+        self._count = 0  # of waiting jobs
         self._running: _Job | None = None
 
     def hash(self, password: str, call: ServerCall, then: Callable[[bytes, RpcError | None], None]) -> None:
-        """Hash; `then(hash, None)`, or an error when the password is too long or too many wait.
+        """Hash a password and call `then(hash, None)`, or pass an error if it is too long or the queue is full.
 
-        `call` is on whose behalf; when it has ended, `then` may not be called.
+        If `call` ends first, `then` might not be called.
         """
         raw, cost = password.encode(), self.cost
         if len(raw) > MAX_BYTES:
@@ -84,9 +84,9 @@ class Passwords:
     def check(
         self, password: str, hashed: bytes, call: ServerCall, then: Callable[[bool, RpcError | None], None]
     ) -> None:
-        """Check a password against a hash; `then(whether it matches, None)`, or an error when too many wait.
+        """Check a password against a hash and call `then(matches, None)`, or pass an error if the queue is full.
 
-        `call` is on whose behalf; when it has ended, `then` may not be called.
+        If `call` ends first, `then` might not be called.
         """
         raw = password.encode()
         self._add(_Job(call, lambda: matches(raw, hashed), lambda matched, error: then(matched is True, error)))
@@ -105,7 +105,7 @@ class Passwords:
             self._drop_one(queue)
 
     def _drop_one(self, queue: deque[_Job]) -> None:
-        """Refuse the last job of this queue, or of the longest if this one has less than its share."""
+        """Reject the newest job of this queue, or of the longest queue if this one is shorter than average."""
         if len(queue) * len(self._waiting) < self._count:
             queue = max(self._waiting.values(), key=len)
         self._count -= 1

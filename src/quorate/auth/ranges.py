@@ -1,14 +1,14 @@
-r"""What a set of granted key ranges covers, when it is seen as one.
+r"""The union of a set of granted key ranges.
 
-Grants and questions have etcd's form: (key, b"") is one key, (key, b"\0") everything from the key on, (key, end) the
-half-open range. Two grants that touch cover what lies across them: [a, c) and [c, e) cover [a, e).
+Grants and queries have etcd's form: (key, b"") is one key, (key, b"\0") is every key from `key` on, and (key, end) is a
+half-open range. Adjacent grants are merged: [a, c) and [c, e) cover [a, e).
 
     grants        (b"a", b"c") (b"c", b"e") (b"x", b"")
     covers        b"b" yes   b"a".."e" yes   b"d".."f" no   b"x" yes   b"x" from on: no
 
-Contract: immutable after construction; `covers` is O(log n). A question whose end is not behind its key asks for
-nothing; it is answered as etcd does (auth.interval_tree), never with yes when its key is not covered. A grant of that
-kind, which etcd before 3.5.8 let pass, and one of an empty key cover nothing.
+A RangeSet is immutable, and `covers` is O(log n). A query whose end is not greater than its key is empty. It gets the
+same result as in etcd (see `interval_tree`), and is never allowed if its key is not covered. An empty grant, which etcd
+accepted before 3.5.8, covers nothing. Neither does a grant with an empty key.
 Source: etcd's server/auth/range_perm_cache.go and pkg/adt/interval_tree.go.
 """
 
@@ -31,7 +31,7 @@ class RangeSet:
         self._starts: list[bytes] = []
         self._ends: list[bytes] = []
         self._grants = list(grants)
-        self._tree: IntervalTree | None = None  # made when it is first needed
+        self._tree: IntervalTree | None = None  # built on first use
         for start, end in sorted(self._grants):
             if end == FROM_KEY:
                 end = _NO_END
@@ -43,7 +43,7 @@ class RangeSet:
                 self._add(start, end)
 
     def _add(self, start: bytes, end: bytes) -> None:
-        """Add the next interval in order of the starts; an empty end is behind every key."""
+        """Add the next interval, in order of start. An empty end means no upper bound."""
         ends = self._ends
         if not ends or (ends[-1] != _NO_END and ends[-1] < start):
             self._starts.append(start)
@@ -52,7 +52,7 @@ class RangeSet:
             ends[-1] = end
 
     def covers(self, key: bytes, end: bytes) -> bool:
-        """Tell whether every key of the range is granted."""
+        """Return whether every key of the range is granted."""
         if end and end != FROM_KEY and end <= key:
             return self._covers_empty(key, end)
         place = bisect_right(self._starts, key) - 1
@@ -66,13 +66,13 @@ class RangeSet:
         return key < limit and end <= limit
 
     def find_denied(self, keys: Collection[bytes]) -> bytes:
-        """Return one of some keys that is not granted, b"" when all are."""
+        """Return one of the keys that is not granted, or b"" if all are."""
         if not keys or self._has_within(min(keys), max(keys)):
             return b""
         return next((key for key in keys if not self._has_within(key, key)), b"")
 
     def _has_within(self, first: bytes, last: bytes) -> bool:
-        """Tell whether one of the intervals has both keys, and so all between them."""
+        """Return whether one of the intervals has both keys, and so all between them."""
         place = bisect_right(self._starts, first) - 1
         return place >= 0 and (self._ends[place] == _NO_END or last < self._ends[place])
 
@@ -85,5 +85,5 @@ class RangeSet:
 
 
 def valid_grant(key: bytes, end: bytes) -> bool:
-    """Tell whether a range may be granted: one key, a range that is not empty, or all from a key on."""
+    """Return whether a range may be granted: one key, a range that is not empty, or all from a key on."""
     return bool(key) and (not end or end > key or end == FROM_KEY)

@@ -1,4 +1,4 @@
-"""The users, the roles and what they permit: changed by entries of the log, kept in the backend, read from memory.
+"""Users, roles and permissions. Raft entries change them, the backend stores them, and checks read them from memory.
 
     bucket     key             value
     auth       authEnabled     1 byte, 0 or 1
@@ -6,12 +6,12 @@
     authUsers  name            authpb.User     0a 05 "alice" 12 3c "$2a$10$..." 1a 04 "dev" 22 00
     authRoles  name            authpb.Role     0a 03 "dev" 12 07 { 08 02 12 01 "a" 1a 01 "b" }
 
-Contract: everything that changes is called while an entry is applied, in the order of the log, alike on every member;
-each effective change adds one to the revision. An operation that cannot be done raises one of errors' RpcErrors and has
-changed nothing. Checks return the error, None for permission; they cost a lookup and a bisection.
+Changes are made only while applying an entry, in log order, and identically on every member. Each effective change
+increments the auth revision. An operation that fails raises an RpcError from `errors` and changes nothing. A permission
+check returns the error, or None if access is allowed. It costs a lookup and a binary search.
 
-The user `root` and the role `root` are protected while authentication is enabled; whoever has that role may do
-everything, and the role needs no object of its own.
+The user `root` and the role `root` are protected while authentication is enabled. A user with that role may do
+everything, and the role need not be created.
 Source of the format and the rules: etcd's server/auth/store.go, server/storage/schema/auth*.go.
 """
 
@@ -52,15 +52,15 @@ _TYPE_NAMES: Final = ("READ", "WRITE", "READWRITE")
 
 
 def check_name(name: str) -> None:
-    """Refuse a user's or role's name that the database cannot hold as a key. Raises NAME_TOO_LONG."""
+    """Raise NAME_TOO_LONG if a user or role name is too long to be a database key."""
     if len(name.encode()) > MAX_KEY_SIZE:
         raise errors.NAME_TOO_LONG
 
 
 class AuthInfo:
-    """Who asks, and the auth revision of which that is known; "" and 0 for nobody.
+    """The authenticated user, and the auth revision at which it was authenticated; "" and 0 for NOBODY.
 
-    `header` is both as part of a log entry: field 100 (header) with its fields 2 (username) and 3 (auth_revision).
+    `header` encodes both for a Raft entry: field 100 (header), with fields 2 (username) and 3 (auth_revision).
     """
 
     def __init__(self, username: str, revision: int) -> None:
@@ -78,12 +78,12 @@ NOBODY: Final = AuthInfo("", 0)
 
 
 class _Account:
-    """A user, and what all roles together permit."""
+    """A user, and the combined permissions of its roles."""
 
     def __init__(self, user: User) -> None:
         self.user = user
         self.root = ROOT in user.roles
-        self.readable: RangeSet | None = None  # made when it is first needed after a change
+        self.readable: RangeSet | None = None  # built on first use after a change
         self.writable: RangeSet | None = None
 
 
@@ -102,12 +102,12 @@ class AuthStore:
         self._roles: dict[str, Role] = {}
         self._infos: dict[str, AuthInfo] = {}
 
-    # -- From and to the backend
+    # -- Loading and storing
 
     def recover(self) -> None:
-        """Load everything: at start, and when a snapshot has replaced the backend. Raises CorruptError.
+        """Load everything, at startup or after a snapshot has replaced the backend. Raises CorruptError.
 
-        A token outlives that if its user is still there with the same password and authentication is enabled.
+        A token stays valid if authentication is enabled and its user still exists with the same password.
         """
         before = self._accounts
         self._infos = {}
@@ -132,7 +132,7 @@ class AuthStore:
             self._changed()
 
     def _changed(self) -> None:
-        """Count a change, and forget what was derived from what was before."""
+        """Increment the auth revision, and clear the caches."""
         self.revision += 1
         self._backend.put(AUTH, _REVISION_KEY, encode_u64(self.revision))
         self._infos = {}
@@ -140,7 +140,7 @@ class AuthStore:
             account.readable = account.writable = None
 
     def _done(self, text: str, **fields: str) -> None:
-        """Count a change, and say it in the log."""
+        """Increment the auth revision, and log the change."""
         self._changed()
         self._log.info(_CALLER, text, **fields)
 
@@ -152,10 +152,10 @@ class AuthStore:
         self._backend.put(AUTH_ROLES, role.name, role.SerializeToString())
         self._roles[text_of(role.name)] = role
 
-    # -- On and off
+    # -- Enabling and authenticating
 
     def enable(self) -> None:
-        """Enable authentication; nothing happens when it is. Raises ROOT_USER_NOT_EXIST, ROOT_ROLE_NOT_EXIST."""
+        """Enable authentication, unless it is enabled already. Raises ROOT_USER_NOT_EXIST, ROOT_ROLE_NOT_EXIST."""
         if self.enabled:
             return
         account = self._accounts.get(ROOT)
@@ -219,7 +219,7 @@ class AuthStore:
         self._done("added a user", user_name=request.name)
 
     def _password(self, password: str, hashed: str) -> bytes:
-        """Return the hash that a request carries in base64; entries of etcd before 3.5 have the password itself."""
+        """Return the hash that a request carries in base64. Entries from etcd before 3.5 carry the plaintext."""
         if password and not hashed:
             salt = self._loop.random_bits(128).to_bytes(16, "big")
             return hash_password(password.encode()[:MAX_BYTES], self._bcrypt_cost, salt)
@@ -250,7 +250,7 @@ class AuthStore:
         self._done("changed a password of a user", user_name=request.name)
 
     def user_grant_role(self, name: str, role: str) -> None:
-        """Give a user a role; nothing changes when it has it. Raises USER_NOT_FOUND, ROLE_NOT_FOUND."""
+        """Grant a role to a user, unless the user has it already. Raises USER_NOT_FOUND, ROLE_NOT_FOUND."""
         user = self._user(name)
         if role != ROOT and role not in self._roles:
             raise errors.ROLE_NOT_FOUND
@@ -323,7 +323,7 @@ class AuthStore:
         if not valid_grant(perm.key, perm.range_end):
             raise errors.INVALID_AUTH_MGMT
         role = self._role(request.name)
-        # Of several permissions with this key only the first is looked at, as in etcd: a further one is added again.
+        # As in etcd, only the first permission with this key is compared, so a later one can be added twice.
         first = next((one for one in role.keyPermission if one.key >= perm.key), None)
         if first is not None and first.key == perm.key and first.range_end == perm.range_end:
             first.permType = perm.permType
@@ -360,26 +360,26 @@ class AuthStore:
             raise errors.ROLE_NOT_FOUND
         return role
 
-    # -- Who may do what. Only meaningful while authentication is enabled.
+    # -- Permission checks. Only meaningful while authentication is enabled.
 
     def info(self, username: str) -> AuthInfo:
-        """Return a user at the present revision."""
+        """Return a user's AuthInfo at the current revision."""
         found = self._infos.get(username)
         if found is None:
             found = self._infos[username] = AuthInfo(username, self.revision)
         return found
 
     def root(self) -> AuthInfo:
-        """Return who the member is when it asks itself."""
+        """Return the identity that the member uses for its own requests."""
         return self.info(ROOT)
 
     def has_role(self, username: str, role: str) -> bool:
-        """Tell whether a user has a role."""
+        """Return whether a user has a role."""
         account = self._accounts.get(username)
         return account is not None and role in account.user.roles
 
     def admin_error(self, info: AuthInfo) -> RpcError | None:
-        """Return why somebody may not do what needs the root role. The revision does not matter."""
+        """Return the error if the user lacks the root role, else None. The auth revision is not checked."""
         if not info.username:
             return errors.USER_EMPTY
         account = self._accounts.get(info.username)
@@ -388,11 +388,11 @@ class AuthStore:
         return None if account.root else errors.PERMISSION_DENIED_ERROR
 
     def read_error(self, info: AuthInfo, key: bytes, end: bytes) -> RpcError | None:
-        """Return why somebody may not read a range."""
+        """Return the error if the user may not read the range, else None."""
         return self._range_error(info, key, end, False)
 
     def write_error(self, info: AuthInfo, key: bytes, end: bytes) -> RpcError | None:
-        """Return why somebody may not write a range."""
+        """Return the error if the user may not write the range, else None."""
         return self._range_error(info, key, end, True)
 
     def _range_error(self, info: AuthInfo, key: bytes, end: bytes, write: bool) -> RpcError | None:
@@ -402,7 +402,7 @@ class AuthStore:
         return None if rights.covers(key, end) else errors.PERMISSION_DENIED_ERROR
 
     def rights(self, info: AuthInfo, write: bool) -> RangeSet | RpcError | None:
-        """Return what somebody may read or write: some ranges, nothing for a reason, or everything (None)."""
+        """Return the ranges that the user may read or write, None if it may access everything, or an error."""
         if info.revision == 0:
             return errors.USER_EMPTY
         if info.revision < self.revision:

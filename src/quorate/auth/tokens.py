@@ -1,15 +1,17 @@
-"""Tokens: what a caller shows instead of a password once it has been checked.
+"""Auth tokens, which a client presents instead of its password after authenticating.
 
     Authenticate("alice", ...)  ->  log entry 4712 {alice, "aQxPzRmVkTgYbWcE"}  ->  "aQxPzRmVkTgYbWcE.4711"
 
-A simple token is 16 random letters, a dot, and the index of the last log entry before the one that made it (etcd up to
-3.5.3 names that one itself). The letters are the secret, the index says what to wait for. Every member learns it when
-it applies the entry and keeps it in memory, until it has not been used for the time to live, its user's password
-changes, the user is deleted, authentication is disabled, or the member restarts. A token whose entry a member has not
-reached is not unknown yet: the call waits (auth.access).
+A simple token consists of 16 random letters, a dot, and the index of the Raft entry before the one that created it
+(etcd up to 3.5.3 uses that entry's own index). The letters are the secret, and the index tells a member which entry to
+wait for. Every member learns the token when it applies the entry, and keeps it in memory. If a member has not applied
+the entry yet, the call waits (see `access`).
 
-The random letters are drawn by the member that was asked, so that applying the entry is deterministic. Clocks are each
-member's own, and so are the moments at which a token ends.
+A token becomes invalid when it has been unused for its TTL, its user's password changes, the user is deleted,
+authentication is disabled, or the member restarts.
+
+The member that receives the request draws the random letters, so applying the entry is deterministic. Each member
+expires tokens by its own clock.
 Source: etcd's server/auth/simple_token.go, nop.go.
 """
 
@@ -29,7 +31,7 @@ _MAX_INDEX_DIGITS: Final = 20
 
 
 class Claim:
-    """What a token says: the user, and the auth revision that it stands for (-1: whatever the present one is)."""
+    """The user that a token identifies, and its auth revision (-1: always the current one)."""
 
     def __init__(self, username: str, revision: int) -> None:
         self.username = username
@@ -38,26 +40,26 @@ class Claim:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Tokens:
-    """Makes and recognizes tokens. This one makes none and knows none (an empty `--auth-token`)."""
+    """Issues and checks tokens. This base class issues and accepts none, for an empty `--auth-token`."""
 
     def new_prefix(self) -> str:
-        """Return what goes into the log entry for a token to be made of."""
+        """Return the random part of a new token, which goes into the Raft entry."""
         return ""
 
     def assign(self, username: str, prefix: str, index: int) -> str:  # noqa: ARG002
-        """Return the token that the log entry at `index` makes, "" if the tokens have no part in the log."""
+        """Return the token that the Raft entry at `index` creates, or "" if this kind of token needs no entry."""
         return ""
 
     def sign(self, username: str, revision: int) -> str:  # noqa: ARG002
-        """Return a token that this member makes on its own. Raises RpcError when it cannot."""
+        """Return a token that this member signs itself. Raises RpcError if it cannot."""
         raise AUTH_FAILED
 
     def claim(self, token: bytes) -> Claim | None:  # noqa: ARG002
-        """Return what a token says, None when it is not to be believed."""
+        """Return a token's claim, or None if the token is invalid."""
         return None
 
     def index_of(self, token: bytes) -> int:  # noqa: ARG002
-        """Return the log index that must be applied before the token can be judged, 0 if it can be at any time."""
+        """Return the Raft index that must be applied before the token can be checked, or 0 if there is none."""
         return 0
 
     def drop_user(self, username: str) -> None:
@@ -67,7 +69,7 @@ class Tokens:
         """Forget all tokens."""
 
     def expire(self) -> None:
-        """Forget the tokens whose time is over."""
+        """Forget expired tokens."""
 
 
 class _Token:
@@ -79,9 +81,9 @@ class _Token:
 
 
 class SimpleTokens(Tokens):
-    """Simple tokens with a time to live that starts anew at each use.
+    """Simple tokens, whose TTL restarts at each use.
 
-    The dict is in order of the last use, so that the tokens that have expired are at its front.
+    The dict is ordered by last use, so expired tokens are at its front.
     """
 
     def __init__(self, loop: Loop, ttl_ns: int) -> None:
@@ -95,7 +97,7 @@ class SimpleTokens(Tokens):
     def new_prefix(self) -> str:
         letters: list[str] = []
         while len(letters) < PREFIX_LETTERS:
-            # Six bits pick one of 64; the twelve picks behind the last letter are drawn again.
+            # Six bits give 64 values. The twelve that are not letters are drawn again.
             pick = self._loop.random_bits(6)
             if pick < len(_LETTERS):
                 letters.append(_LETTERS[pick])
@@ -103,12 +105,12 @@ class SimpleTokens(Tokens):
 
     def assign(self, username: str, prefix: str, index: int) -> str:
         """Remember and return a token."""
-        if prefix:  # else a member has made it that signs its tokens
+        if prefix:  # empty if the entry comes from a member that uses JWT
             self._tokens[prefix.encode()] = _Token(Claim(username, -1), self._loop.monotonic_ns() + self._ttl_ns)
         return f"{prefix}.{index - 1}"
 
     def claim(self, token: bytes) -> Claim | None:
-        """Return a token's user, and let its time start anew."""
+        """Return a token's claim, and restart its TTL."""
         letters, dot, _ = token.partition(b".")
         found = self._tokens.get(letters)
         if found is None or not dot:
@@ -122,7 +124,7 @@ class SimpleTokens(Tokens):
         return found.claim
 
     def index_of(self, token: bytes) -> int:
-        """Return the index behind the one that a token of the right form names, unless it is known already."""
+        """Return the index after the one in the token, or 0 if the token is malformed or already known."""
         parts = token.split(b".")
         if parts[0] in self._tokens or len(parts) != 2 or not parts[1].isdigit() or len(parts[1]) > _MAX_INDEX_DIGITS:
             return 0

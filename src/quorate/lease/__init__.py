@@ -1,1 +1,4 @@
-"""Leases: keys that live as long as somebody renews them. Read lessor."""
+"""Leases: keys that are deleted unless a client keeps renewing their lease.
+
+Reading order: `lessor` (the leases and their expiry), `lease_queue` (its timer queue).
+"""

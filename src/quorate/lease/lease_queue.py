@@ -1,8 +1,7 @@
-"""When leases are to be looked at: a queue of slots, each with the leases whose time falls into it.
+"""A timer queue for leases. Time is divided into slots, and each slot holds the leases that are due in it.
 
-To add, move or drop a lease costs the same however many there are, and nothing is left of one that is gone. That is
-what a heap of times (etcd: server/lease/lease_queue.go) cannot do, whose stale places pile up until it is made anew in
-one long step.
+Adding, moving or dropping a lease takes constant time and leaves no stale entry for it. A heap of times (etcd:
+server/lease/lease_queue.go) accumulates stale entries until it is rebuilt in one long step.
 """
 
 from __future__ import annotations
@@ -12,18 +11,18 @@ from itertools import islice
 from typing import Final
 
 SLOT_NS: Final = 250_000_000
-_STALE: Final = 1_000  # slots that are gone and still have a place in the order
+_STALE: Final = 1_000  # removed slots that may stay in the heap before it is rebuilt
 
 
 class LeaseQueue:
-    """Ids of leases in order of time. Whoever uses it knows when one is due, and says so again to move or drop it."""
+    """Lease IDs ordered by time. The caller remembers each lease's time, and passes it again to drop the lease."""
 
     def __init__(self) -> None:
         self._slots: dict[int, dict[int, None]] = {}
-        self._order: list[int] = []  # a heap of all slots, and of some that are gone
+        self._order: list[int] = []  # a heap of all slot numbers, including some of removed slots
 
     def add(self, lease_id: int, at_ns: int) -> None:
-        """Have a lease looked at then."""
+        """Schedule a lease at `at_ns`."""
         number = at_ns // SLOT_NS
         slot = self._slots.get(number)
         if slot is None:
@@ -33,7 +32,7 @@ class LeaseQueue:
         slot[lease_id] = None
 
     def drop(self, lease_id: int, at_ns: int) -> None:
-        """Forget a lease that was to be looked at then; harmless when it was not."""
+        """Remove a lease that was scheduled at `at_ns`. Does nothing if it was not."""
         number = at_ns // SLOT_NS
         slot = self._slots.get(number)
         if slot is None:
@@ -46,9 +45,9 @@ class LeaseQueue:
                 heapify(self._order)
 
     def due(self, now_ns: int, limit: int) -> list[int]:
-        """Return up to `limit` leases of the slots that have begun, the earliest first.
+        """Return up to `limit` leases from the slots that have begun, earliest slot first.
 
-        They stay where they are. Those of the last slot may be due a little later.
+        The leases stay in the queue. Those in the current slot may be due slightly later.
         """
         found: list[int] = []
         passed: list[int] = []
@@ -64,7 +63,7 @@ class LeaseQueue:
         return found
 
     def behind(self, now_ns: int) -> bool:
-        """Tell whether a lease should have been looked at before the present slot."""
+        """Return whether any lease is scheduled before the current slot."""
         while self._order and self._order[0] not in self._slots:
             heappop(self._order)
         return bool(self._order) and self._order[0] < now_ns // SLOT_NS

@@ -1,19 +1,19 @@
-"""The lessor: which leases exist, which keys hang on them, and, on the leader, when they end.
+"""The lessor: tracks leases and their attached keys and, on the leader, when they expire.
 
-Contract: sans-IO. Grant, revoke, checkpoint, attach and detach are effects of log entries and happen alike on every
-member; what is stored of a lease (bucket `lease`: 8 bytes big-endian ID -> leasepb.Lease) goes to the backend in the
-transaction of the entry. Expiry is the leader's business alone: only the primary lessor has a clock, which comes in as
-`now_ns`, and it revokes nothing by itself: `expired` tells the server what to propose.
+It does no I/O of its own. Grant, revoke, checkpoint, attach and detach are effects of Raft entries, and are identical
+on every member. A lease is written to the backend (bucket `lease`: 8-byte big-endian ID -> leasepb.Lease) in the
+entry's transaction. Only the primary lessor, on the leader, tracks expiry, using the `now_ns` that it is given. It
+never revokes a lease itself: `expired` returns the leases whose revocation the server should propose.
 
 Invariants:
 - `_lease_by_key[key] == id` if and only if `key in _leases[id].keys`.
-- A lease's times count for one reign, from a promotion to the demotion: those of another one mean nothing. So both are
-  over at once however many leases there are. After a promotion `settle` gives them their times little by little, and
-  `lookup` to whoever is asked for before its turn; until then a lease does not end.
-- Primary: every settled lease is in the queue of expiries, at `scan_ns`, never later than it ends. A renewal moves
-  only the lease's expiry, which is noticed when the old time comes: so renewing costs nothing there.
-- Primary, with checkpoints: every settled lease that can outlive CHECKPOINT_INTERVAL_NS is in their queue, at
-  `checkpoint_ns`. So no renewal and no checkpoint that fails ends them.
+- A lease's times are valid for one epoch, which lasts from a promotion to the next demotion. Neither transition has to
+  update each lease. After a promotion, `settle` sets the times in steps, and `lookup` sets them on demand. A lease
+  cannot expire until its times are set.
+- On the primary, every settled lease is in the expiry queue at `scan_ns`, which is never after its expiry. A renewal
+  changes only the lease's expiry, and does not touch the queue. The lease is rescheduled when its old time arrives.
+- On the primary with checkpoints enabled, every settled lease that can outlive CHECKPOINT_INTERVAL_NS is in the
+  checkpoint queue at `checkpoint_ns`. Checkpoints therefore continue after a renewal or a failed checkpoint.
 
 Source: etcd server/lease/lessor.go.
 """
@@ -42,18 +42,18 @@ SPREAD_FROM_LEASES: Final = 1_000
 
 CHECKPOINT_INTERVAL_NS: Final = 300 * SECOND
 
-_LOADED: Final = 1_000  # leases at a time
+_LOADED: Final = 1_000  # leases loaded per step
 _ADDED_MAX: Final = 1_000
-_LOOKS: Final = 2_000  # at leases in a queue, at a time
+_LOOKS: Final = 2_000  # leases examined per call, in either queue
 
 
 class KeyCheck:
-    """What was found when a user's rights to all keys of a lease were looked at."""
+    """The cached result of checking a user's permissions on all keys of a lease."""
 
     def __init__(self, revision: int, seen: int, denied: bytes) -> None:
-        self.revision = revision  # of users and roles
-        self.seen = seen  # how many of the lease's `added` were there
-        self.denied = denied  # a key without the right, empty when there was none
+        self.revision = revision  # the auth revision
+        self.seen = seen  # how many keys of the lease's `added` were checked
+        self.denied = denied  # a key that the user may not access; empty if there is none
 
 
 class Lease:
@@ -63,14 +63,14 @@ class Lease:
         self.id = lease_id
         self.ttl_s = ttl_s
         self.remaining_ttl_s = remaining_ttl_s
-        self.reign = 0  # in which the following times were set
+        self.reign = 0  # the epoch in which the following times were set
         self.expiry_ns = FOREVER
-        self.scan_ns = FOREVER  # where it is in the queue of expiries
-        self.checkpoint_ns = FOREVER  # where it is in the queue of checkpoints
-        self.checkpointed = False  # a checkpoint was sent, and may still be on its way, to undo the next renewal
+        self.scan_ns = FOREVER  # its time in the expiry queue
+        self.checkpoint_ns = FOREVER  # its time in the checkpoint queue
+        self.checkpointed = False  # a checkpoint was proposed; if it is still in flight, it could undo the next renewal
         self.keys: set[bytes] = set()
-        self.checks: dict[tuple[str, bool], KeyCheck] = {}  # by user, and whether he wants to write
-        self.added: list[bytes] = []  # keys that came since the first of them, some of which may have gone
+        self.checks: dict[tuple[str, bool], KeyCheck] = {}  # by user name and whether it is a write
+        self.added: list[bytes] = []  # keys attached since the first cached check; some may be detached again
 
     def attach(self, key: bytes) -> None:
         self.keys.add(key)
@@ -84,17 +84,17 @@ class Lease:
         self.added.clear()
 
     def remaining_ns(self, now_ns: int) -> int:
-        """Return how long the lease has to live; below zero when it should be revoked already."""
+        """Return the time until the lease expires, which is negative if it has expired."""
         return self.expiry_ns - now_ns
 
     def refresh(self, now_ns: int, extend_ns: int) -> None:
-        """Let the lease live its TTL (or what the checkpoint left of it) and `extend_ns` from now on."""
+        """Set the expiry to now plus `extend_ns` plus the TTL, or the checkpointed remaining TTL if there is one."""
         self.expiry_ns = now_ns + extend_ns + (self.remaining_ttl_s or self.ttl_s) * SECOND
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class LeaseTable(KeyLeases):
-    """Which leases exist, and which keys hang on them (asked by mvcc)."""
+    """The leases and their attached keys, as the MVCC store sees them."""
 
     def __init__(self, min_ttl_s: int) -> None:
         self._min_ttl_s = min_ttl_s
@@ -102,15 +102,15 @@ class LeaseTable(KeyLeases):
         self._lease_by_key: dict[bytes, int] = {}
 
     def exists(self, lease_id: int) -> bool:
-        """Tell whether the lease is there (expired ones are, until they are revoked)."""
+        """Return whether the lease exists. An expired lease exists until it is revoked."""
         return lease_id in self._leases
 
     def lease_of(self, key: bytes) -> int:
-        """Return the lease a key hangs on, 0 for none."""
+        """Return the lease that a key is attached to, or 0."""
         return self._lease_by_key.get(key, 0)
 
     def attach(self, lease_id: int, key: bytes) -> None:
-        """Hang a key on a lease, taking it from another one. An unknown lease is ignored (only old data has such)."""
+        """Attach a key to a lease, detaching it from any other. Ignores an unknown lease, which only old data has."""
         lease = self._leases.get(lease_id)
         if lease is None:
             return
@@ -123,16 +123,16 @@ class LeaseTable(KeyLeases):
         self._lease_by_key[key] = lease_id
 
     def detach(self, lease_id: int, key: bytes) -> None:
-        """Take a key from the lease; harmless when it does not hang there."""
+        """Detach a key from the lease. Does nothing if it is not attached to that lease."""
         if self._lease_by_key.get(key, 0) != lease_id:
             return
         del self._lease_by_key[key]
         self._leases[lease_id].keys.discard(key)
 
     def load(self, source: Backend | ReadView, start: bytes, limit: int) -> bytes:
-        """Add up to `limit` stored leases, without their keys, from `start` on; return where the rest begins.
+        """Load up to `limit` stored leases, without their keys, from `start` on. Raises CorruptError.
 
-        That is b"" when there is none. Raises CorruptError.
+        Return the key to resume at, or b"" at the end.
         """
         rows, rest = source.part(schema.LEASE, start, b"\xff" * 9, limit)
         for key, value in rows:
@@ -146,7 +146,7 @@ class LeaseTable(KeyLeases):
         return rest
 
     def shrink(self, limit: int) -> bool:
-        """Drop some `limit` keys and leases of a table that nobody needs any more; False when none are left."""
+        """Free up to `limit` keys and leases of a discarded table. Return False when none are left."""
         for _ in range(min(limit, len(self._lease_by_key))):
             self._lease_by_key.popitem()
         for _ in range(min(limit, len(self._leases))):
@@ -161,10 +161,10 @@ class Lessor(LeaseTable):
     def __init__(
         self, backend: Backend, min_ttl_s: int, retry_ns: int, checkpoints: bool = False, persist: bool = False
     ) -> None:
-        """Make an empty lessor.
+        """Create an empty lessor.
 
-        `retry_ns`: an expired lease that was not revoked is reported again after this. `checkpoints`: schedule them;
-        `persist`: store the remaining TTL that a checkpoint brings, whatever the cluster's version.
+        An expired lease that has not been revoked is reported again after `retry_ns`. `checkpoints` enables scheduling
+        of checkpoints. `persist` stores a checkpoint's remaining TTL regardless of the cluster version.
         """
         super().__init__(min_ttl_s)
         self._backend = backend
@@ -176,8 +176,8 @@ class Lessor(LeaseTable):
         self._promoted_ns = 0
         self._extend_ns = 0
         self._unsettled: list[Lease] = []
-        self._crowds: dict[int, int] = {}  # how many leases settling has put into which second
-        self._after_full: dict[int, int] = {}  # a full second -> a later one that may have room
+        self._crowds: dict[int, int] = {}  # how many expiries `settle` has put into each second
+        self._after_full: dict[int, int] = {}  # a full second -> a later one that may not be full
         self.expiries = LeaseQueue()
         self.checkpoints = LeaseQueue()
         self.granted_total = 0
@@ -222,12 +222,13 @@ class Lessor(LeaseTable):
             self.checkpoints.drop(lease.id, lease.checkpoint_ns)
 
     def checkpoint(self, lease_id: int, remaining_ttl_s: int, persist: bool = False) -> None:
-        """Note what the leader says is left of a lease, and store it if asked to; unknown leases are ignored."""
+        """Set a lease's remaining TTL as reported by the leader, and store it if `persist`. Ignores unknown leases."""
         lease = self._leases.get(lease_id)
         if lease is None:
             return
         lease.remaining_ttl_s = remaining_ttl_s
-        if persist or self._persist_checkpoints or remaining_ttl_s == 0:  # what is cleared must not come back
+        # a cleared checkpoint must not reappear after a restart
+        if persist or self._persist_checkpoints or remaining_ttl_s == 0:
             self._persist(lease)
 
     def _persist(self, lease: Lease) -> None:
@@ -237,7 +238,7 @@ class Lessor(LeaseTable):
     # -- The leader's side
 
     def promote(self, extend_ns: int, now_ns: int) -> None:
-        """Become primary: every lease lives on for its remaining TTL and `extend_ns`. `settle` must be called then."""
+        """Become primary: each lease expires after its remaining TTL plus `extend_ns`. Call `settle` afterwards."""
         self.demote()
         self._primary = True
         self._reign += 1
@@ -246,7 +247,7 @@ class Lessor(LeaseTable):
         self._unsettled = list(self._leases.values())
 
     def settle(self, limit: int) -> bool:
-        """Give up to `limit` leases their times after a promotion; False when all have them."""
+        """Set the times of up to `limit` leases after a promotion. Return False when all are set."""
         for lease in self._unsettled[-limit:]:
             if self._leases.get(lease.id) is lease and lease.reign != self._reign:
                 self._settle(lease)
@@ -265,14 +266,15 @@ class Lessor(LeaseTable):
         self._begin(lease, self._promoted_ns)
 
     def _second_with_room(self, wanted: int) -> int:
-        """Return the first second from the wanted one on that fewer than EXPIRIES_PER_SECOND leases were put into.
+        """Return the first second, from `wanted` on, that has fewer than EXPIRIES_PER_SECOND expiries.
 
-        So clients that renewed at a leader that is gone have more time, and the log never has all revocations at once.
+        This gives clients of the previous leader more time, and keeps all revocations from entering the Raft log at
+        once.
         """
         second = wanted
         while second in self._after_full:
             second = self._after_full[second]
-        while wanted != second:  # the next one finds it at once
+        while wanted != second:  # path compression, for the next search
             following = self._after_full[wanted]
             self._after_full[wanted] = second
             wanted = following
@@ -290,7 +292,7 @@ class Lessor(LeaseTable):
         self._schedule_checkpoint(lease, now_ns)
 
     def demote(self) -> None:
-        """Stop being primary: no lease ends here any more."""
+        """Stop being primary. No lease expires on this member from now on."""
         self._primary = False
         self._unsettled = []
         self._crowds = {}
@@ -299,7 +301,7 @@ class Lessor(LeaseTable):
         self.checkpoints = LeaseQueue()
 
     def is_primary(self) -> bool:
-        """Tell whether expiry runs here."""
+        """Return whether this lessor tracks expiry."""
         return self._primary
 
     def renew(self, lease_id: int, now_ns: int) -> int:
@@ -316,9 +318,9 @@ class Lessor(LeaseTable):
         return lease.ttl_s
 
     def expired(self, now_ns: int, limit: int) -> list[int]:
-        """Return up to `limit` leases to revoke. Each is reported again after the retry time if it is still there.
+        """Return up to `limit` leases to revoke. Each is reported again after the retry time if it still exists.
 
-        Looks at a bounded number: there may be more as long as `behind`.
+        Each call examines a limited number of leases. There may be more while `behind` returns True.
         """
         found: list[int] = []
         for lease_id in self.expiries.due(now_ns, _LOOKS):
@@ -333,7 +335,7 @@ class Lessor(LeaseTable):
         return found
 
     def behind(self, now_ns: int) -> bool:
-        """Tell whether `expired` has left any that it should have looked at."""
+        """Return whether `expired` has left overdue leases unexamined."""
         return self.expiries.behind(now_ns)
 
     def _scan_at(self, lease: Lease, at_ns: int) -> None:
@@ -347,7 +349,7 @@ class Lessor(LeaseTable):
             self.checkpoints.add(lease.id, lease.checkpoint_ns)
 
     def due_checkpoints(self, now_ns: int, limit: int) -> list[tuple[int, int]]:
-        """Return up to `limit` pairs (lease, remaining TTL in seconds, rounded up) to be told to all members."""
+        """Return up to `limit` checkpoints to propose, as (lease ID, remaining TTL in seconds, rounded up)."""
         due: list[tuple[int, int]] = []
         for lease_id in self.checkpoints.due(now_ns, _LOOKS):
             lease = self._leases[lease_id]
@@ -363,10 +365,10 @@ class Lessor(LeaseTable):
                     break
         return due
 
-    # -- Looking
+    # -- Lookup and recovery
 
     def lookup(self, lease_id: int) -> Lease | None:
-        """Return a lease, or None. On the primary its times count."""
+        """Return a lease, or None. On the primary, this sets the lease's times if `settle` has not yet."""
         lease = self._leases.get(lease_id)
         if lease is not None and self._primary and lease.reign != self._reign:
             self._settle(lease)
@@ -385,7 +387,7 @@ class Lessor(LeaseTable):
         self.replace(loaded)
 
     def replace(self, loaded: LeaseTable) -> LeaseTable:
-        """Go on with the leases of another database, not primary; return the old ones, which nobody needs any more."""
+        """Switch to the leases of another database, and demote. Return the old table, for the caller to free."""
         old = LeaseTable(self._min_ttl_s)
         old._leases, old._lease_by_key = self._leases, self._lease_by_key
         self._leases, self._lease_by_key = loaded._leases, loaded._lease_by_key

@@ -1,5 +1,5 @@
-"""Who belongs to the cluster, and which versions it has agreed on.
+"""Cluster membership and versions.
 
-Reading order: member.py (a member, its id, URLs and JSON), version.py (versions and the decision about the cluster's),
-v2store.py (the membership inside a .snap file), cluster.py (the members as the log changes them).
+Reading order: `member` (a member's ID, URLs and JSON), `version` (deciding the cluster version), `v2store` (the
+membership in a .snap file), `cluster` (applying membership changes).
 """

@@ -1,6 +1,6 @@
-"""The cluster as this member knows it: members, removed ids, identity, versions, and how the log changes them.
+"""This member's view of the cluster: members, removed IDs, the cluster ID and versions.
 
-Membership lives in the backend's buckets and is changed only by entries of the log, alike on every member:
+Membership is stored in the backend. Only Raft entries change it, identically on every member:
 
     bucket            key              value
     members           <hex id>         {"id":...,"peerURLs":[...],"isLearner":true,"name":...,"clientURLs":[...]}
@@ -8,14 +8,15 @@ Membership lives in the backend's buckets and is changed only by entries of the 
     cluster           clusterVersion   3.7.0
     cluster           downgrade        {"target-version":"3.6.0","enabled":true}
 
-Contract: a proposed configuration change is checked by `validate` when it is applied, not when it is proposed (another
-one may come between); an invalid one is refused alike everywhere and its error given to whoever proposed it. `apply`
-trusts that `validate` has said yes. Everything here is called inside the apply of an entry, so that the change and the
-consistent index get into the same transaction; without a backend nothing is stored, which serves a restart that
-replays changes older than its db file (`Cluster.from_membership`).
+`validate` checks a configuration change when it is applied rather than when it is proposed, because another change may
+come in between. Every member rejects an invalid change in the same way, and the proposer gets the error. `apply`
+assumes that `validate` accepted the change. Changes are made while an entry is applied, so they are in the same
+transaction as the consistent index. Without a backend nothing is stored. A restart uses that to replay changes that are
+older than its database (`Cluster.from_membership`).
 
-Invariants: an id is never both member and removed; a removed id never returns; peer URLs are unique.
-Left out: who may ask, health of peers, raft's own configuration, requests to other members: `server` has those.
+Invariants: an ID is never both a member and removed; a removed ID is never reused; peer URLs are unique.
+
+Authorization, peer health, Raft's own configuration and requests to other members are in `server`.
 Source: etcd's server/etcdserver/api/membership/cluster.go and server/storage/schema/membership.go.
 """
 
@@ -84,7 +85,7 @@ class Cluster:
 
     @staticmethod
     def from_membership(log: Log, membership: Membership, max_learners: int = 1) -> Cluster:
-        """Return a cluster that stores nothing and begins with what a snapshot says."""
+        """Return a cluster without a backend, initialized from a snapshot's membership."""
         cluster = Cluster(log, max_learners)
         cluster._take(membership)
         return cluster
@@ -107,7 +108,7 @@ class Cluster:
         """Return the data of a raft snapshot of the present state."""
         return encode_v2store(self.membership())
 
-    # Questions
+    # Queries
 
     def member(self, member_id: int) -> Member | None:
         """Return a member by id."""
@@ -118,7 +119,7 @@ class Cluster:
         return [self.members[member_id] for member_id in sorted(self.members)]
 
     def members_json(self) -> bytes:
-        """Return all members as others are told of them."""
+        """Return all members as JSON, in the form that is sent to peers."""
         return b"[" + b",".join([member_json(member) for member in self.member_list()]) + b"]\n"
 
     def voters(self) -> list[Member]:
@@ -133,16 +134,16 @@ class Cluster:
         return found[0] if found else None
 
     def has_seen(self, member_id: int) -> bool:
-        """Tell whether this is or was a member: an addition was not refused."""
+        """Return whether this ID is or was a member, which means that adding it succeeded."""
         return member_id in self.members or member_id in self.removed
 
     def is_local_learner(self) -> bool:
-        """Tell whether this member is a learner."""
+        """Return whether this member is a learner."""
         local = self.members.get(self.local_id)
         return local is not None and local.is_learner
 
     def ready_to_add_voter(self) -> bool:
-        """Tell whether enough voters have started for the quorum of a cluster with one more that has not."""
+        """Return whether the started voters would still form a quorum after adding a voter that has not started."""
         started = sum(member.started() for member in self.voters())
         size = len(self.voters()) + 1
         if started == 1 and size == 2:
@@ -150,12 +151,12 @@ class Cluster:
         return self._enough_started("add", started, size)
 
     def ready_to_remove_voter(self, member_id: int) -> bool:
-        """Tell whether enough voters have started for the quorum that remains without this one."""
+        """Return whether the started voters would still form a quorum after removing this one."""
         rest = [member for member in self.voters() if member.id != member_id]
         return self._enough_started("remove", sum(member.started() for member in rest), len(rest))
 
     def ready_to_promote(self) -> bool:
-        """Tell whether enough voters have started for the quorum with one more that has."""
+        """Return whether the started voters would form a quorum after promoting a started learner."""
         voters = self.voters()
         return self._enough_started("promote", sum(member.started() for member in voters) + 1, len(voters) + 1)
 
@@ -171,14 +172,14 @@ class Cluster:
     # Changes, in the order of the log
 
     def validate(self, change_type: int, node_id: int, context: bytes) -> RpcError | None:
-        """Return why a configuration change must be refused, None when it is fine. CorruptError: it makes no sense."""
+        """Return the error for an invalid configuration change, or None. Raises CorruptError if it is malformed."""
         if node_id in self.removed:
             return errors.MEMBER_NOT_FOUND
         known = self.members.get(node_id)
         if change_type == REMOVE_NODE:
             if known is None:
                 return errors.MEMBER_NOT_FOUND
-            # Raft cannot be without a voter: the entry would stop real etcd, and every later start of it.
+            # Raft needs at least one voter. This entry would crash upstream etcd, now and at every restart.
             return errors.MEMBER_NOT_ENOUGH_STARTED if self.voters() == [known] else None
         member, promote = self._context(change_type, node_id, context)
         if change_type == UPDATE_NODE:
@@ -199,7 +200,7 @@ class Cluster:
         return None
 
     def apply(self, change_type: int, node_id: int, context: bytes) -> None:
-        """Make a configuration change that `validate` found fine."""
+        """Apply a configuration change that `validate` has accepted."""
         if change_type == REMOVE_NODE:
             self._remove(node_id)
             return
@@ -255,7 +256,7 @@ class Cluster:
         self._log.info(_CALLER, "promote member", **self._ids(), **{"promoted-member-id": hex_id(member_id)})
 
     def update_attributes(self, member_id: int, name: str, client_urls: list[str]) -> None:
-        """Take what a member publishes about itself. CorruptError when it has never been a member."""
+        """Store the attributes that a member publishes. Raises CorruptError if the ID has never been a member."""
         member = self.members.get(member_id)
         if member is None:
             if member_id not in self.removed:
@@ -298,7 +299,7 @@ class Cluster:
         self._backend = backend
 
     def load(self, backend: Backend) -> None:
-        """Attach and take members, removed ids, version and downgrade job from the buckets; CorruptError if bad."""
+        """Attach a backend, and load members, removed IDs, version and downgrade job from it. Raises CorruptError."""
         self._backend = backend
         bucket = schema.MEMBERS
         try:
@@ -317,17 +318,17 @@ class Cluster:
             raise CorruptError("db", -1, f"bucket {bucket.decode()}: {error}") from error
 
     def adopt(self, older: Membership) -> None:
-        """Complete what was loaded with what an older version kept only in its snapshot.
+        """Fill in data that older etcd versions stored only in their snapshot.
 
-        etcd up to 3.5 does not write a member's attributes (3.5.1), a promotion (3.5, its issue 19557) or the cluster
-        version (3.4) to the backend. A name once set and a promotion once made are never taken back, so a snapshot that
-        is older than the backend cannot be wrong about them.
+        Older versions do not write a member's attributes (3.5.1), a promotion (3.5, etcd issue 19557) or the cluster
+        version (3.4) to the backend. A name and a promotion are never reverted, so even a snapshot that is older than
+        the backend is right about them.
         """
         for member_id, known in older.members.items():
             member = self.members.get(member_id)
             if member is None:
                 continue
-            # The name of one that was there from the beginning is written, and its client URLs are not.
+            # For an initial member, the backend has the name but not the client URLs.
             complete = member.clone()
             complete.name = member.name or known.name
             complete.client_urls = member.client_urls or list(known.client_urls)
@@ -339,12 +340,12 @@ class Cluster:
             self.set_version(older.version)
 
     def replace(self, membership: Membership, backend: Backend) -> None:
-        """Take everything from here, and make the buckets hold exactly that."""
+        """Replace the membership, in memory and in the backend."""
         self._take(membership)
         self.save_all(backend)
 
     def save_all(self, backend: Backend) -> None:
-        """Attach and make the buckets hold exactly what is known here: for a db file that had no membership yet."""
+        """Attach a backend and overwrite its membership, for a database that has none yet."""
         self._backend = backend
         for bucket in (schema.MEMBERS, schema.MEMBERS_REMOVED):
             for key, _ in backend.range(bucket, b"", b"\xff"):
@@ -360,7 +361,7 @@ class Cluster:
         if self._backend is not None:
             self._backend.put(schema.MEMBERS, schema.member_key(member.id), member_json(member))
 
-    # The log of events
+    # Logging
 
     def _ids(self) -> dict[str, object]:
         return {"cluster-id": hex_id(self.cluster_id), "local-member-id": hex_id(self.local_id)}

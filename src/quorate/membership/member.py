@@ -1,15 +1,15 @@
-"""A member of the cluster: its id, its URLs, and the JSON that stands for it in the log, the db file and snapshots.
+"""A cluster member: its ID, its URLs, and its JSON form in Raft entries, the database and snapshots.
 
-An id is the first 8 bytes, big endian, of a SHA-1:
+An ID is the first 8 bytes, big-endian, of the SHA-1 of:
 
     | peer URLs, sorted, without separator | cluster token | decimal unix seconds, only for a member added at run time |
 
-Example: "http://127.0.0.1:24701" with token "tok1" is 97e6743b0e6fffb3; the cluster of that one member, which is the
-SHA-1 of its members' ids (ascending, 8 bytes big endian each), is 858f3e332583e1fd. Ids are written in hexadecimal
-without leading zeros in keys, logs and headers, and as decimal numbers in JSON.
+For example, "http://127.0.0.1:24701" with the token "tok1" gives 97e6743b0e6fffb3. The cluster ID is derived likewise
+from the member IDs (ascending, 8 bytes big-endian each); for this one member it is 858f3e332583e1fd. IDs are
+hexadecimal without leading zeros in keys, logs and headers, and decimal in JSON.
 
-The JSON is byte for byte what Go's encoding/json makes of etcd's structs: keys in the order of the struct's fields, no
-spaces, empty optional fields left out, `<`, `>` and `&` escaped.
+The JSON matches Go's encoding/json output for etcd's structs byte for byte: keys in field order, no spaces, empty
+optional fields omitted, and `<`, `>` and `&` escaped.
 Source: etcd's server/etcdserver/api/membership/member.go and client/pkg/types/{id,urls,urlsmap}.go.
 """
 
@@ -25,7 +25,7 @@ from quorate.base.urls import parse_url
 
 
 class MalformedError(ValueError):
-    """Stored or replicated JSON that does not describe what it should."""
+    """Stored or replicated JSON that has the wrong structure."""
 
 
 def hex_id(member_id: int) -> str:
@@ -34,7 +34,7 @@ def hex_id(member_id: int) -> str:
 
 
 def parse_hex_id(text: str) -> int:
-    """Return the id that a hexadecimal text names; ValueError when it is none."""
+    """Parse a hexadecimal ID. Raises ValueError."""
     if not re.fullmatch(r"[0-9a-fA-F]{1,16}", text):
         raise ValueError(f"strconv.ParseUint: parsing {quote(text)}: invalid syntax")
     return int(text, 16)
@@ -65,7 +65,7 @@ class Member:
     is_learner: bool = False
 
     def started(self) -> bool:
-        """Tell whether the member has ever run: it publishes its name when it starts."""
+        """Return whether the member has ever run: it publishes its name when it starts."""
         return self.name != ""
 
     def clone(self) -> Member:
@@ -107,21 +107,21 @@ def attributes_json(member: Member) -> str:
 
 
 def member_json(member: Member) -> bytes:
-    """Return the member as it stands in the `members` bucket and in a configuration change's context."""
+    """Return the member's JSON, as stored in the `members` bucket and in a configuration change's context."""
     return to_json({"id": member.id, **_raft_attributes(member), **_attributes(member)}).encode()
 
 
 def learner_json(member: Member, max_learners: int) -> bytes:
     """Return the context of the configuration change that adds a learner.
 
-    It carries how many learners there may be, so that all of our members decide alike, whatever --max-learners says
-    there. etcd passes over that field.
+    It includes the learner limit, so that all Quorate members decide alike even if their --max-learners differs. etcd
+    ignores that field.
     """
     return to_json({**json.loads(member_json(member)), "maxLearners": max_learners}).encode()
 
 
 def learners_allowed(context: bytes, default: int) -> int:
-    """Return how many learners there may be by the context of such a change; `default` when etcd has made it."""
+    """Return the learner limit in such a context, or `default` if upstream etcd proposed the change."""
     told = json.loads(context).get("maxLearners")
     return told if isinstance(told, int) else default
 

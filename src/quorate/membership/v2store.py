@@ -1,8 +1,8 @@
-"""The JSON in a .snap file: the membership, in the form of etcd's version 2 store.
+"""The JSON in a .snap file, which holds the membership in the format of etcd's v2 store.
 
-Members up to 3.5 take members, removed ids and the cluster version from it when they start, so every snapshot that we
-write holds all of them. What etcd writes since 3.6, and we with it, is the whole state of a fresh v2 store in which the
-membership has just been created: a tree of nodes, the history of those creations, and its counters.
+etcd 3.5 and older read the members, removed IDs and cluster version from it at startup, so every snapshot that Quorate
+writes includes them. Like etcd 3.6 and newer, Quorate writes the full state of a new v2 store in which the membership
+has just been created: a tree of nodes, the history of their creation, and the store's counters.
 
     /0/members/<hex id>/raftAttributes    {"peerURLs":[...],"isLearner":true}   mandatory
     /0/members/<hex id>/attributes        {"name":...,"clientURLs":[...]}       absent before the member has published
@@ -12,9 +12,9 @@ membership has just been created: a tree of nodes, the history of those creation
 A node with "Children": null is a value, one with an object is a directory. Readers need only "Path", "Children" and
 "Value". `Events` has exactly `Capacity` elements, nulls included, because 3.5 indexes it.
 
-Contract: `encode` and `decode` are inverse on (members, removed ids, version). `decode` never believes what it has not
-checked: ValueError tells what is wrong. Keys that clients wrote through the v2 API (etcd up to 3.5) are not read; they
-are reported, since 3.6 refuses to start on them.
+`encode_v2store` and `decode_v2store` are inverses for members, removed IDs and version. The decoder validates its input
+and raises ValueError. Keys that clients wrote through the v2 API (etcd 3.5 and older) are not read. Their presence is
+reported, because etcd 3.6 refuses to start with them.
 Source: etcd's server/etcdserver/api/membership/storev2.go and server/etcdserver/api/v2store.
 """
 
@@ -44,7 +44,7 @@ Json = dict[str, object]
 
 @dataclass
 class Membership:
-    """What a snapshot says about the cluster."""
+    """The membership stored in a snapshot."""
 
     members: dict[int, Member]
     removed: set[int]
@@ -185,7 +185,7 @@ def _decode_member(name: str, node: object) -> Member:
 
 
 def _has_user_data(root: Json) -> bool:
-    # 3.5's empty tables of v2 users and roles, below /2, are no user data.
+    # etcd 3.5's empty directories for v2 users and roles, under /2, are not user data.
     for name, node in root.items():
         children = _children(node, "/" + name)
         if name == "2":
@@ -197,7 +197,7 @@ def _has_user_data(root: Json) -> bool:
 
 
 def decode_v2store(data: bytes) -> Membership:
-    """Return the membership in snapshot data, of any version from 3.4 on; ValueError when it cannot be believed."""
+    """Return the membership in snapshot data from etcd 3.4 or newer. Raises ValueError if the data is malformed."""
     try:
         store = json.loads(data)
     except (ValueError, RecursionError) as error:

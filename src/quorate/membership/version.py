@@ -1,10 +1,10 @@
-"""Versions: which etcd we say we are, and how the cluster's version is decided from those of its members.
+"""Server, cluster and storage versions, and how the leader decides the cluster version.
 
-A member has a server version (the etcd release it is compatible with), the cluster has one version that all members
-agree on through the log: the lowest server version, major and minor only. Features are enabled by the cluster version,
-and the storage version of every member's database follows it.
+Each member has a server version: the etcd release that it is compatible with. The cluster version is the lowest server
+version (major and minor only), and members agree on it through Raft. It determines which features are enabled, and the
+storage version of every member's database.
 
-Contract: pure functions and values. Times, requests to other members and the log are the server's business.
+This module has only pure functions and values. Timers, requests to other members and proposals are in `server`.
 Source: etcd's api/version/version.go and server/etcdserver/version/{monitor,downgrade}.go; the text form is semver's.
 """
 
@@ -84,14 +84,14 @@ def parse_downgrade_target(text: str) -> Version:
 
 SERVER_VERSION: Final = parse_version(ETCD_VERSION)
 MIN_CLUSTER_VERSION: Final = Version(3, 0)
-"""The lowest cluster version that we can be part of; sent to peers."""
+"""The lowest cluster version that this member can join. It is sent to peers."""
 
 V3_5: Final = Version(3, 5)
 V3_6: Final = Version(3, 6)
 V3_7: Final = Version(3, 7)
 
 NOT_DECIDED: Final = "not_decided"
-"""What stands in the place of the cluster version before there is one."""
+"""Reported as the cluster version until one is decided."""
 
 
 @dataclass
@@ -108,7 +108,7 @@ def allowed_downgrade(version: Version) -> Version:
 
 
 def is_valid_cluster_change(old: Version, new: Version) -> bool:
-    """Tell whether the cluster version may go from `old` to `new`: any minor up, or exactly one minor down."""
+    """Return whether the cluster version may go from `old` to `new`: any minor up, or exactly one minor down."""
     old, new = old.minor_version(), new.minor_version()
     return new == allowed_downgrade(old) or (old.major == new.major and old < new)
 
@@ -148,7 +148,7 @@ _STORAGE_VERSIONS: Final = (V3_5, V3_6, V3_7)
 
 
 def storage_steps(current: Version, target: Version) -> list[Version]:
-    """Return the storage versions that a database takes on its way, `target` last. ValueError when one is unknown."""
+    """Return the storage versions to migrate through, ending with `target`. Raises ValueError if one is unknown."""
     if current.major != target.major:
         raise ValueError("changing major storage version is not supported")
     up = current < target

@@ -1,7 +1,10 @@
-"""The multi-version key space.
+"""The multi-version key-value store (MVCC).
 
-Reading order: `revision` and `record` (the two encodings), `key_index` over `sorted_keys` (which revisions a key
-has), `pins` (what of the history is still read), `reader` (reads) with `value_cache`, `store` (transactions), `loading`
-(its start), `walk` (long reads), `select` (what a range request asks beyond the store), `compaction`, `hash`, `usage`
-(what takes the space), `watch` (watchers). `key_leases` is the interface to the lessor.
+Reading order:
+- Encodings: `revision`, `record`.
+- The index: `key_index`, with `sorted_keys` and `key_count_log`; `loading` builds it from the database.
+- The store: `reader` (reads) with `value_cache`, `store` (transactions), `key_leases` (the interface to the lessor).
+- Range requests: `pins` (revisions that readers still need), `index_cursor` (long reads), `select` (filters, sorting).
+- Maintenance: `compaction`, `hash` (HashKV), `prefix_usage` (space used per prefix).
+- Watches: the package `watch`.
 """

@@ -1,21 +1,22 @@
-"""Compaction: deleting, in the background, the history that nobody may read any more.
+"""Deletes compacted revisions in the background (etcd: server/storage/mvcc/kvstore_compaction.go).
 
-(etcd: server/storage/mvcc/kvstore_compaction.go.) A compaction at C keeps of every key what reads at C or later need:
-all revisions above C, and the latest one up to C if it is a put, or a tombstone exactly at C (so that a watch from C
-misses no deletion). Compactions run one after the other. Each walks the `key` bucket up to C in slices, with a pause
-after each `batch_limit` entries; where values are large a slice has fewer. It compacts the index entries of the keys it
-meets and deletes what is not kept. Every indexed revision has its entry in the bucket, so at the end the whole index is
-compacted, without one long walk over it.
+A compaction at revision C keeps what reads at C or later need: all revisions after C, and each key's latest revision up
+to C if that is a put. It also keeps tombstones exactly at C, so that a watch from C misses no deletion.
 
-What survives a crash:
+Compactions run one at a time. Each scans the `key` bucket up to C in steps, and pauses after every `batch_limit`
+entries. A step reads fewer entries if values are large. It compacts the index entry of each key that it finds, and
+deletes the revisions that are not kept. Every indexed revision is in the bucket, so this compacts the whole index
+without a separate long scan.
+
+Progress is stored for crash recovery:
     meta/scheduledCompactRev     written when a compaction is accepted
-    meta/finishedCompactRev      written with the last slice
-Scheduled > finished at the start means: run it again. Slices already deleted are simply not met again.
+    meta/finishedCompactRev      written with the last step
+If scheduled > finished at startup, the compaction runs again, and finds only the revisions that are not deleted yet.
 
-On its way a compaction computes the HashKV of C, as of the compaction before; the last ten are kept, and let members
-compare themselves long after (etcd: hash.go, hashStorage). One that was interrupted has not seen everything, and its
-hash is not kept. Neither is one without any key at C that is also of what the compaction before has left: etcd skips
-that there, but not on a member that has not compacted yet.
+A compaction also computes the HashKV at C, as of the previous compaction. The last ten hashes are kept so that members
+can compare them later (etcd: hash.go, hashStorage). The hash is not kept after an interrupted compaction, which has not
+seen every entry. It is also not kept if no key exists at C and the hash includes entries that the previous compaction
+left: etcd skips those entries here, but not on a member that has not compacted yet, so the hashes could differ.
 """
 
 from __future__ import annotations
@@ -63,17 +64,17 @@ class _Job:
         self.backend = backend
         self.index = index
         self.rev = rev
-        self.before = before  # the compact revision until then
-        self.complete = complete  # the compaction before had finished
+        self.before = before  # the previous compact revision
+        self.complete = complete  # the previous compaction had finished
         self.done = done
         self.next = b""
         self.end = revision_key(rev + 1, 0)
         self.since_pause = 0  # entries
         self.hasher: RevisionHasher | None = None
-        self.any_key = False  # at `rev`
-        self.due_ns = due_ns  # since when it has waited
+        self.any_key = False  # whether any key exists at `rev`
+        self.due_ns = due_ns  # when it was scheduled
         self.started_ns = 0
-        self.index_ns = 0  # spent on deciding what is kept
+        self.index_ns = 0  # time spent deciding what to keep
 
 
 class Compactor:
@@ -82,7 +83,7 @@ class Compactor:
     def __init__(self, batch_limit: int, sleep_ns: int, loop: Loop, log: Log, pins: Pins) -> None:
         self.hashes: list[RevisionHash] = []  # of the last compactions, ascending
         self.keys_deleted = 0
-        self.last_time_s = 0  # Unix time of the last one's end
+        self.last_time_s = 0  # Unix time at which the last compaction finished
         self.pause_ms = Histogram(exponential(1, 2, 13))
         self.index_pause_ms = Histogram(exponential(0.5, 2, 14))  # of the index alone, summed over the slices
         self.total_ms = Histogram(exponential(100, 2, 14))
@@ -93,12 +94,12 @@ class Compactor:
         self._pins = pins
         self._jobs: list[_Job] = []
         self._timer: Timer | None = None
-        self._armed = False  # a step is due, at once or by the timer
+        self._armed = False  # a step is scheduled, directly or by the timer
 
     def schedule(
         self, backend: Backend, index: KeyIndex, rev: int, before: int, done: Callable[[], None] | None
     ) -> None:
-        """Accept a compaction at `rev`, whose predecessor was at `before`; `done` when it is finished and durable."""
+        """Schedule a compaction at `rev`; the previous one was at `before`. Call `done` once the result is durable."""
         scheduled = read_meta_revision(backend, SCHEDULED_COMPACT_REV)
         complete = scheduled == read_meta_revision(backend, FINISHED_COMPACT_REV)
         backend.put(META, SCHEDULED_COMPACT_REV, revision_key(rev, 0))
@@ -107,11 +108,11 @@ class Compactor:
         self._arm(0)
 
     def busy(self) -> bool:
-        """Tell whether a compaction is under way."""
+        """Return whether a compaction is in progress."""
         return bool(self._jobs)
 
     def abandon(self) -> None:
-        """Forget all compactions, because their backend is replaced, and call back those who wait."""
+        """Drop all compactions and call their callbacks, because the backend is being replaced."""
         jobs = self._jobs
         self._jobs = []
         if self._timer is not None:
@@ -123,7 +124,7 @@ class Compactor:
                 self._loop.soon(job.done)
 
     def _arm(self, delay_ns: int) -> None:
-        """See to it that a step is made, after the pause unless that is 0."""
+        """Schedule a step after `delay_ns`, unless one is already scheduled."""
         if self._armed:
             return
         self._armed = True
@@ -177,7 +178,7 @@ class Compactor:
                 self._arm(self._sleep_ns)
         else:
             self._finish(job, hasher)
-        self.pause_ms.observe((self._loop.monotonic_ns() - begin_ns) // MILLISECOND)  # as in etcd, whole ones
+        self.pause_ms.observe((self._loop.monotonic_ns() - begin_ns) // MILLISECOND)  # whole milliseconds, as in etcd
 
     def _delete_superseded(self, job: _Job, rows: list[tuple[bytes, bytes]]) -> None:
         index = job.index
@@ -223,6 +224,6 @@ class Compactor:
             "storing new hash",
             **{"hash": result.hash, "revision": result.rev, "compact-revision": result.compact_rev},
         )
-        # In place: the store and whoever answers /members/hashkv look at this very list.
+        # Modify the list in place, because the store and the /members/hashkv handler share it.
         self.hashes.append(result)
         del self.hashes[:-HASHES_KEPT]

@@ -1,17 +1,19 @@
-"""HashKV: a checksum of the `key` bucket up to a revision that is equal on all members, compacted or not.
+"""HashKV: a checksum of the `key` bucket up to a revision R (etcd: server/storage/mvcc/hash.go).
 
-(etcd: server/storage/mvcc/hash.go.) CRC-32C over the bytes "key", then key and value of each entry in order, without
-- entries with main > R;
-- entries with main <= the compact revision that a compaction at R would not keep, deletion being in the background.
-  Where that keeps nothing at all, etcd takes all that is there; once its deletion is over that is what the compaction
-  kept, and we take just that from the beginning, or members that are not equally far would look corrupt;
-- tombstones exactly at the compact revision, which members before 3.5.16 have deleted.
+It is equal on all members, however far their background compactions have progressed. It is the CRC-32C of the bytes
+"key", followed by each entry's key and value in order. These entries are skipped:
+- Entries with main > R.
+- Entries up to the compact revision that a compaction at R would not keep, because deletion runs in the background. If
+  a compaction at R would keep nothing, etcd hashes every entry that still exists. Once its deletion has finished, those
+  are the entries that the last compaction kept. Quorate always hashes exactly those, or members whose deletions have
+  progressed differently would appear corrupt.
+- Tombstones exactly at the compact revision, which etcd before 3.5.16 deleted.
 
-etcd first collects the set of kept revisions from all keys. We ask the index for each of the few entries concerned,
-while reading in slices on a pinned view, so neither memory nor a turn's length grows with the store. That is right as
-long as the index still knows about R: revisions above R do not change the answer, and compactions that are asked for
-later wait (`hashing`). The one that is under way already takes nothing that the hash is of, and goes on: it never waits
-for a hash that begins after it, however many there are.
+etcd first collects the kept revisions of all keys. Quorate reads a pinned view in steps and looks up each affected
+entry in the index, so neither memory nor the length of a step grows with the store. This is correct as long as the
+index still covers R. Revisions after R do not change the result, and compactions that are requested later wait
+(`Pins.hashing`). A compaction that is already running deletes nothing that is hashed, so it never waits for hashes that
+start after it.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ HASHES_KEPT: Final = 10
 
 
 class RevisionHash:
-    """A finished hash: its value, the revision it goes up to, and the compact revision at that time."""
+    """A finished hash, with the revision that it covers and the compact revision at that time."""
 
     def __init__(self, hash_value: int, rev: int, compact_rev: int) -> None:
         self.hash = hash_value
@@ -48,7 +50,7 @@ class RevisionHasher:
     def __init__(self, index: KeyIndex, rev: int, compact_rev: int, keeps_any: bool) -> None:
         self._index = index
         self._rev = rev
-        self.any_older = False  # whether the hash is also of entries up to the compact revision
+        self.any_older = False  # whether the hash includes entries up to the compact revision
         self._compact_rev = compact_rev
         self._kept_at = rev if keeps_any else compact_rev
         self._crc: int = value(KEY)
@@ -77,7 +79,7 @@ class RevisionHasher:
 
 
 class HashJob:
-    """One HashKV under way, up to the revision `asked` (0: the present one)."""
+    """A HashKV in progress, up to the revision `asked` (0: the current one)."""
 
     def __init__(self, store: StoreReader, asked: int, done: Callable[[int, int, int], None]) -> None:
         self._store = store
@@ -94,7 +96,7 @@ class HashJob:
         self._next = b""
 
     def start(self, view: ReadView) -> None:
-        """Begin with the view, which shows everything up to the revision."""
+        """Start hashing a view that contains everything up to the revision."""
         self._view = view
         self._run()
 
@@ -142,7 +144,7 @@ class HashJob:
 
 
 def hash_stored(store: StoreReader) -> RevisionHash:
-    """Hash everything that the backend holds, at once: for a member that has restored its store and serves nobody."""
+    """Hash the whole backend in one blocking call, for a member that has restored its store but is not serving yet."""
     rev, limit = store.current_rev, store.options.hash_batch
     keeps_any = store.compact_rev >= 0 and store.index.any_at(rev)
     hasher = RevisionHasher(store.index, rev, store.compact_rev, keeps_any)
@@ -155,7 +157,7 @@ def hash_stored(store: StoreReader) -> RevisionHash:
 
 
 def hash_pinned(store: StoreReader, asked: int, done: Callable[[int, int, int], None]) -> None:
-    """Hash up to `asked` (0: now) on a view of the present, and hold later compactions off until it is done."""
+    """Hash up to `asked` (0: the current revision) on a pinned view. Later compactions wait until it is done."""
     job = HashJob(store, asked, done)
     store.pins.hashing.append(store.compact_rev)
     store.backend.read_view(job.start)

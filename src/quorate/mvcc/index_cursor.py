@@ -1,10 +1,9 @@
-"""Reading much of one revision, some at a time, while the store goes on changing.
+"""Reads a large range at one revision, in steps, while the store keeps changing.
 
-A `IndexCursor` shows a range as it was when it began, or at the older revision that was asked for. While nothing is
-written it reads the present state; afterwards the history, which knows the same. What it needs may not be deleted
-meanwhile: from its first pause on it is pinned, and compactions wait for it with their deletions, for a minute at most
-(see `pins`). After that, or when a snapshot replaces the store whose history does not reach back as far, it ends with
-COMPACTED.
+An `IndexCursor` shows a range at the revision where it began, or at a requested older one. It reads the current state
+until something is written, and the history after that. From its first pause it pins its revision, so compactions delay
+their deletions for up to a minute (see `pins`). After that it fails with COMPACTED. It also fails that way if a
+snapshot replaces the store and the new history does not include its revision.
 """
 
 from __future__ import annotations
@@ -17,17 +16,18 @@ from quorate.mvcc.record import key_value_fields, without_value
 from quorate.mvcc.select import Best
 from quorate.mvcc.store import Store
 
-BYTES_A_RECORD: Final = 4096  # to read so much of a long record takes as long as to read another one
-_KEYS_A_RECORD: Final = 10  # so many can be looked up in the index while one record is read
+BYTES_A_RECORD: Final = 4096  # reading this many bytes of a large record costs as much as reading one more record
+_KEYS_A_RECORD: Final = 10  # this many index lookups cost as much as reading one record
 
 
 class IndexCursor:
-    """The records of the keys in [key, end), as `Store.range` takes them, at `rev` (0 or less: now), in key order.
+    """The records of [key, end) at `rev` (0 or less: the current revision), in key order. See `Store.range`.
 
-    `now` is the present revision where that is not the store's: of a write transaction, which is `writing`, or of a
-    walk that is pinned. `work` tells how many records could have been read in the time that all has taken, about.
+    `now` overrides the store's current revision, for a write transaction (which sets `writing`) or for a read that is
+    already pinned. `work` estimates the cost so far, in units of one record read.
 
-    Raises COMPACTED and FUTURE_REV, at the beginning; COMPACTED in `step`, too. `close` must follow a `pause`.
+    The constructor raises COMPACTED and FUTURE_REV, and `step` may raise COMPACTED. After `pause`, `close` must be
+    called.
     """
 
     def __init__(self, store: Store, key: bytes, end: bytes, rev: int, now: int = 0, writing: bool = False) -> None:
@@ -48,28 +48,28 @@ class IndexCursor:
         self.go_to(key, end)
 
     def go_to(self, key: bytes, end: bytes) -> None:
-        """Go on with another range."""
-        self.at = key  # where the rest begins
+        """Move to another range."""
+        self.at = key  # the key to resume at
         self.finished = bool(end) and end != b"\x00" and end <= key
         self._key = key
         self._end = key + b"\x00" if not end else b"" if end == b"\x00" else end
 
     def pause(self) -> None:
-        """Keep what is still to be read."""
+        """Pin the revision, so that the remaining records are not deleted."""
         if self._pin is None:
             self._pin = self._store.pins.add(self.rev)
 
     def close(self) -> None:
-        """Read nothing more."""
+        """Stop reading and release the pin."""
         self.finished = True
         if self._pin is not None:
             self._store.pins.remove(self._pin)
             self._pin = None
 
     def step(self, limit: int, bare: bool = False, part: int = 0) -> list[bytes]:
-        """Return the next records, `limit` of them at most, perhaps none; `finished` tells the end.
+        """Return up to `limit` more records, possibly none. `finished` is set at the end of the range.
 
-        `bare`: without values. To find them may take as long as it takes to read `part` records, if that is more.
+        `bare` omits the values. The search may cost as much as reading `limit` or `part` records, whichever is more.
         """
         store = self._store
         self.check()
@@ -90,7 +90,7 @@ class IndexCursor:
         return records
 
     def offer(self, best: Best, limit: int) -> int:
-        """Offer the next keys, in the time that about `limit` records take; return how many existed."""
+        """Offer the next keys to `best`, at the cost of reading about `limit` records. Return how many keys existed."""
         self.check()
         if not self._is_present():
             before = self._store.read_bytes
@@ -114,12 +114,12 @@ class IndexCursor:
         return len(keys)
 
     def records(self, keys: list[bytes]) -> list[bytes]:
-        """Return the records of the first ones of some keys that have been offered, a page or less."""
+        """Return the records for a prefix of `keys`, which were offered earlier; at most about one page."""
         self.check()
         return self._store.some_records_at(keys, self.rev)
 
     def skip(self, limit: int) -> int:
-        """Go on without reading, for the time that `limit` records take; return how many keys existed."""
+        """Advance without reading, at the cost of reading `limit` records. Return how many keys existed."""
         self.check()
         looked = self._index.looked
         count, self.at = self._index.count_part(self.at, self._end, self.rev, limit * _KEYS_A_RECORD)
@@ -129,7 +129,7 @@ class IndexCursor:
         return count
 
     def count(self) -> int:
-        """Return how many keys the range has, wherever the walk is; -1 when only walking through it could tell."""
+        """Return the number of keys in the whole range, or -1 if counting them requires a scan."""
         self.check()
         if self._end and self._end <= self._key:
             return 0
@@ -148,21 +148,21 @@ class IndexCursor:
         return records
 
     def _note_read(self, count: int, before: int) -> None:
-        """Add to the work that so many records were read since the store had read `before` bytes."""
+        """Add the cost of reading `count` records to `work`. `before` is the store's earlier `read_bytes`."""
         self.work += count + (self._store.read_bytes - before) // BYTES_A_RECORD
 
     def _note_looks(self, looked: int) -> None:
-        """Add to the work how many keys the index has looked at since it had `looked` at so many."""
+        """Add the cost of index lookups to `work`. `looked` is the index's earlier counter."""
         self.work += (self._index.looked - looked) // _KEYS_A_RECORD
 
     def _is_present(self) -> bool:
-        """Tell whether the store's present state is what is wanted."""
+        """Return whether the cursor's revision is the store's current state."""
         if self._writing:
             return self.rev == self.now
         return self.rev == self._store.current_rev and not self._store.paused
 
     def check(self) -> None:
-        """See that the history is still there. Raises COMPACTED."""
+        """Raise COMPACTED if the cursor's revision is no longer available."""
         store, pin = self._store, self._pin
         if pin is None:
             return

@@ -1,13 +1,14 @@
-"""The latest births and deaths of keys: by how much the number of keys in a range has changed since a revision.
+"""A log of recent key creates and deletes, used to compute how a range's key count has changed since a revision.
 
-They are logged as they happen, in blocks. When a block is full, its keys are sorted, too:
+Events are appended in blocks. When a block is full, its keys are also sorted:
 
-    as it happened   [ m+ a+ x+ a- ]  [ b+ x- c+ a+ ]  [ k+ d+        the last one is not full yet
-    born             [ a m x       ]  [ a b c       ]
-    died             [ a           ]  [ x           ]
+    in order         [ m+ a+ x+ a- ]  [ b+ x- c+ a+ ]  [ k+ d+        the last block is not full yet
+    created          [ a m x       ]  [ a b c       ]
+    deleted          [ a           ]  [ x           ]
 
-A full block is counted by bisection. Every key is looked at only in the last one, and in that where the revision is.
-Long keys fill a block sooner, and the oldest blocks go when all have BYTES_MAX: the log may be all that still has them.
+A full block is counted by binary search. Only the last block and the block that contains the revision are scanned key
+by key. Long keys fill a block sooner, and the oldest blocks are dropped when the keys exceed BYTES_MAX, because the log
+may hold the last reference to them.
 """
 
 from __future__ import annotations
@@ -21,10 +22,10 @@ BLOCK_BYTES: Final = 1 << 20
 
 
 class _Block:
-    """Some births and deaths."""
+    """A block of creates and deletes."""
 
     def __init__(self) -> None:
-        self.key_count_log = array("q")  # main * 2 + 1 where a key was born, main * 2 where one died; mains ascend
+        self.key_count_log = array("q")  # main * 2 + 1 for a create, main * 2 for a delete; mains ascend
         self.keys: list[bytes] = []
         self.size = 0  # bytes of the keys
         self._born: list[bytes] = []
@@ -41,11 +42,11 @@ class _Block:
         self._died.sort()
 
     def net_births(self, start: bytes, end: bytes) -> int:
-        """Return births less deaths in the range, of a full block."""
+        """Return creates minus deletes in the range. The block must be full."""
         return _count(self._born, start, end) - _count(self._died, start, end)
 
     def net_births_from(self, place: int, start: bytes, end: bytes) -> int:
-        """Return the same of any block, from a place on."""
+        """Return creates minus deletes in the range, from position `place` on, in any block."""
         net = 0
         for at in range(place, len(self.keys)):
             key = self.keys[at]
@@ -62,18 +63,18 @@ def _count(keys: list[bytes], start: bytes, end: bytes) -> int:
 
 
 class KeyCountLog:
-    """The log. It has the last `blocks` blocks of `size` births and deaths each, or fewer when the keys are long."""
+    """Keeps the last `blocks` blocks of `size` events each, or fewer events if the keys are long."""
 
     def __init__(self, blocks: int, size: int) -> None:
-        self.since = 0  # it is complete for what happened after this main revision
+        self.since = 0  # the log has every event after this main revision
         self._kept = blocks
         self._size = size
         self._bytes = 0  # of the keys in full blocks
         self._blocks = [_Block()]
-        self._firsts = [0]  # of each block the first flip; 0 when there is none yet
+        self._firsts = [0]  # the first event of each block; 0 for the initial block
 
     def add(self, key: bytes, flip: int) -> None:
-        """Add main * 2 + 1 for a birth, main * 2 for a death."""
+        """Add an event: main * 2 + 1 for a create, main * 2 for a delete."""
         block = self._blocks[-1]
         if len(block.keys) == self._size or block.size >= BLOCK_BYTES:
             block.close()
@@ -91,14 +92,14 @@ class KeyCountLog:
         block.size += len(key)
 
     def looks(self, rev: int) -> int:
-        """Return at how many keys and full blocks `net_births` looks."""
+        """Return how many keys and full blocks `net_creates` has to examine."""
         at, place = self._find(rev)
         last = len(self._blocks) - 1
         looks = len(self._blocks[at].keys) - place
         return looks if at == last else looks + last - 1 - at + len(self._blocks[last].keys)
 
     def net_births(self, start: bytes, end: bytes, rev: int) -> int:
-        """Return births less deaths in [start, end) after `rev`, which is `since` or later; b"": no end."""
+        """Return creates minus deletes in [start, end) after `rev`, which must not precede `since`; b"": no end."""
         at, place = self._find(rev)
         blocks = self._blocks
         last = len(blocks) - 1
@@ -110,7 +111,7 @@ class KeyCountLog:
         return net
 
     def _find(self, rev: int) -> tuple[int, int]:
-        """Return the block, and the place in it, where what happened after `rev` begins."""
+        """Return the block and position of the first event after `rev`."""
         after = (rev + 1) * 2
         at = max(0, bisect_left(self._firsts, after) - 1)
         return at, bisect_left(self._blocks[at].key_count_log, after)

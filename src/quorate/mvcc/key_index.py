@@ -1,26 +1,26 @@
-"""The key index: which revisions each key has, in memory (etcd: server/storage/mvcc/key_index.go, index.go).
+"""The in-memory index of each key's revisions (etcd: server/storage/mvcc/key_index.go, index.go).
 
-Every record of the `key` bucket has its revision here, and nothing else is here. A key's revisions fall into
-generations: a tombstone ends one, the next put begins another. etcd keeps them as nested lists; all that reads need
-from them is one rule, so we keep a flat history and the rule:
+The index holds exactly the revisions in the `key` bucket. A key's revisions form generations: a tombstone ends one, and
+the next put begins another. etcd stores them as nested lists. Quorate stores a flat history, because reads need only
+this rule:
 
     a key exists at R  iff  its latest revision with main <= R is a put,  and that revision is the one to read
 
     put 2, put 4, delete 6, put 8          at 1: -    2,3: 2    4,5: 4    6,7: -    8..: 8
 
-The current generation's create_revision and version stand beside the latest revision, for the next put.
+The current generation's create_revision and version are stored with the latest revision, for the next put.
 
-Two forms of a key's entry, because most keys are written once or seldom and there may be millions:
-    int       the key has one revision: a put at (main, 0) that created it. Nothing but its main revision is kept.
+There may be millions of keys, and most are written once or rarely, so an entry has two forms:
+    int       the key has one revision, the put at (main, 0) that created it. Only its main revision is stored.
     History   anything else. Earlier revisions are packed, 16 bytes each.
-Neither is an object that Python's cyclic collector tracks (History when compiled), nor is the dictionary that holds
-them, so a collection does not walk the key space; only the sorted lists' pointers remain (see sorted_keys).
+Python's cyclic garbage collector tracks neither form (History only when compiled), nor the dictionary that holds them.
+A collection therefore visits only the pointers in the sorted lists (see `sorted_keys`).
 
-Live keys and deleted ones that still have history stand in two ordered sets. At the current revision a count is a
-difference of ranks and a page is a slice. At an older revision R a page walks both sets from its start and stops when
-it is full. The count there is today's count, put right by the keys that were born or died in the range since R:
-`key_count_log` knows the latest of those, some 131,000, and it is what keeps the later pages of a list as cheap as the
-first. Where it does not reach back far enough the range is walked.
+Live keys, and deleted keys that still have history, are kept in two sorted sets. At the current revision, a count is a
+difference of ranks and a page is a slice. At an older revision R, a page scans both sets until it is full, and a count
+is the current count corrected by the creates and deletes in the range since R. `key_count_log` holds about 131,000
+recent ones, which keeps the later pages of a list as cheap as the first. If that log does not reach back to R, the
+range is scanned.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class History:
         return main, packed_sub
 
     def before(self, main: int, sub: int) -> tuple[int, int]:
-        """Return main and sub * 2 (+ 1 for a tombstone) of the revision in front of (main, sub), or (0, 0)."""
+        """Return main and sub * 2 (+ 1 for a tombstone) of the revision before (main, sub), or (0, 0)."""
         if self.main < main or (self.main == main and self.sub < sub):
             return self.main, self.sub * 2 + 1 if self.dead else self.sub * 2
         older = self.older
@@ -120,7 +120,7 @@ class History:
             main, packed_sub = _REVISION.unpack_from(older, (place - 1) * _SIZE)
             if packed_sub & 1 == 0 or main == rev:
                 place -= 1
-        # A compaction comes here once for each old revision, and most often there is nothing left to do.
+        # A compaction calls this once per old revision, so usually nothing is left to remove.
         if place > 0:
             del older[: place * _SIZE]
         if not older:
@@ -145,11 +145,11 @@ class KeyIndex:
     """All keys and their revisions. An `end` of b"" means: no upper bound. Revisions only ever grow."""
 
     def __init__(self, flip_blocks: int = 128, flip_block_size: int = 1024) -> None:
-        """Remember so many of the latest births and deaths: see `KeyCountLog`."""
+        """The arguments set how many recent creates and deletes are remembered; see `KeyCountLog`."""
         self.entries: dict[bytes, int | History] = {}
         self.live = SortedKeys()
         self.dead = SortedKeys()
-        self.looked = 0  # at how many keys, to tell what existed at older revisions
+        self.looked = 0  # keys examined by reads at older revisions
         self.key_count_log = KeyCountLog(flip_blocks, flip_block_size)
 
     # Writing
@@ -201,10 +201,10 @@ class KeyIndex:
         self.key_count_log.add(key, main * 2)
 
     def compact(self, key: bytes, rev: int) -> None:
-        """Forget the key's revisions that no read at `rev` or later needs.
+        """Drop the key's revisions that no read at `rev` or later needs.
 
-        Of those with main <= rev the latest stays if it is a put, or a tombstone exactly at rev. Harmless when it has
-        been done, or for a key that is not there.
+        Of the revisions with main <= rev, the latest is kept if it is a put, or a tombstone exactly at rev. Does
+        nothing if the key is already compacted or does not exist.
         """
         entry = self.entries.get(key)
         if entry is None or isinstance(entry, int):
@@ -249,7 +249,7 @@ class KeyIndex:
         return main, packed_sub >> 1
 
     def before(self, key: bytes, main: int, sub: int) -> tuple[int, int]:
-        """Return the (main, sub) of what the key's revision (main, sub) has replaced, (0, 0) when it did not exist."""
+        """Return the (main, sub) that the key's revision (main, sub) replaced, or (0, 0) if the key did not exist."""
         entry = self.entries.get(key)
         if entry is None or isinstance(entry, int):
             return 0, 0
@@ -269,7 +269,7 @@ class KeyIndex:
         return tombstone_key(later, packed_sub >> 1) if packed_sub & 1 else revision_key(later, packed_sub >> 1)
 
     def keeps(self, key: bytes, main: int, sub: int, rev: int) -> bool:
-        """Tell whether a compaction at `rev` keeps the key's revision (main, sub), which is not above `rev`."""
+        """Return whether a compaction at `rev` keeps the key's revision (main, sub), which is not above `rev`."""
         entry = self.entries.get(key)
         if entry is None:
             return False
@@ -297,10 +297,7 @@ class KeyIndex:
     def part_at(
         self, start: bytes, end: bytes, rev: int, limit: int, looks: int
     ) -> tuple[list[tuple[bytes, int, int]], bytes]:
-        """Return as many of them as there are among the next `looks` keys or some more.
-
-        And where the rest of the range begins, b"" at its end.
-        """
+        """Like `page_at`, but stop after about `looks` keys. Also return the key to resume at, b"" at the end."""
         found: list[tuple[bytes, int, int]] = []
         step = min(limit, _WALK_STEP_MAX) if limit > 0 else _WALK_STEP_MAX
         while looks > 0:
@@ -320,7 +317,7 @@ class KeyIndex:
         return found, start
 
     def count_part(self, start: bytes, end: bytes, rev: int, looks: int) -> tuple[int, bytes]:
-        """Return how many of the next `looks` keys or some more exist at `rev`, and where the rest begins."""
+        """Count how many of about the next `looks` keys exist at `rev`. Also return the key to resume at."""
         keys = self.walk(start, end, looks)
         count = 0
         for key in keys:
@@ -334,7 +331,7 @@ class KeyIndex:
         return count if count >= 0 else len(self.page_at(start, end, rev, 0))
 
     def quick_count_at(self, start: bytes, end: bytes, rev: int) -> int:
-        """Return how many keys of [start, end) exist at `rev`, -1 when only a walk could tell."""
+        """Return how many keys of [start, end) exist at `rev`, or -1 if counting them requires a scan."""
         now = self.live.count(start, end)
         key_count_log = self.key_count_log
         looks = key_count_log.looks(rev)
@@ -344,16 +341,16 @@ class KeyIndex:
         return -1
 
     def any_at(self, rev: int) -> bool:
-        """Tell whether any key exists at `rev`."""
+        """Return whether any key exists at `rev`."""
         found, rest = self.any_part(b"", rev, _WALK_STEP_MAX)
         while rest:
             found, rest = self.any_part(rest, rev, _WALK_STEP_MAX)
         return found
 
     def any_part(self, start: bytes, rev: int, limit: int) -> tuple[bool, bytes]:
-        """Look for a key that exists at `rev` among some `limit` keys from `start` on.
+        """Search about `limit` keys from `start` on for one that exists at `rev`.
 
-        Return whether there is one, and where to go on looking, b"" when the answer is certain.
+        Return whether one exists, and the key to resume at, which is b"" if the result is final.
         """
         found, rest = self.part_at(start, b"", rev, 1, limit)
         if found:
@@ -367,10 +364,10 @@ class KeyIndex:
     # Loading
 
     def load(self, key: bytes, main: int, sub: int, dead: bool, create: int, version: int) -> bool:
-        """Add a revision found on disk, in ascending order; `finish_loading` makes the index usable.
+        """Add a revision read from disk. Revisions must ascend, and `finish_loading` makes the index usable.
 
-        Return False when it does not follow what came before it. A key's first revision may be any, if there was a
-        compaction; else it is version 1, created just then.
+        Return False if the revision is not a valid successor of the key's previous one. A key's first revision is valid
+        if it is version 1, created at that revision. The caller ignores the result up to the compact revision.
         """
         entry = self.entries.get(key)
         first = not dead and create == main and version == 1
@@ -404,7 +401,7 @@ class KeyIndex:
         self.key_count_log.since = rev
 
     def part(self, keys: list[bytes]) -> tuple[list[bytes], list[bytes]]:
-        """Return which of these keys live and which are dead."""
+        """Split keys into those that are live and those that are deleted."""
         live: list[bytes] = []
         dead: list[bytes] = []
         entries = self.entries
@@ -417,22 +414,22 @@ class KeyIndex:
         return live, dead
 
     def finish_chunks(self, live: list[list[bytes]], dead: list[list[bytes]], rev: int) -> None:
-        """Take the ordered sets, of all keys, as `SortedKeys.take` does; `rev` is the store's current revision."""
+        """Install the sorted sets of all keys, in chunks (see `SortedKeys.take`). `rev` is the current revision."""
         self.live.take(live)
         self.dead.take(dead)
         self.key_count_log.since = rev
 
     def shrink(self, limit: int) -> bool:
-        """Drop some `limit` keys of an index that nobody needs any more; False when none are left.
+        """Free about `limit` keys of a discarded index. Return False when none are left.
 
-        To drop the last reference to it instead would free millions of objects at once, which takes long.
+        Dropping the last reference instead would free millions of objects at once, and block the event loop.
         """
         entries = self.entries
         for _ in range(min(limit, len(entries))):
             entries.popitem()
         return bool(entries) or self.live.shrink(limit) or self.dead.shrink(limit)
 
-    # Inside
+    # Helpers
 
     def _born(self, key: bytes, main: int) -> None:
         self.live.add(key)

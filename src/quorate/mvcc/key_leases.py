@@ -1,4 +1,4 @@
-"""What mvcc asks of whoever keeps leases, which is `lease.lessor`, a floor above."""
+"""The interface through which the store uses the lessor (`lease.lessor`), which is in a higher layer."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class KeyLeases:
         raise NotImplementedError
 
     def attach(self, lease: int, key: bytes) -> None:
-        """Attach a key to a lease that exists; whoever applies the request has checked that."""
+        """Attach a key to a lease. The caller has checked that the lease exists."""
         raise NotImplementedError
 
     def detach(self, lease: int, key: bytes) -> None:
@@ -22,5 +22,5 @@ class KeyLeases:
         raise NotImplementedError
 
     def exists(self, lease: int) -> bool:
-        """Tell whether there is such a lease."""
+        """Return whether there is such a lease."""
         raise NotImplementedError

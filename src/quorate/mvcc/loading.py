@@ -1,11 +1,14 @@
-"""From what a database holds to the key index, in steps: at a start one after the other, from a snapshot between turns.
+"""Builds the key index from a database, in steps.
 
-    key bucket, ascending -> index.load -> which lease each key has     some revisions a step
-    keys with a lease     -> attached to it                             some keys a step
-    the keys of the index -> sorted runs -> the sets of live and dead   some keys a step: see `_Order`
+At startup the steps run back to back. For a received snapshot they are spread over event-loop iterations.
 
-Above the last compaction (1: none) no revision may be missing, and each must follow what its key was before: bolt's
-pages have no checksums, and this is what shows that some of them are lost, old or changed.
+    key bucket, ascending -> index.load -> the lease of each key        some revisions per step
+    keys with a lease     -> attached to it                             some keys per step
+    the keys of the index -> sorted runs -> the live and dead sets      some keys per step; see `_Order`
+
+After the compact revision (1 if there was no compaction), no revision may be missing, and each must be a valid
+successor of its key's previous one. bbolt pages have no checksums, so this is how lost, stale or changed pages are
+detected.
 """
 
 from __future__ import annotations
@@ -32,15 +35,15 @@ _SAMPLE: Final = 1 << 8
 
 
 class Loading:
-    """An index in the making. The results are there once `step` has returned False."""
+    """An index that is being built. The results are valid once `step` has returned False."""
 
     def __init__(self, source: Backend | ReadView, leases: KeyLeases) -> None:
-        """Begin to load from a database whose leases are in `leases` already, without their keys."""
+        """Start loading from `source`. Its leases must already be in `leases`, without their keys."""
         self.finished = read_meta_revision(source, FINISHED_COMPACT_REV)
         self.scheduled = read_meta_revision(source, SCHEDULED_COMPACT_REV)
         self.index = KeyIndex()
         self.current_rev = 1
-        self.unattached: list[int] = []  # leases that keys have and that do not exist
+        self.unattached: list[int] = []  # IDs of leases that keys refer to but that do not exist
         self._source = source
         self._leases = leases
         self._lease_by_key: dict[bytes, int] = {}
@@ -54,9 +57,9 @@ class Loading:
         self._dead = _Order()
 
     def step(self, limit: int) -> bool:
-        """Go on by at most `limit` revisions, or a part of the rest; return False when all is done.
+        """Load up to `limit` revisions, or do one step of a later phase. Return False when finished.
 
-        Raises CorruptError when the bucket holds something that is not a record, or not the next one.
+        Raises CorruptError if a record is malformed or out of sequence.
         """
         if not self._read:
             rows, self._start = self._source.part(KEY, self._start, _LAST_KEY, limit)
@@ -126,10 +129,10 @@ class Loading:
 
 
 class _Order:
-    """Keys in any order on their way to a sorted set: runs of them are sorted, and then merged from the top.
+    """Sorts keys incrementally: runs are sorted separately, and then merged from the highest key down.
 
-    A step takes from each run what is above the next cut, and sorts that. Samples of the runs say where to cut, so that
-    no step has much more to do than another one, however many keys there are.
+    Each step takes the keys above a cut from every run, and sorts them. The cuts come from samples of the runs, so all
+    steps do about the same amount of work, however many keys there are.
     """
 
     def __init__(self) -> None:
@@ -145,7 +148,7 @@ class _Order:
         self._samples += keys[::_SAMPLE]
 
     def step(self) -> bool:
-        """Bring the next keys into their order; False when there are none."""
+        """Merge the next keys. Return False if none are left."""
         if not self._merging:
             self._merging = True
             self._samples.sort()

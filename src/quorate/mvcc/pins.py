@@ -9,31 +9,31 @@ from quorate.sched.limits import COMPACTION_WAIT_NS
 
 
 class Pin:
-    """A revision that somebody still reads; `lost` when a compaction would not wait any longer."""
+    """A revision that a reader still needs. `lost` is set if a compaction has stopped waiting for it."""
 
     def __init__(self, rev: int) -> None:
         self.rev = rev
         self.lost = False
 
     def on_compaction_waiting(self) -> None:
-        """A compaction waits, and asks again and again."""
+        """Called repeatedly while a compaction waits for this pin."""
 
     def on_evicted(self) -> None:
-        """A compaction waits no longer."""
+        """Called when a compaction stops waiting for this pin."""
         self.lost = True
 
     def deleted(self, rows: list[tuple[bytes, bytes]]) -> None:
-        """A compaction has deleted some revisions that nobody can read any more."""
+        """Called with the revisions that a compaction has just deleted."""
 
 
 class Pins:
-    """The revisions that are being read, and how far back the history is whole."""
+    """The pinned revisions, and how far back the history is complete."""
 
     def __init__(self) -> None:
         self.deleted_rev = -1
-        """Below this a compaction has begun to delete what nobody can read any more; -1 when there was none."""
+        """Compaction has started to delete history before this revision; -1 if there was no compaction."""
         self.hashing: list[int] = []
-        """As of which compactions hashes are under way; later compactions wait for them."""
+        """The compact revision of each HashKV in progress. Later compactions wait for these hashes."""
         self._pins: dict[Pin, None] = {}
 
     def add(self, rev: int) -> Pin:
@@ -43,14 +43,14 @@ class Pins:
         return pin
 
     def put(self, pin: Pin) -> None:
-        """Pin what `pin.rev` says, which may grow, until `remove`."""
+        """Pin the revision `pin.rev`, which may increase, until `remove`."""
         self._pins[pin] = None
 
     def remove(self, pin: Pin) -> None:
         self._pins.pop(pin, None)
 
     def deleted(self, rows: list[tuple[bytes, bytes]]) -> None:
-        """Say what a compaction has deleted."""
+        """Notify the pins of the revisions that a compaction has deleted."""
         for pin in self._pins:
             pin.deleted(rows)
 
@@ -61,7 +61,7 @@ class Pins:
         return len(self._pins)
 
     def hold(self, rev: int, waited_ns: int) -> bool:
-        """Tell whether a compaction at `rev`, which has waited so long, must still wait with its deletions."""
+        """Return whether a compaction at `rev`, which has waited for `waited_ns`, must keep delaying its deletions."""
         if min(self.hashing, default=rev) < rev:
             return True
         asked = [pin for pin in self._pins if pin.rev < rev]

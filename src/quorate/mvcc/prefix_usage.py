@@ -1,17 +1,19 @@
-"""What a store's keys take, by the levels of their names: number, bytes, history, and the largest value.
+"""Space usage per key prefix: the number of keys, their bytes, the bytes of their history, and the largest value.
 
-A put pays nothing for it: the tally reads the history behind it. First it adds up what there is, then what has changed
-since, each change against what it has replaced. It does so while little is written, in short steps with pauses
-(`start_background_refresh`), so that whoever asks finds it done, or nearly. What it has not seen may not be compacted:
-a pin says so, and a compaction that waits makes it hurry. When much is written, or a compaction would wait long, it
-lets go instead, and begins anew in quieter times, or for the next question.
+This adds no cost to a put, because the statistics are computed from the history afterwards. The existing data is summed
+first. Each later change is then counted against the record that it replaced. `start_background_refresh` does this in
+short steps while the write rate is low, so the result is usually almost ready when it is requested.
+
+A pin keeps unread history from being compacted, and a waiting compaction makes the scan run without pauses. If the
+write rate is high or the compaction would wait long, the statistics are discarded instead. They are rebuilt when the
+load drops, or for the next query.
 
     /registry/pods/a/web-0      b""  <-  /  <-  /registry/  <-  /registry/pods/  <-  /registry/pods/a/
 
-A key is found at the deepest level by its name, and each level counts for those above it. When there are more than
-LEVELS_MAX, the deepest ones are given up; there is none with a name above LEVEL_NAME_MAX, for each has a copy. Each
-level knows how many of its own values have which size, so that the largest is known when the largest goes; a database
-of 2 GB has room for 65,000 different sizes at most.
+A *level* is a prefix that ends with a slash. A key belongs to its deepest level, and also counts for the levels above.
+If there are more than LEVELS_MAX levels, the deepest are merged into their parents. Each level holds a copy of its
+name, so names are limited to LEVEL_NAME_MAX. Each level counts its own values by size, so that the new maximum is known
+when the largest value is deleted. A 2 GB database can hold at most 65,000 distinct sizes.
 """
 
 from __future__ import annotations
@@ -32,21 +34,21 @@ from quorate.storage.schema import KEY
 
 LEVELS_MAX: Final = 20_000
 DEPTH_MAX: Final = 32
-FOLLOWED_MAX: Final = 100_000  # revisions that are looked at again for a compaction rather than let go
+FOLLOWED_MAX: Final = 100_000  # if the scan lags by more revisions than this, it starts over instead of catching up
 TOLD_MAX: Final = 10_000
-TOLD_BYTES_MAX: Final = 2 << 20  # of their names
+TOLD_BYTES_MAX: Final = 2 << 20  # of the names of the levels in one result
 STEP: Final = 100
-PAUSE_NS: Final = 10_000_000  # between two steps that nobody waits for,
-POLL_INTERVAL_NS: Final = 1 * SECOND  # and between two looks whether there is something to do
-BUSY: Final = 500  # puts between two looks that are too many to follow without being asked
-GONE_NS: Final = 10 * SECOND  # whoever has not asked for so long is gone
+PAUSE_NS: Final = 10_000_000  # between background steps
+POLL_INTERVAL_NS: Final = 1 * SECOND  # between checks for background work
+BUSY: Final = 500  # puts per poll interval above which the background refresh stops
+GONE_NS: Final = 10 * SECOND  # after this long without a query, no client is assumed to be waiting
 _ABSENT: Final = -1
 _UNKNOWN: Final = -1
 
 
 @mypyc_attr(acyclic=True)
 class Level:
-    """All keys whose names begin alike, up to a slash. The collector does not look at it: it points upwards only."""
+    """All keys with one prefix. Levels point only to their parents, so the garbage collector need not track them."""
 
     def __init__(self, name: bytes, above: Level | None, depth: int) -> None:
         self.name = name
@@ -54,19 +56,19 @@ class Level:
         self.depth = depth
         self.keys = 0
         self.size = 0  # bytes of keys and values
-        self.history = 0  # the same of what they were before, and of deletions
-        self.largest = 0  # bytes of the largest value; brought up to date for each question
-        self._largest = 0  # of the values that are in no level below; _UNKNOWN: to be looked for
-        self._values: dict[int, int] = {}  # how many of them have a size
+        self.history = 0  # bytes of their earlier versions and tombstones
+        self.largest = 0  # bytes of the largest value; updated for each query
+        self._largest = 0  # of the values directly in this level; _UNKNOWN if it must be recomputed
+        self._values: dict[int, int] = {}  # how many of those values have each size
 
     def add_value(self, size: int, count: int) -> None:
-        """There are some more values of a size directly in this level."""
+        """Count `count` more values of this size directly in this level."""
         self._values[size] = self._values.get(size, 0) + count
         if self._largest != _UNKNOWN and size > self._largest:
             self._largest = size
 
     def drop_value(self, size: int) -> None:
-        """There is one less."""
+        """Remove one value of this size."""
         left = self._values[size] - 1
         if left:
             self._values[size] = left
@@ -82,14 +84,14 @@ class Level:
         return self._largest
 
     def give_up(self) -> None:
-        """Let the level above have the values."""
+        """Move this level's value sizes to its parent."""
         assert self.above is not None
         for size, count in self._values.items():
             self.above.add_value(size, count)
 
 
 class _Follower(Pin):
-    """Keeps the history that the tally has not seen."""
+    """Pins the history that has not been counted yet."""
 
     def __init__(self, usage: PrefixUsage, rev: int) -> None:
         super().__init__(rev)
@@ -105,7 +107,7 @@ class _Follower(Pin):
 
 
 class PrefixUsage:
-    """The tally of one store. `ask`, then `step` until it returns False; what `levels` says then is the present."""
+    """The statistics of one store. Call `ask`, then `step` until it returns False; `levels` is then up to date."""
 
     def __init__(self, store: Store, levels_max: int = LEVELS_MAX, followed_max: int = FOLLOWED_MAX) -> None:
         self._store = store
@@ -113,25 +115,25 @@ class PrefixUsage:
         self._followed_max = followed_max
         self._index = store.index
         self._top = Level(b"", None, 0)
-        self._levels: dict[bytes, Level] = {}  # by name, each behind the one above it
-        self._depth_max = DEPTH_MAX  # of the levels that are kept apart
+        self._levels: dict[bytes, Level] = {}  # by name; parents precede their children
+        self._depth_max = DEPTH_MAX  # the deepest level that is tracked separately
         self._pin: _Follower | None = None
-        self._base = 0  # of the history up to here, it is known what is still there at this revision
-        self._next = b""  # where the history begins that was not seen
+        self._base = 0  # the revision at which the existing data is summed
+        self._next = b""  # the first revision that has not been counted
         self._asked_ns = store.loop.monotonic_ns() - GONE_NS
         self._hurrying = False
-        self._glance_ns = store.loop.monotonic_ns()  # when it was looked last how much is written,
-        self._glance_puts = store.counts.puts  # and how much that was
+        self._glance_ns = store.loop.monotonic_ns()  # when the write rate was last sampled,
+        self._glance_puts = store.counts.puts  # and the put counter at that time
         self._busy = False
         self._failed = False
 
     def ask(self) -> None:
-        """Somebody wants to know."""
+        """Start a query. If the statistics lag too far, they are discarded and rebuilt."""
         if self._behind() > self._followed_max:
             self.let_go()
 
     def step(self, limit: int) -> bool:
-        """Look at the next revisions, `limit` at most, for somebody who asks; return whether there are more."""
+        """Count up to `limit` more revisions for a query. Return whether there are more."""
         self._asked_ns = self._store.loop.monotonic_ns()
         return self._advance(limit)
 
@@ -139,7 +141,7 @@ class PrefixUsage:
         try:
             return self._read(limit)
         except BaseException:
-            self.let_go()  # what is half counted is no basis for more
+            self.let_go()  # partly updated statistics cannot be continued
             raise
 
     def _read(self, limit: int) -> bool:
@@ -162,10 +164,10 @@ class PrefixUsage:
         return main_of(self._next) <= now
 
     def levels(self, prefix: bytes, depth: int) -> list[Level] | None:
-        """Return the level of a prefix (b"" or up to a slash) and those below it, each behind the one that it is in.
+        """Return the level of a prefix (b"" or ending in a slash) and the levels below it, parents first.
 
-        `depth` counts from the first that parts the keys. They are fewer where so many are not kept apart, or too many
-        to tell; None when that is true of the first.
+        `depth` counts from the first level at which the keys diverge. The result is shallower if deeper levels are not
+        tracked or are too many to return. It is None if that applies to the first level.
         """
         top = self._levels.get(prefix)
         if top is None:
@@ -198,21 +200,21 @@ class PrefixUsage:
         return found
 
     def let_go(self) -> None:
-        """Forget everything."""
+        """Discard the statistics and release the pin."""
         if self._pin is not None:
             self._store.pins.remove(self._pin)
             self._pin = None
         self._levels = {}
 
-    # While nobody asks
+    # Background refresh
 
     def start_background_refresh(self) -> None:
-        """Keep count from now on, as long as nothing goes wrong with it."""
+        """Keep the statistics up to date from now on, unless an error occurs."""
         if not self._failed:
             self._store.loop.later(POLL_INTERVAL_NS, self._glance)
 
     def _glance(self) -> None:
-        """See how much is written, and go on if that is little."""
+        """Sample the write rate, and continue counting if it is low."""
         store = self._store
         now_ns = store.loop.monotonic_ns()
         written = store.counts.puts - self._glance_puts
@@ -236,7 +238,7 @@ class PrefixUsage:
         self._store.loop.scheduler.submit(CLIENT, self._work)
 
     def on_compaction_waiting(self) -> None:
-        """Come to the present, for which a compaction waits, or let go."""
+        """Catch up quickly because a compaction is waiting, or discard the statistics."""
         if self._hurrying:
             return
         alone = self._store.loop.monotonic_ns() - self._asked_ns > GONE_NS
@@ -253,27 +255,27 @@ class PrefixUsage:
             self._hurrying = False
 
     def _try_advance(self) -> bool:
-        """Make a step that nobody has asked for; return whether there are more."""
+        """Do one background step. Return whether there are more."""
         try:
             return self._advance(STEP)
         except Exception as error:
             if is_fatal(error):
                 raise
-            self._failed = True  # a member does not stop for want of a figure; the next question says what is wrong
+            self._failed = True  # not fatal to the member; the next query reports the error
             return False
 
     # Counting
 
     def _building(self) -> bool:
-        """Tell whether what there is at the base revision is still being counted."""
+        """Return whether the data at the base revision is still being summed."""
         return main_of(self._next) <= self._base
 
     def _behind(self) -> int:
-        """Return how many revisions were written since those that the tally knows."""
+        """Return how many revisions have not been counted yet."""
         return 0 if self._pin is None else self._store.current_rev - self._pin.rev
 
     def _begin(self) -> None:
-        """Begin anew, with what is there now."""
+        """Start over from the current revision."""
         self.let_go()
         store = self._store
         self._index = store.index
@@ -298,9 +300,9 @@ class PrefixUsage:
             self._change(key, _ABSENT, _ABSENT, len(key) + value)
 
     def _follow(self, rows: list[tuple[bytes, bytes]]) -> bytes:
-        """Count changes, each against the record that it replaced, until a page of those has been read.
+        """Count each change against the record that it replaced, until a page of replaced records has been read.
 
-        Return the first revision that was not counted, b"" if all were.
+        Return the first revision that was not counted, or b"" if all were.
         """
         left = self._store.options.page_bytes
         for revision, record in rows:
@@ -317,7 +319,7 @@ class PrefixUsage:
         return b""
 
     def deleted(self, rows: list[tuple[bytes, bytes]]) -> None:
-        """A compaction has deleted some revisions, nobody's present ones."""
+        """Subtract revisions that a compaction has deleted. None of them is a key's current revision."""
         if self._store.index is self._index:
             for revision, record in rows:
                 if revision < self._next:
@@ -325,9 +327,9 @@ class PrefixUsage:
                     self._change(key, _ABSENT, _ABSENT, -len(key) - value)
 
     def _change(self, key: bytes, old: int, new: int, history: int) -> None:
-        """A key's value had `old` bytes and now has `new`, and there are so many bytes more of its history."""
+        """Count a value whose size changed from `old` to `new`, and `history` more bytes of history."""
         if not key:
-            return  # etcdutl's record of a revision that was skipped
+            return  # the empty record that `snapshot restore --bump-revision` writes
         keys = size = 0
         level = self._levels.get(key[: key.rfind(b"/", 0, LEVEL_NAME_MAX) + 1]) or self._level(key)
         if old != _ABSENT:
@@ -348,7 +350,7 @@ class PrefixUsage:
             part = part.above
 
     def _level(self, key: bytes) -> Level:
-        """Return the deepest level that a key counts for; it may be new."""
+        """Return the deepest level for a key, creating levels as needed."""
         level, at = self._top, 0
         while level.depth < self._depth_max:
             at = key.find(b"/", at, LEVEL_NAME_MAX) + 1
@@ -365,7 +367,7 @@ class PrefixUsage:
         return self._level(key)
 
     def _flatten(self) -> None:
-        """Give up the deepest levels."""
+        """Merge the deepest levels into their parents."""
         deepest = max([level.depth for level in self._levels.values()])
         for level in [level for level in self._levels.values() if level.depth == deepest]:
             level.give_up()

@@ -1,9 +1,9 @@
-"""Reading the store: the present by the index' ordered keys and the cache, the past by the history in the backend.
+"""The read side of the store. Current data comes from the sorted keys and the cache, and history from the backend.
 
     range       index: keys or revisions in order -> cache, else backend -> records, never decoded
 
-This is what everybody who reads needs of a store: ranges, `walk`, `watch`, `hash`. `Store` adds what changes it. What
-takes long reads a page at a time, and pins the revision meanwhile (see `pins`).
+Range requests, `watch` and `hash` need only `StoreReader`. `Store` adds writes. It is a separate class because it
+imports `watch` and `hash`. Long reads fetch one page at a time and pin their revision (see `index_cursor`, `pins`).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _CACHED_PAGE_MAX: Final = 1_000
 
 
 class StoreOptions:
-    """Sizes and paces; the defaults are etcd's where etcd has the setting."""
+    """Sizes and intervals. The defaults are etcd's, for the settings that etcd has."""
 
     def __init__(
         self,
@@ -42,12 +42,12 @@ class StoreOptions:
         self.compaction_batch_limit = compaction_batch_limit
         self.compaction_sleep_ns = compaction_sleep_ns
         self.hash_batch = hash_batch
-        self.bulk_keys = bulk_keys  # so many keys are taken out of the ordered sets at once
-        self.page_bytes = page_bytes  # of records that are read in one step, or not much more
+        self.bulk_keys = bulk_keys  # deletions of at least this many keys update the sorted sets in bulk
+        self.page_bytes = page_bytes  # the approximate limit on record bytes read in one step
 
 
 class StoreCounts:
-    """What the metrics etcd_mvcc_* and etcd_debugging_mvcc_* report of the store's work since the start."""
+    """The counters for the metrics etcd_mvcc_* and etcd_debugging_mvcc_*, since startup."""
 
     def __init__(self) -> None:
         self.ranges = 0
@@ -75,18 +75,18 @@ class StoreReader:
         self.compact_rev = -1
         """The revision of the last compaction; -1 when there was none."""
         self.pins = Pins()
-        """What is still read of the history: compactions wait for it with their deletions."""
+        """The revisions that readers still need. Compactions delay their deletions for them."""
         self.backend = backend
         self.leases = leases
         self.options = options
         self.loop = loop
         self.counts = StoreCounts()
-        self.read_bytes = 0  # of all records that were read together
+        self.read_bytes = 0  # total bytes of records read in batches
         self.hash_rev_seconds = Histogram(HASH_SECONDS)
         self.index = KeyIndex()
         self.cache = ValueCache(options.cache_bytes)
-        self.paused = False  # a transaction is, and what the index says of the present is not true yet
-        self.leases_told = True  # the lessor knows the lease of every record: none has one that does not exist
+        self.paused = False  # a transaction is paused, so the index holds changes that are not visible yet
+        self.leases_told = True  # the lessor knows every key's lease: no record refers to a missing lease
 
     def range(self, key: bytes, end: bytes, rev: int, limit: int, count_only: bool) -> RangeResult:
         """Return the keys of the range at `rev` (0 or less: now), ascending, at most `limit` of them (0 or less: all).
@@ -97,9 +97,9 @@ class StoreReader:
         return self.read_range(key, end, rev, limit, count_only, self.current_rev)
 
     def page(self, start: bytes, end: bytes, limit: int, keep: bool) -> tuple[list[bytes], bytes]:
-        """Return the first current records of [start, end) (b"": no end) and where the rest begins, b"" at the end.
+        """Return the first current records of [start, end) (b"": no end), and the key to resume at (b"" at the end).
 
-        They are at most `limit`, and not much more than `page_bytes`. `keep`: somebody may soon want them again.
+        It returns at most `limit` records and about `page_bytes`. With `keep`, the records are added to the cache.
         """
         keys = self.index.live.page(start, end, limit)
         records = self.some_records(keys, keep)
@@ -108,7 +108,7 @@ class StoreReader:
         return records, keys[len(records) - 1] + b"\x00"
 
     def bare_page(self, start: bytes, end: bytes, limit: int) -> tuple[list[bytes], bytes]:
-        """Return the same without values, which takes no look at what is stored."""
+        """Like `page`, without values. This normally needs only the index."""
         if not self.leases_told:
             records, rest = self.page(start, end, limit, False)
             return [without_value(record) for record in records], rest
@@ -121,9 +121,9 @@ class StoreReader:
         return records, b"" if len(keys) < limit else keys[-1] + b"\x00"
 
     def page_at(self, start: bytes, end: bytes, rev: int, limit: int, looks: int) -> tuple[list[bytes], bytes]:
-        """Return the same at a revision that is not compacted, of some `looks` keys, that need not have existed then.
+        """Like `page`, at an uncompacted revision, examining about `looks` keys.
 
-        There may be none although there is a rest.
+        The list may be empty before the end, because the examined keys may not have existed at `rev`.
         """
         found, rest = self.index.part_at(start, end, rev, limit, looks)
         records = self._page_of(found)
@@ -132,9 +132,9 @@ class StoreReader:
         return records, rest
 
     def some_records_at(self, keys: list[bytes], rev: int) -> list[bytes]:
-        """Return the records at `rev` of the first ones of some keys that existed then.
+        """Return the records at `rev` for a prefix of `keys`, up to about `page_bytes`.
 
-        They are not much more than `page_bytes`. The revision is not compacted.
+        The keys must have existed at `rev`, which must not be compacted.
         """
         found: list[tuple[bytes, int, int]] = []
         for key in keys:
@@ -143,18 +143,18 @@ class StoreReader:
         return self._page_of(found)
 
     def some_records(self, keys: list[bytes], keep: bool = False) -> list[bytes]:
-        """Return the current records of the first ones of some keys that exist, not much more than `page_bytes`."""
+        """Return the current records for a prefix of `keys`, which must exist, up to about `page_bytes`."""
         return self._within_a_page(len(keys), lambda first, last: self._current_records(keys[first:last], keep))
 
     def record_at(self, key: bytes, rev: int) -> bytes | None:
-        """Return the key's record at `rev`; None when it did not exist, or when that may have been deleted."""
+        """Return the key's record at `rev`, or None if the key did not exist or compaction may have deleted it."""
         if rev < self.pins.deleted_rev:
             return None
         main, sub = self.index.at(key, rev)
         return self._record(key, main, sub) if main else None
 
     def read_range(self, key: bytes, end: bytes, rev: int, limit: int, count_only: bool, now: int) -> RangeResult:
-        """Read as `range` does, where `now` is the present revision: a transaction's own may be ahead."""
+        """Like `range`, with `now` as the current revision. A transaction's revision may be ahead of the store's."""
         if rev > now:
             raise FUTURE_REV.with_traceback(None)
         if rev <= 0:
@@ -226,7 +226,7 @@ class StoreReader:
         return records
 
     def _records(self, found: list[tuple[bytes, int, int]]) -> list[bytes]:
-        """Return the records of puts that the index knows, as (key, main, sub); few of many would be in the cache."""
+        """Read the records of indexed puts, given as (key, main, sub). This skips the cache, which would rarely hit."""
         records = [b""] * len(found)
         self._read([(revision_key(main, sub), place) for place, (_, main, sub) in enumerate(found)], records)
         return records
@@ -236,10 +236,10 @@ class StoreReader:
         return self._within_a_page(len(found), lambda first, last: self._records(found[first:last]))
 
     def _read(self, missing: list[tuple[bytes, int]], records: list[bytes]) -> None:
-        """Put stored records, given by revision, in their places."""
+        """Read the records for `missing`, a list of (revision, position), into those positions of `records`."""
         if not missing:
             return
-        missing.sort()  # those that were written together lie together
+        missing.sort()  # adjacent revisions share pages
         stored = self.backend.get_many(KEY, [revision for revision, _ in missing])
         for number, (revision, place) in enumerate(missing):
             record = stored[number]
@@ -264,11 +264,11 @@ class StoreReader:
         return record
 
     def _within_a_page(self, count: int, read: Callable[[int, int], list[bytes]]) -> list[bytes]:
-        """Return the first of `count` records, not much more than `page_bytes`; `read` gives those in a range."""
+        """Return the first of `count` records, up to about `page_bytes`. `read(first, last)` fetches some of them."""
         page_bytes, before = self.options.page_bytes, self.read_bytes
         records: list[bytes] = []
         size = 0
-        step = 1  # as long as nobody knows how large they are
+        step = 1  # the size of the records is not known yet
         while len(records) < count and size < page_bytes:
             records += read(len(records), len(records) + step)
             size = self.read_bytes - before

@@ -1,7 +1,8 @@
-"""mvccpb.KeyValue and mvccpb.Event as bytes, exactly as gogo/protobuf writes them (etcd: api/mvccpb/kv.proto).
+"""Encodes and decodes mvccpb.KeyValue and mvccpb.Event exactly as gogo/protobuf does (etcd: api/mvccpb/kv.proto).
 
-The value stored under a revision is an encoded KeyValue, and responses splice it as it is; hence these few functions
-instead of a message class. Fields come in ascending order; zeros and empty fields are left out.
+The value stored under a revision is an encoded KeyValue, which responses include without re-encoding. That is why this
+module has functions on bytes instead of a message class. Fields are in ascending order, and zero or empty fields are
+omitted.
 
     KeyValue   | 0a len key | 10 create_revision | 18 mod_revision | 20 version | 2a len value | 30 lease |
     Event      | 08 01 (DELETE only) | 12 len KeyValue | 1a len previous KeyValue |
@@ -12,8 +13,8 @@ instead of a message class. Fields come in ascending order; zeros and empty fiel
 A tombstone's record holds the key only; the KeyValue of a DELETE event holds key and mod_revision. Integers are int64:
 a negative one (a lease id may be) takes ten bytes.
 
-Readers take fields in any order and skip unknown ones. Bytes that are no KeyValue raise ValueError; whoever knows where
-they come from turns that into a CorruptError.
+Decoders accept fields in any order and skip unknown ones. They raise ValueError for malformed input, which a caller
+that knows the source converts into CorruptError.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ def encode_deleted(key: bytes, mod: int) -> bytes:
 
 
 def encode_put_event(record: bytes, prev: bytes | None) -> bytes:
-    """Return the Event of a put from its KeyValue and, where it is wanted and known, the one before."""
+    """Return the Event of a put from its KeyValue and, optionally, the previous KeyValue."""
     event = message_field(2, record)
     return event if prev is None else event + message_field(3, prev)
 
@@ -61,7 +62,7 @@ def encode_delete_event(deleted: bytes, prev: bytes | None) -> bytes:
 
 
 def is_deletion(event: bytes) -> bool:
-    """Tell whether an Event that was encoded here is one of a deletion."""
+    """Return whether an Event that this module encoded is a deletion."""
     return event.startswith(_DELETE)
 
 
@@ -84,7 +85,7 @@ def key_and_value_length(data: bytes) -> tuple[bytes, int]:
 
 
 def _fields(data: bytes) -> tuple[bytes, int, int, int, int, int, int]:
-    """Return the fields with the value's place instead of the value, which may be large."""
+    """Return the fields, with the value's start and end offsets instead of the value, which may be large."""
     key = b""
     create = mod = version = lease = start = end = 0
     fields = FieldScanner(data)
@@ -129,7 +130,7 @@ def without_value(data: bytes) -> bytes:
 
 
 def only_key_and_revisions(data: bytes) -> bytes:
-    """Return an encoded KeyValue of ours without its value and lease. Raises ValueError."""
+    """Remove the value and lease from a KeyValue whose fields are in ascending order. Raises ValueError."""
     fields = FieldScanner(data)
     while fields.next():
         if fields.number >= 5:

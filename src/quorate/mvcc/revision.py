@@ -49,7 +49,7 @@ def sub_of(key: bytes) -> int:
 
 
 def is_tombstone(key: bytes) -> bool:
-    """Tell whether a bucket key marks a deletion."""
+    """Return whether a bucket key marks a deletion."""
     return len(key) == TOMBSTONE_LENGTH
 
 

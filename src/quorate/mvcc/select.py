@@ -1,18 +1,18 @@
-"""What a RangeRequest asks beyond the store: revision filters, sort order, the limit after both, keys_only.
+"""The parts of a RangeRequest that the store does not handle: revision filters, sorting, the limit, and keys_only.
 
-(etcd: server/etcdserver/txn/txn.go, executeRange.) Works on encoded KeyValues. server/ranges uses it, in two steps:
-`fetch_limit` says how many to fetch from the store, `select` makes the answer from them.
+Source: etcd's server/etcdserver/txn/txn.go (executeRange). This works on encoded KeyValues. `server.kv.ranges` calls
+`fetch_limit` to learn how many records to fetch, and `select` to build the response from them.
 
-Rules, quirks included:
-- Only without a sort order and without filters does the store get a limit, one more than asked for, to know `more`.
-- Order NONE with another target than KEY sorts ascending, but only what that limit let through.
-- KEY ascending is how the store answers; it is never sorted. (So it gets the limit too; etcd fetches all, to the same
-  end.)
-- `more` says that the limit cut something off after the filters. The count is the store's and knows no filter.
-- Equal elements keep the key order, ascending and descending; etcd leaves that open.
+The rules, including etcd's quirks:
+- The store gets a limit only if there is no sort order and no filter. It is one more than requested, to detect `more`.
+- Order NONE with a target other than KEY sorts ascending, but only the records within that limit.
+- The store returns keys in ascending order, so that order needs no sorting and also gets the limit. (etcd fetches
+  everything, with the same result.)
+- `more` means that the limit dropped records that passed the filters. The count ignores the filters.
+- Records that compare equal stay in key order, whether ascending or descending. etcd leaves this unspecified.
 
-Who reads a long range in parts gives them one by one to `filter`, or with a sort order to `sort`, and then to `merge`.
-Where few are wanted by a revision or the version, `Best` finds them without reading any record.
+A caller that reads a long range in parts passes each part to `filter`, or to `sort` and finally to `merge`. If a
+request wants a few records sorted by a revision or the version, `Best` finds them from the index alone.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _FIELD_OF: Final = {KEY: 0, CREATE: 1, MOD: 2, VERSION: 3, VALUE: 4}
 
 
 class Selection:
-    """The request's fields that bear on the choice; `sort_order` and `sort_target` are valid enum numbers."""
+    """The request fields that select and order records. `sort_order` and `sort_target` must be valid enum numbers."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class Selection:
         return 0 if self.fetches_all or self.limit <= 0 else self.limit + 1
 
     def select(self, kvs: list[bytes]) -> tuple[list[bytes], bool]:
-        """Return the records of the answer and whether there are more. Raises ValueError for what is no record."""
+        """Return the records of the response, and whether there are more. Raises ValueError for a malformed record."""
         if self.target == KEY and self.order == DESCEND and not self.filters:
             kvs = kvs[::-1]
         elif self.order != NONE:
@@ -103,7 +103,7 @@ class Selection:
         return passing
 
     def sort(self, rows: list[Row], kvs: list[bytes]) -> list[Row]:
-        """Return rows that are sorted already together with those of the records behind them that pass the filters."""
+        """Add the records that pass the filters to `rows`, which are sorted and precede them by key; sort again."""
         field = _FIELD_OF[self.target]
         for record in kvs:
             fields = key_value_fields(record)
@@ -118,11 +118,11 @@ class Selection:
         return merge(*runs, key=_sort_key, reverse=self.order == DESCEND)
 
     def by_index(self) -> bool:
-        """Tell whether the key index knows what the records are filtered and sorted by."""
+        """Return whether the key index has all the fields needed for filtering and sorting."""
         return self.order != NONE and self.fetches_all and self.target in (VERSION, CREATE, MOD)
 
     def passes(self, create: int, mod: int) -> bool:
-        """Tell whether a record with these revisions passes the filters."""
+        """Return whether a record with these revisions passes the filters."""
         if self.max_mod != 0 and mod > self.max_mod:
             return False
         if self.min_mod != 0 and mod < self.min_mod:
@@ -133,13 +133,13 @@ class Selection:
 
 
 class Best:
-    """The keys of a selection with a limit that the key index can make, of those that were offered, in key order."""
+    """Finds the top `limit` keys of a selection that satisfies `by_index`. Keys must be offered in key order."""
 
     def __init__(self, selection: Selection) -> None:
         self.passed = 0  # how many have passed the filters
         self._selection = selection
-        self._rows: list[tuple[int, bytes]] = []  # what counts, negative when it descends, and the key; sorted
-        self._bound = _ANY  # what counts must be less than this to get in
+        self._rows: list[tuple[int, bytes]] = []  # sorted pairs of sort value (negated for descending order) and key
+        self._bound = _ANY  # a sort value must be less than this to enter
 
     def offer(self, key: bytes, create: int, mod: int, version: int) -> None:
         """Take a key if it is one of the best so far."""
@@ -161,7 +161,7 @@ class Best:
             self._bound = rows[-1][0]
 
     def keys(self) -> list[bytes]:
-        """Return them in the selection's order."""
+        """Return the best keys, in the selection's order."""
         return [key for _, key in self._rows]
 
 

@@ -1,20 +1,20 @@
-"""A sorted set of keys that knows its ranks: the order part of the key index.
+"""A sorted set of keys with rank queries, used by the key index.
 
-Keys live in chunks, sorted lists of at most 1,024 keys, and a Fenwick tree holds the chunks' sizes:
+Keys are stored in chunks, which are sorted lists of at most 1,024 keys. A Fenwick tree holds the chunk sizes:
 
     firsts   [  b"a"        |  b"k"        |  b"t"     ]     the lower bound of each chunk, for bisection
     chunks   [ [a b c ... ] | [k l m ... ] | [t u ...] ]
     sizes    Fenwick tree over the lengths
 
-so that adding, removing and ranking a key cost O(log n), counting a range is the difference of two ranks, and reading a
-page of n keys costs O(log + n), wherever it starts.
+Adding, removing and ranking a key cost O(log n). Counting a range is the difference of two ranks. Reading a page of k
+keys costs O(log n + k), wherever it starts.
 
 Invariants: no chunk is empty unless it is the only one; firsts[i] <= every key of chunk i, and > every key of chunk
 i - 1; the keys are distinct. `firsts[0]` is b"" so that every key has a chunk.
 
-Own code instead of sortedcontainers' SortedList because a page is a slice here and an iterator there. Measured at a
-million keys, compiled, against SortedList: a page of 500 keys 6 us against 43, add and rank of a new key 3.1 us against
-4.3 (most of it cache misses, in both), loading sorted keys 32 ns a key against 102.
+This replaces sortedcontainers' SortedList, because a page is a slice here but an iterator there. Measured with a
+million keys, compiled, against SortedList: a page of 500 keys takes 6 us against 43; adding and ranking a new key 3.1
+us against 4.3 (mostly cache misses in both); loading sorted keys 32 ns per key against 102.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class SortedKeys:
         self.take([keys[i : i + CHUNK_LOAD] for i in range(0, len(keys), CHUNK_LOAD)])
 
     def take(self, chunks: list[list[bytes]]) -> None:
-        """Replace the content by such keys in chunks of CHUNK_LOAD at most, none of them empty."""
+        """Replace the content with sorted, distinct keys in non-empty chunks of at most CHUNK_LOAD."""
         self.length = sum(map(len, chunks))
         self._chunks = chunks or [[]]
         self._firsts = [chunk[0] for chunk in chunks[1:]]
@@ -48,7 +48,7 @@ class SortedKeys:
         self._rebuild_sizes()
 
     def shrink(self, limit: int) -> bool:
-        """Drop some `limit` keys of a set that nobody needs any more; False when none are left."""
+        """Free about `limit` keys of a discarded set. Return False when none are left."""
         while limit > 0 and self._chunks:
             limit -= len(self._chunks.pop())
         return bool(self._chunks)
@@ -119,7 +119,7 @@ class SortedKeys:
         self._rebuild_sizes()
 
     def _share(self, keys: list[bytes], place: int) -> tuple[int, int]:
-        """Return to which chunk the key at `place` belongs, and where the keys end that do so, too."""
+        """Return the chunk for `keys[place]`, and the end of the run of keys that belong to the same chunk."""
         at = bisect_right(self._firsts, keys[place]) - 1
         if at + 1 == len(self._firsts):
             return at, len(keys)

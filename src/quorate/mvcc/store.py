@@ -1,26 +1,22 @@
-"""The multi-version store (etcd: server/storage/mvcc/kvstore.go, kvstore_txn.go).
+"""The multi-version store (etcd: server/storage/mvcc/kvstore.go, kvstore_txn.go). Reads are in `reader`.
 
-Every transaction that changes something gets the next main revision; its changes are numbered by sub revisions from
-0. A change is one record under its revision in the backend's `key` bucket, and one revision in the key index. Old
-revisions stay readable until they are compacted.
-
-Contract: all methods are called on the loop; a transaction is over before the next one begins. A transaction's writes
-are in the index and the backend's open batch at once, which is what makes later reads of the same transaction see
-them; `current_rev` moves when it ends. Requests are checked before (keys not empty, leases known): execution cannot
-fail.
-
-A transaction that changes many keys may pause (`WriteTxn.pause`), so that others have their turn. Until it ends they
-see the revision before it, which the history shows; the backend commits nothing, and no other transaction begins.
+Every transaction that changes something gets the next main revision, and its changes get sub revisions from 0. Each
+change adds one record to the backend's `key` bucket and one revision to the key index. Old revisions stay readable
+until they are compacted.
 
     put         index: create_revision, version -> record -> backend, cache, lease -> watchers
 
-Reading is in `reader`.
+All methods are called on the event loop, and transactions never overlap. A transaction's writes go straight into the
+index and the backend's open batch, so its later reads see them. `current_rev` advances when it ends. Requests are
+validated beforehand (keys are not empty, leases exist), so execution cannot fail.
+
+A transaction that changes many keys may pause (`WriteTxn.pause`) to let other work run. Until it ends, readers see the
+previous revision through the history, the backend commits nothing, and no other transaction begins.
 
 Invariants:
-- The index and the `key` bucket hold the same revisions, a compaction in progress aside.
-- compact_rev <= current_rev, neither ever decreases, not even through a restart: what the last transaction wrote may
-  have been compacted away before a crash, so the start takes the greatest of the last record's and both compaction
-  revisions.
+- The index and the `key` bucket hold the same revisions, except during a compaction.
+- compact_rev <= current_rev, and neither ever decreases, even across a restart. The last transaction's records may have
+  been compacted, so startup takes the greatest of the last record's revision and both compaction revisions.
 """
 
 from __future__ import annotations
@@ -65,20 +61,19 @@ class Store(StoreReader):
     # Start
 
     def restore(self) -> None:
-        """Build the index from the backend, attach keys to their leases, resume an unfinished compaction.
+        """Build the index from the backend, attach keys to their leases, and resume an unfinished compaction.
 
-        The lessor has been recovered before. Raises CorruptError when the `key` bucket holds something that is not a
-        record.
+        The lessor must be recovered first. Raises CorruptError if the `key` bucket holds an invalid record.
         """
         loading = Loading(self.backend, self.leases)
         loading.run(_RESTORE_CHUNK)
         self._take(loading)
 
     def restore_from(self, backend: Backend, loaded: Loading) -> KeyIndex:
-        """Continue on another backend, received as a snapshot, with what was loaded from it and the leases before.
+        """Switch to a backend that was received as a snapshot. `loaded` is its index; the leases are already loaded.
 
-        Watchers catch up from it. Callers that wait for a compaction of the old backend are called back. Return the old
-        index, which nobody needs any more, to be taken apart.
+        Watchers catch up from the new history. Callbacks that wait for a compaction of the old backend are called.
+        Return the old index, which the caller frees in steps.
         """
         seen, old = self.current_rev, self.index
         self.compactor.abandon()
@@ -90,7 +85,7 @@ class Store(StoreReader):
         return old
 
     def _take(self, loaded: Loading) -> None:
-        """Go on with what was loaded from our backend."""
+        """Install the index and revisions that were loaded from the backend."""
         finished, scheduled = loaded.finished, loaded.scheduled
         if finished >= 0:
             self.compact_rev = finished
@@ -115,7 +110,7 @@ class Store(StoreReader):
     # Writing
 
     def put(self, key: bytes, value: bytes, lease: int, want_prev: bool) -> bytes | None:
-        """Put one key in a transaction of its own. Return the record before, when it is wanted and there was one."""
+        """Put one key in its own transaction. With `want_prev`, return the previous record if there was one."""
         main = self.current_rev + 1
         watch = self.watch
         watchers = watch.synced.match(key) if watch.synced.size else _NO_WATCHERS
@@ -175,7 +170,7 @@ class Store(StoreReader):
     # Maintenance
 
     def compact(self, rev: int, done: Callable[[], None] | None) -> None:
-        """Give up the history before `rev`: at once for readers and watchers, in the background on disk.
+        """Compact the history before `rev`: immediately for readers and watchers, and in the background on disk.
 
         `done` is called when the deletion is finished and durable. Raises COMPACTED and FUTURE_REV.
         """
@@ -186,11 +181,11 @@ class Store(StoreReader):
         self._start_compaction(rev, done)
 
     def hash_by_rev(self, rev: int, done: Callable[[int, int, int], None]) -> None:
-        """Hash the key bucket's content up to `rev` (0: now) as HashKV does.
+        """Compute the HashKV up to `rev` (0: the current revision). Raises COMPACTED and FUTURE_REV.
 
-        `done` gets the hash, the revision that was current at the call, and the compact revision that the hash belongs
-        to, maybe before this returns. A compact revision above a `rev` that is not 0 means that a snapshot has replaced
-        the store meanwhile: COMPACTED is the answer. Raises COMPACTED and FUTURE_REV.
+        `done` may be called before this returns. It gets the hash, the revision that was current at the call, and the
+        hash's compact revision. If that is greater than a nonzero `rev`, a snapshot has replaced the store meanwhile,
+        and the caller must respond with COMPACTED.
         """
         now = self.current_rev
         for known in self.hashes:
@@ -211,22 +206,22 @@ class Store(StoreReader):
 
 
 class WriteTxn:
-    """A transaction: any number of operations that take effect as one revision, seen by later ones of the same.
+    """A transaction: operations that take effect as one revision. Each operation sees the effects of earlier ones.
 
-    `rev` is the revision at which it began; what it writes is at rev + 1.
+    `rev` is the revision at which it began. Its writes are at rev + 1.
     """
 
     def __init__(self, store: Store) -> None:
         self.rev = store.current_rev
         self.changed = False
-        self.size = 0  # bytes of the records that it has read and written, but for deletions
+        self.size = 0  # bytes of the records that it has read and written, excluding deletions
         self._store = store
         self._sub = 0
         self._operations = 0
         self._paused = False
 
     def put(self, key: bytes, value: bytes, lease: int, want_prev: bool) -> bytes | None:
-        """Put a key. Return the record before, as this transaction sees it, when it is wanted and there was one."""
+        """Put a key. With `want_prev`, return the previous record as this transaction sees it, if there was one."""
         self._operations += 1
         store = self._store
         if want_prev:  # which etcd counts as a read
@@ -247,7 +242,7 @@ class WriteTxn:
         return prev
 
     def delete_range(self, key: bytes, end: bytes, want_prev: bool) -> tuple[int, list[bytes]]:
-        """Delete a range (as in `Store.range`). Return how many keys, and their records when wanted, in key order."""
+        """Delete a range (see `Store.range`). Return the number of keys and, with `want_prev`, their records by key."""
         deletion = self.deletion(key, end, want_prev)
         while deletion.step(deletion.count):
             pass
@@ -264,7 +259,7 @@ class WriteTxn:
         return Deletion(self, self._existing(key, end), want_prev)
 
     def delete_each(self, keys: list[bytes]) -> None:
-        """Delete those of some ascending keys that exist; each is an operation of its own."""
+        """Delete each of the ascending `keys` that exists. Each key counts as one operation."""
         index = self._store.index
         self._delete([key for key in keys if index.current(key)[0]])
         self._operations += len(keys)
@@ -294,26 +289,26 @@ class WriteTxn:
         return found
 
     def latest(self) -> int:
-        """Return the revision that it sees."""
+        """Return the revision that this transaction reads at."""
         return self.rev + 1 if self.changed else self.rev
 
     def walked(self) -> int:
-        """Take note of a range that a `IndexCursor` reads, and return the same."""
+        """Count a range that an `IndexCursor` reads as an operation, and return `latest()`."""
         self._operations += 1
         return self.latest()
 
     def pause(self) -> None:
-        """Let others have their turn, until this transaction goes on."""
+        """Hide this transaction's changes so that other work can run before it continues."""
         store = self._store
         if not self.changed:
-            return  # nobody can see anything of it
+            return  # there is nothing to hide
         if not self._paused:
             self._paused = store.paused = True
             store.watch.defer()
             store.backend.suspend()
 
     def end(self) -> None:
-        """Finish: the new revision becomes current and watchers hear of it. Nothing may follow."""
+        """Finish the transaction: make the new revision current and notify watchers. It must not be used afterwards."""
         store = self._store
         if self._paused:
             store.paused = False
@@ -332,9 +327,9 @@ class WriteTxn:
 
 
 class Deletion:
-    """A deletion of keys that exist, in parts. `prevs` are their records, in key order, when they are wanted.
+    """Deletes existing keys in steps. With `want_prev`, `prevs` collects their records in key order.
 
-    The caller may take those away after each part.
+    The caller may remove the records from `prevs` after each step.
     """
 
     def __init__(self, txn: WriteTxn, keys: list[bytes], want_prev: bool) -> None:

@@ -1,11 +1,10 @@
-"""The records that were written or read lately, by user key, bounded in bytes.
+"""A cache of recently written or read records, by user key, with a size limit in bytes.
 
-Two generations instead of a linked list: new entries go into `young`; when it holds half of the budget it becomes
-`old`, and what was old is dropped. A hit in `old` moves the entry to `young`, so that what is read stays. That
-approximates LRU at one dictionary lookup a hit, with nothing that the garbage collector has to walk (bytes in, bytes
-out).
+It has two generations instead of a linked list. New entries go into `young`. When `young` holds half of the budget it
+becomes `old`, and the previous `old` is dropped. A hit in `old` copies the entry to `young`. This approximates LRU with
+one dictionary lookup per hit, and holds only bytes, which the garbage collector need not traverse.
 
-What is dropped goes a few entries per insertion: freeing a hundred thousand objects at once would stall a turn.
+Dropped entries are freed a few per insertion, because freeing 100,000 objects at once would block the event loop.
 
 Invariant: an entry in `young` is the key's current record; one in `old` is too, unless `young` has the key.
 """
@@ -31,7 +30,7 @@ class ValueCache:
         self._young_bytes = 0
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the key's current record when it is at hand."""
+        """Return the key's current record if it is cached."""
         record = self._young.get(key)
         if record is None:
             record = self._old.get(key)

@@ -1,9 +1,11 @@
-"""What is on disk.
+"""On-disk storage: the write-ahead log (WAL), snapshot files and the backend database.
 
-Reading order: `wal_record` (the format of the write-ahead log), `wal_reader` (reading it, and what a crash does to it),
-`wal` (writing it); `snapfile` (the snapshot directory), `purge`; `schema` (buckets and keys), `bolt` (the database's
-file format, a room of its own), `batched_db` (an open batch over a database file: writing, reading, committing) with
-`batch` and `commit_builder`, `view` (a pinned state), `backend` (what the server writes to) with `defrag`.
+Reading order:
+- WAL: `wal_record` (format), `wal_reader` (reading, crash recovery) with `wal_tail`, `wal` (writing).
+- Snapshots: `snapfile` (the snapshot directory), `purge` (removing old files).
+- Database: `schema` (buckets and keys), `bolt` (the bbolt file format), `batched_db` (buffered writes and commits) with
+  `batch` and `commit_builder`, `view` (a pinned state), `backend` (the server's interface) with `defrag` and `nosync`,
+  `received` (a database sent by the leader).
 
-All of it reaches the disk through `quorate.interfaces.Disk`, and blocks while it does.
+All disk access goes through `quorate.interfaces.Disk`, and blocks.
 """

@@ -1,9 +1,10 @@
-"""The backend: what the server writes to, and gives away as a whole (etcd: server/storage/backend/backend.go).
+"""The backend database that the server uses (etcd: server/storage/backend/backend.go).
 
-Writing, reading and committing is in `batched_db`. What is here concerns the file as a whole: snapshots and hashes of
-it, a copy without gaps in its place (`defrag`), or another member's in its place (`adopt`).
+`batched_db` implements reads, writes and commits. This module adds operations on the whole file: snapshots, hashes,
+defragmentation (`defrag`), and replacing the file with one received from the leader (`adopt`). The two classes are
+separate because `defrag` depends on `BatchedDb`, and `Backend` depends on `defrag`.
 
-What was not committed when the backend is closed is dropped; the write-ahead log brings it back.
+Uncommitted changes are dropped when the backend is closed. They are replayed from the WAL.
 """
 
 from __future__ import annotations
@@ -26,17 +27,19 @@ from quorate.storage.view import ReadView, ViewHash
 __all__ = ["Backend", "BackendOptions"]
 
 _HASH_PAGES: Final = 64  # leaf pages hashed at a time
-_SEARCHED: Final = 256  # pages looked at in a step, for those that are free
+_SEARCHED: Final = 256  # pages visited per step when searching for free pages
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Backend(BatchedDb):
-    """An open database. For the metrics, beside those of `BatchedDb`: `hash_seconds`, `snapshot_seconds` (how long a
-    `snapshot_view` was open), `defrag_seconds`, `defragmenting`.
+    """An open database.
+
+    It adds these metrics to those of `BatchedDb`: `hash_seconds`, `snapshot_seconds` (how long a `snapshot_view` was
+    open), `defrag_seconds` and `defragmenting`.
     """
 
     def __init__(self, loop: Loop, disk: Disk, path: str, log: Log, options: BackendOptions | None = None) -> None:
-        """Open the file at `path`, or make it; wait while another process has it. Raises CorruptError, OSError."""
+        """Open or create the file, waiting while another process has it locked. Raises CorruptError, OSError."""
         super().__init__(loop, disk, path, log, BackendOptions() if options is None else options)
         self.defrag_seconds: Histogram = Histogram(DEFRAG_SECONDS)
         self.hash_seconds: Histogram = Histogram(HASH_SECONDS)
@@ -44,7 +47,7 @@ class Backend(BatchedDb):
         self._defrag: Defragmentation | None = None
 
     def snapshot_view(self, done: Callable[[ReadView], None]) -> None:
-        """Give a view as `read_view` does, to send the whole database: how long it stays open is measured."""
+        """Like `read_view`, for sending the whole database. Measures how long the view stays open."""
         self.read_view(_SnapshotView(self._loop, self.snapshot_seconds, done).deliver)
 
     def hash(self, done: Callable[[int], None]) -> None:
@@ -55,13 +58,13 @@ class Backend(BatchedDb):
 
     @property
     def defragmenting(self) -> bool:
-        """Tell whether a defragmentation is under way."""
+        """Whether a defragmentation is in progress."""
         return self._defrag is not None
 
     def defragment(self, done: Callable[[Exception | None], None]) -> None:
         """Rewrite the file without its free pages, in the background, and call `done`; see `defrag`.
 
-        A call while one is under way waits for that one.
+        If a defragmentation is already in progress, `done` is called when that one finishes.
         """
         if self._defrag is None:
             self._defrag = Defragmentation(self, self._loop, self._disk, self._log, self._defragmented)
@@ -73,14 +76,14 @@ class Backend(BatchedDb):
         if error is None and defrag is not None:
             self.defrag_seconds.observe(defrag.took_ns / 1e9)
 
-    # -- a database from elsewhere
+    # -- adopting a received database
 
     def adopt(self, path: str, done: Callable[[], None]) -> None:
-        """Go on with the database file at `path`, which takes the place of ours, and call `done`.
+        """Replace the database with the file at `path`, and call `done`.
 
-        What was not committed is dropped; views keep showing the old file. A defragmentation is given up; one that is
-        asked for meanwhile is of the new file. Until then no commit begins, and nothing may be written. Raises nothing:
-        an error is loop.fatal.
+        Uncommitted changes are dropped, and open views keep showing the old file. A running defragmentation is
+        canceled; one that is requested meanwhile applies to the new file. Until `done` is called, no commit begins and
+        nothing may be written. Errors go to `loop.fatal`.
         """
         self.adopting = True
         self.build_rest()
@@ -90,11 +93,11 @@ class Backend(BatchedDb):
         self._loop.work(adoption.step, _Adopted(self._loop, self, adoption, done).then)
 
     def adopt_blocking(self, path: str) -> None:
-        """Do what `adopt` does and wait for the disk: for the start of a member. Raises CorruptError, OSError."""
+        """A blocking `adopt`, for member startup. Raises CorruptError, OSError."""
         self.adopted(_Adoption(self._disk, self._log, self.path, path, self.options).run(), _nothing)
 
     def adopted(self, db: Db, done: Callable[[], None]) -> None:
-        """The file is in place, and whatever was in flight before is over. For `adopt`."""
+        """Finish `adopt`. The new file is in place, and all earlier disk work has completed."""
         if self._closing:
             db.close()
             return
@@ -115,10 +118,10 @@ class Backend(BatchedDb):
             self._again = False
             self._request()
 
-    # -- the end
+    # -- closing
 
     def close(self) -> None:
-        """Close without committing. A commit in flight ends first, in the background; nobody is called back."""
+        """Close without committing. A commit in flight finishes in the background, without calling its callbacks."""
         if self._closing:
             return
         self._closing = True
@@ -132,9 +135,10 @@ class Backend(BatchedDb):
 
 
 class _Adoption:
-    """What the storage thread does to put another database in the place of ours.
+    """Opens a received database and moves it into place, in the storage thread.
 
-    In steps: the loop stands still while free pages are looked for, though it is done in another thread.
+    It works in steps because the search for free pages is CPU-bound, and blocks the event loop even from another
+    thread.
     """
 
     def __init__(self, disk: Disk, log: Log, path: str, new_path: str, options: BackendOptions) -> None:
@@ -146,7 +150,7 @@ class _Adoption:
         self._db: Db | None = None
 
     def step(self) -> Db | None:
-        """Go on, and return the database if it is in its place now. Raises CorruptError, OSError."""
+        """Do one step. Return the database once it is in place. Raises CorruptError, OSError."""
         if self._db is None:
             self._db = open_db(self._disk, self._new_path, self._log, self._unsafe_no_fsync, search=False)
             return None
@@ -163,7 +167,7 @@ class _Adoption:
 
 
 class _Adopted:
-    """Sees an adoption through, and hands the database to the backend."""
+    """Runs the steps of an adoption, and hands the database to the backend."""
 
     def __init__(self, loop: Loop, backend: Backend, adoption: _Adoption, done: Callable[[], None]) -> None:
         self._loop: Loop = loop
@@ -172,7 +176,7 @@ class _Adopted:
         self._done: Callable[[], None] = done
 
     def then(self, result: object, error: BaseException | None) -> None:
-        """The storage thread has made a step."""
+        """Handle the result of a step in the storage thread."""
         if isinstance(result, Db):
             self._backend.adopted(result, self._done)
         elif error is not None:
@@ -182,7 +186,7 @@ class _Adopted:
 
 
 def _nothing() -> None:
-    """Nobody waits."""
+    """A callback that does nothing."""
 
 
 class _SnapshotView:
@@ -204,7 +208,7 @@ class _SnapshotView:
 
 
 class _HashRun:
-    """A hash in slices."""
+    """Hashes a view, a few pages per step."""
 
     def __init__(self, loop: Loop, seconds: Histogram, done: Callable[[int], None]) -> None:
         self._loop: Loop = loop

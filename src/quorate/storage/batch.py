@@ -1,7 +1,7 @@
-"""The open batch: what was written since the last commit began, and how a read sees it above the file.
+"""A batch of uncommitted changes, and helpers that combine it with the file's content for reads.
 
-A batch maps each bucket to its changes: a key to its new value, or to None where the key was deleted. `overlay` and
-`merge` put changes over pairs that come from the file.
+A batch maps each bucket to its changes: a key to its new value, or to None if the key was deleted. `overlay` and
+`merge` apply such changes to pairs read from the file.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ class Batch:
         self.revisions: Changes = {}
         self.buckets: dict[bytes, Changes] = {KEY: self.revisions}
         self.created: list[bytes] = []
-        # The sorted keys of a bucket, as long as it has that many: a key once changed stays in the batch.
+        # Each bucket's sorted keys. Keys are never removed from a batch, so the list is current if its length matches.
         self._sorted: dict[bytes, list[bytes]] = {}
 
     def changes(self, bucket: bytes) -> Changes:
-        """Return the changes of a bucket, to be added to."""
+        """Return a bucket's changes, which the caller may add to."""
         found = self.buckets.get(bucket)
         if found is None:
             found = self.buckets[bucket] = {}
         return found
 
     def sorted_keys(self, bucket: bytes) -> list[bytes]:
-        """Return the changed keys of a bucket in order. Not to be changed."""
+        """Return a bucket's changed keys in order. The caller must not modify the list."""
         changes = self.buckets.get(bucket)
         if not changes:
             return []
@@ -47,7 +47,7 @@ class Batch:
         return keys
 
     def shrink(self, limit: int) -> bool:
-        """Drop some `limit` revisions of a batch that nobody needs any more; False when few are left."""
+        """Free `limit` revisions of a discarded batch. Return False when only a few are left."""
         self._sorted.clear()
         revisions = self.revisions
         if len(revisions) <= limit:
@@ -58,7 +58,7 @@ class Batch:
 
 
 def first_beyond(batches: list[Batch], bucket: bytes, start: bytes, end: bytes, limit: int) -> bytes:
-    """Return a key in front of which no batch has more than `limit` changes from `start` on; `end` if there is none."""
+    """Return a bound, at most `end`, such that no batch has more than `limit` changes in [start, bound)."""
     for batch in batches:
         keys = batch.sorted_keys(bucket)
         place = bisect_left(keys, start) + limit
@@ -68,7 +68,7 @@ def first_beyond(batches: list[Batch], bucket: bytes, start: bytes, end: bytes, 
 
 
 def overlay(batches: list[Batch], bucket: bytes, start: bytes, end: bytes) -> Changes:
-    """Return the changes of all batches, the later ones above the earlier, with start <= key < end (b"": no end)."""
+    """Return the changes with start <= key < end (b"": no end). Later batches override earlier ones."""
     found: Changes = {}
     for batch in batches:
         keys = batch.sorted_keys(bucket)
@@ -83,7 +83,7 @@ def overlay(batches: list[Batch], bucket: bytes, start: bytes, end: bytes) -> Ch
 
 
 def merge(rows: list[tuple[bytes, bytes]], changes: Changes) -> list[tuple[bytes, bytes]]:
-    """Return ascending pairs with the changes made to them."""
+    """Return `rows` with the changes applied, in ascending order."""
     merged = [row for row in rows if row[0] not in changes]
     for key, value in changes.items():
         if value is not None:

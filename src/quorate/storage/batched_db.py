@@ -1,16 +1,16 @@
-"""A database file under an open batch: writing, reading through it, and committing it (etcd: batch_tx.go, read_tx.go).
+"""A database file with buffered writes: writing, reading and committing (etcd: batch_tx.go, read_tx.go).
 
     put, delete, append_revision ---> open batch --freeze--> batch in flight --commit--> file
-    get, range <------------------------- above --------------- above ------------------- file
+    get, range <------------------------- first --------------- second ------------------ last
 
-A commit begins `batch_interval` after the first change, or at `batch_limit` changes, or when asked for; always at the
-end of a turn, never within it, so that no entry of the log is ever committed by half. First `before_commit` adds the
-consistent index, which thus moves in the same transaction as the effects of its entries. The pages are built on the
-loop, in slices when there are many, and written in the storage thread; until the commit is finished, reads see the
-frozen batch. One commit at a time: what is asked for meanwhile joins the next.
+A commit begins `batch_interval` after the first change, after `batch_limit` changes, or on request. It always begins at
+the end of an event-loop iteration, so a Raft entry is never partly committed. `before_commit` first adds the consistent
+index, which is therefore in the same transaction as the effects of its entries. Pages are built on the event loop, in
+time slices if there are many, and written in the storage thread. Reads see the frozen batch until its commit has
+finished. Only one commit runs at a time; requests that arrive meanwhile join the next one.
 
-Errors. A failed commit is fatal to the member (`loop.fatal`) and never tried again: the disk's state is unknown, the
-next start finds it out. So is damage that is found in the file. After that nothing is committed any more.
+A failed commit is fatal (`loop.fatal`) and is never retried, because the state of the disk is unknown until the next
+start. Corruption in the file is fatal too. Nothing is committed after a fatal error.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ BATCH_LIMIT: Final = 10_000
 _CALLER: Final = "backend/backend.go"
 _NEVER: Final = 1 << 60
 _ALL: Final = 1 << 60
-_FREED: Final = 10_000  # changes of a batch that nobody needs any more, at a time
+_FREED: Final = 10_000  # changes of a committed batch that are freed per step
 
 
 class BackendOptions:
-    """How a backend behaves."""
+    """The settings of a backend."""
 
     def __init__(
         self,
@@ -57,25 +57,27 @@ class BackendOptions:
         self.batch_interval_ns: int = batch_interval_ns
         self.batch_limit: int = batch_limit
         self.unsafe_no_fsync: bool = unsafe_no_fsync
-        self.build_steps: int = build_steps  # in one slice: where no time passes, as in a simulation
-        self.defrag_slice_pairs: int = defrag_slice_pairs  # are copied at a time, at most
-        self.defrag_short_pass_pairs: int = defrag_short_pass_pairs  # so few may be copied while commits wait
+        self.build_steps: int = build_steps  # limits a time slice if the clock stands still, as in the simulator
+        self.defrag_slice_pairs: int = defrag_slice_pairs  # the most pairs that are copied per step
+        # after a pass of at most this many pairs comes the last pass, which holds commits
+        self.defrag_short_pass_pairs: int = defrag_short_pass_pairs
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class BatchedDb:
-    """An open file and its open batch. Keys and values are bytes; reads see every write at once.
+    """An open file and its open batch. Keys and values are bytes. Reads see every write immediately.
 
-    For the metrics: `commit_seconds` is a whole commit, `rebalance_seconds` (changing the trees) and `spill_seconds`
-    (building pages) its parts on the loop and `write_seconds` that in the storage thread; `commits`, `open_read_txs`.
+    Metrics: `commit_seconds` covers a whole commit. Its parts are `rebalance_seconds` (changing the trees) and
+    `spill_seconds` (building pages) on the event loop, and `write_seconds` in the storage thread. There are also
+    `commits` and `open_read_txs`.
     """
 
     def __init__(self, loop: Loop, disk: Disk, path: str, log: Log, options: BackendOptions) -> None:
-        """Open the file at `path`, or make it; wait while another process has it. Raises CorruptError, OSError."""
+        """Open or create the file, waiting while another process has it locked. Raises CorruptError, OSError."""
         self.before_commit: Callable[[], None] | None = None
-        self.on_freeze: Callable[[Batch], None] | None = None  # gets what the next commit changes
+        self.on_freeze: Callable[[Batch], None] | None = None  # called with the batch of each commit
         self.path: str = path
-        self.adopting: bool = False  # another member's database, which takes the place of this one
+        self.adopting: bool = False  # a received database is replacing this one
         self.commits: int = 0
         self.commit_seconds: Histogram = Histogram(DISK_SECONDS)
         self.rebalance_seconds: Histogram = Histogram(DISK_SECONDS)
@@ -87,12 +89,12 @@ class BatchedDb:
         self._log: Log = log
         self._db: Db = open_db(disk, path, log, self.options.unsafe_no_fsync)
         self._read: ReadTx = self._db.begin_read()
-        self._retired: list[Db] = []  # replaced by another file, and still read
+        self._retired: list[Db] = []  # replaced files that still have readers
         self._batch: Batch = Batch()
         self._revisions: dict[bytes, bytes | None] = self._batch.revisions
         self._in_flight: Batch | None = None
         self._pending: int = 0  # changes in the open batch
-        self._wake_at: int = 1  # at this many something has to be done: first the timer is set, then a commit begun
+        self._wake_at: int = 1  # at this many changes, `_wake` sets the timer or requests a commit
         self._timer: Timer | None = None
         self._scheduled: bool = False
         self._again: bool = False
@@ -102,7 +104,7 @@ class BatchedDb:
         self._closing: bool = False
         self._waiters: list[Callable[[], None]] = []
         self._views: list[Callable[[ReadView], None]] = []
-        self._builder: CommitBuilder | None = None  # of the batch in flight, until its commit is written
+        self._builder: CommitBuilder | None = None  # builds the pages of the batch in flight
         self._commit: Commit | None = None
         self._commit_waiters: list[Callable[[], None]] = []
         self._commit_views: list[Callable[[ReadView], None]] = []
@@ -112,14 +114,14 @@ class BatchedDb:
     # -- writing
 
     def append_revision(self, key: bytes, value: bytes) -> None:
-        """Put into the bucket `key`. The hot path of a put; quick to commit when keys ascend."""
+        """Put a pair into the `key` bucket. This is the hot path; ascending keys are the fastest to commit."""
         self._revisions[key] = value
         self._pending += 1
         if self._pending >= self._wake_at:
             self._wake()
 
     def append_revisions(self, keys: list[bytes], values: list[bytes]) -> None:
-        """Put many at once, as `append_revision` does one."""
+        """Like `append_revision`, for many pairs."""
         self._revisions.update(zip(keys, values, strict=True))
         self._pending += len(keys)
         if self._pending >= self._wake_at:
@@ -189,15 +191,16 @@ class BatchedDb:
             return [] if tree is None else tree.range(start, end or None, limit)
         rows: list[tuple[bytes, bytes]] = []
         if tree is not None:
-            # Every change may take away one of the pairs from the file.
+            # Each change may delete one of the file's pairs, so fetch that many more.
             rows = tree.range(start, end or None, limit + len(changes) if limit else 0)
         merged = merge(rows, changes)
         return merged[:limit] if limit else merged
 
     def part(self, bucket: bytes, start: bytes, end: bytes, limit: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
-        """Return the first pairs of a range, and where the rest begins, b"" at the end: see `Tree.part`.
+        """Return the first pairs of a range and the key to resume at (b"" at the end); see `Tree.part`.
 
-        There may be none although there is a rest, where the open batch has deleted what the file holds.
+        The list may be empty before the end, if an uncommitted batch has deleted the pairs that were read from the
+        file.
         """
         rows: list[tuple[bytes, bytes]] = []
         rest = b""
@@ -221,7 +224,7 @@ class BatchedDb:
         return [self._batch] if self._in_flight is None else [self._in_flight, self._batch]
 
     def read_view(self, done: Callable[[ReadView], None]) -> None:
-        """Commit, then call `done` with a pinned view of all that was written up to now, or a little later."""
+        """Commit, then call `done` with a pinned view that includes at least all writes so far."""
         self._views.append(done)
         self._request()
 
@@ -235,19 +238,19 @@ class BatchedDb:
 
     @property
     def open_read_txs(self) -> int:
-        """How many read transactions are open; one is the backend's own."""
+        """The number of open read transactions, including the backend's own."""
         return self._db.open_read_txs + sum([old.open_read_txs for old in self._retired])
 
     # -- committing
 
     def commit(self, done: Callable[[], None] | None = None) -> None:
-        """Commit at the end of this turn, or after the commit under way; `done` is called when all is durable."""
+        """Commit at the end of this iteration, or after the commit in flight. Call `done` once the data is durable."""
         if done is not None:
             self._waiters.append(done)
         self._request()
 
     def suspend(self) -> None:
-        """Begin no commit until `resume`: what was written last is not whole yet."""
+        """Begin no commit until `resume`, because a transaction is partly written."""
         self._half = True
 
     def resume(self) -> None:
@@ -258,9 +261,9 @@ class BatchedDb:
             self._request()
 
     def commit_blocking(self) -> None:
-        """Commit and wait for the disk: for the start and stop of a member. Raises OSError.
+        """Commit and wait for the disk, for member startup and shutdown. Raises OSError.
 
-        No commit may be in flight: there is no waiting for the storage thread on the loop.
+        No commit may be in flight, because the event loop cannot wait for the storage thread.
         """
         if self._stopped:
             return
@@ -270,7 +273,7 @@ class BatchedDb:
         if self._freeze():
             commit = self._build_some(_ALL, _NEVER)
             assert commit is not None
-            self._stopped = True  # until proved otherwise
+            self._stopped = True  # stays set if the write fails
             commit.write()
             self._stopped = False
             self._finish(commit)
@@ -301,7 +304,7 @@ class BatchedDb:
             self._tell()
 
     def _freeze(self) -> bool:
-        """Begin a new batch, and prepare to commit the old one; False when there is nothing in it."""
+        """Start a new batch and prepare to commit the old one. Return False if there are no changes."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -320,15 +323,15 @@ class BatchedDb:
         return True
 
     def _build(self) -> None:
-        """Build pages of the batch in flight for a while, and go on with that, or have them written."""
+        """Build pages of the batch in flight for one time slice, then reschedule or start the write."""
         if self._builder is None or self._stopped:
-            return  # it was built at once, or will never be
+            return  # already built by `build_rest`, or never will be
         behind = self._pending // max(1, self.options.batch_limit)
         if self._build_for(self.options.build_steps, JOB_SLICE_NS * (1 + behind)):  # longer if writes outpace commits
             self._loop.scheduler.submit(BACKGROUND, self._build)
 
     def _build_for(self, steps: int, slice_ns: int) -> bool:
-        """Build for so long; tell whether there is more to build."""
+        """Build pages for one time slice. Return whether there are more to build."""
         try:
             commit = self._build_some(steps, slice_ns)
         except (CorruptError, OSError, ValueError) as error:
@@ -341,7 +344,7 @@ class BatchedDb:
         return False
 
     def build_rest(self) -> None:
-        """Build at once what is left of the batch in flight."""
+        """Build the remaining pages of the batch in flight without yielding."""
         if self._builder is not None:
             self._build_for(_ALL, _NEVER)
 
@@ -379,7 +382,7 @@ class BatchedDb:
         self.commit_seconds.observe((now_ns - self._began_ns) / 1e9)
 
     def _tell(self) -> None:
-        """Call back those for whom this commit was, then begin the next one if somebody waits for it."""
+        """Call the callbacks of the finished commit, then request the next commit if one is pending."""
         waiters, self._commit_waiters = self._commit_waiters, []
         views, self._commit_views = self._commit_views, []
         try:
@@ -399,11 +402,11 @@ class BatchedDb:
         self._read = self._db.begin_read()
 
     def fail(self, error: BaseException) -> None:
-        """Stop for good: the disk cannot be trusted."""
+        """Stop permanently, because the disk cannot be trusted."""
         self._stopped = True
         self._loop.fatal(error)
 
-    # -- another file in the place of ours
+    # -- replacing the file
 
     def hold(self) -> None:
         """Begin no commit until `release`."""
@@ -418,7 +421,7 @@ class BatchedDb:
             self._request()
 
     def replace(self, db: Db) -> None:
-        """Go on with a file that has the same content, while commits are held. Views keep the old one."""
+        """Switch to another file while commits are held. Open views keep showing the old one."""
         assert self._held, "commits must be held"
         assert self._in_flight is None, "a commit is in flight"
         self._read.close()
@@ -445,20 +448,20 @@ class BatchedDb:
 
 
 class _OldBatch:
-    """A batch that is in the file now. Freed at once, what a large one has would keep the loop for long."""
+    """Frees a committed batch in steps. Freeing a large one at once would block the event loop."""
 
     def __init__(self, loop: Loop, batch: Batch) -> None:
         self._loop: Loop = loop
         self._batch: Batch = batch
 
     def shrink(self) -> None:
-        """Take a part away, and go on until nothing is left."""
+        """Free one part, and reschedule until the batch is almost empty."""
         if self._batch.shrink(_FREED):
             self._loop.scheduler.submit(BACKGROUND, self.shrink)
 
 
 def open_db(disk: Disk, path: str, log: Log, unsafe_no_fsync: bool, search: bool = True) -> Db:
-    """Open a database, and wait while another process has it; `search` for free pages. Raises CorruptError, OSError."""
+    """Open a database, waiting while it is locked. For `search` see `Db.open`. Raises CorruptError, OSError."""
     db_disk = NoSyncDisk(disk) if unsafe_no_fsync else disk
     try:
         db = Db.open(db_disk, path, log, wait=False, search=search)
@@ -466,7 +469,7 @@ def open_db(disk: Disk, path: str, log: Log, unsafe_no_fsync: bool, search: bool
         log.info(_CALLER, "db file is flocked by another process, taking too long", path=path)
         db = Db.open(db_disk, path, log, wait=True, search=search)
     if not unsafe_no_fsync:
-        # Otherwise a power cut may take the name from the file with all that will be committed to it: it may be new, or
-        # its predecessor was killed before it could do this.
+        # Without this, a power failure could lose the directory entry, and with it all later commits. The file may be
+        # new, or the previous process may have been killed before it fsynced the directory.
         disk.sync_dir(path.rpartition("/")[0] or ".")
     return db

@@ -1,7 +1,7 @@
-"""A commit in the making: a batch becomes pages in steps, between which the loop does other things.
+"""Turns a batch into the pages of a commit, in steps, so that the event loop can do other work in between.
 
-The batch is frozen, so its order is settled and nothing is copied before its turn. Of the changes to a bucket, those
-that delete go first: the others mostly ascend, and `Bucket.append` takes them as they are.
+The batch is frozen, so it can be iterated across steps without copying it first. In each bucket the deletes are applied
+first. The remaining keys mostly ascend, which is the fast path of `Bucket.append`.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from quorate.storage.bolt.tx import Bucket, Commit, WriteTx
 from quorate.storage.schema import KEY
 
 FILL_PERCENT: Final = 0.9  # of the bucket `key`, whose keys ascend
-_AT_ONCE: Final = 4096  # changes
+_AT_ONCE: Final = 4096  # changes per step
 
 
 class CommitBuilder:
-    """The way from a batch to a commit. Raises CorruptError and ValueError, in any step.
+    """Builds the commit for one batch. Any step may raise CorruptError or ValueError.
 
-    `fill_ns` and `spill_ns` are how long the changes took to be gathered, and their pages to be built.
+    `fill_ns` is the time spent adding the changes to the transaction, and `spill_ns` the time spent building pages.
     """
 
     def __init__(self, db: Db, batch: Batch, clock: Callable[[], int]) -> None:
@@ -33,7 +33,7 @@ class CommitBuilder:
         self._preparing: Generator[None, None, Commit] | None = None
 
     def run(self, steps: int, slice_ns: int) -> Commit | None:
-        """Take that many steps at most, for about that time. Return the commit if that was the last one."""
+        """Run at most `steps` steps, for about `slice_ns`. Return the commit once it is complete."""
         now_ns = self._clock()
         end_ns = now_ns + slice_ns
         while steps > 0 and now_ns < end_ns:
@@ -72,7 +72,7 @@ def _next(preparing: Generator[None, None, Commit]) -> Commit | None:
 
 
 def fill(db: Db, batch: Batch) -> Generator[None, None, WriteTx]:
-    """Put a batch into a new write transaction, and return that."""
+    """Add a batch to a new write transaction, and return the transaction."""
     tx = db.begin_write()
     for name in batch.created:
         tx.create_bucket(name)
@@ -98,7 +98,7 @@ def fill(db: Db, batch: Batch) -> Generator[None, None, WriteTx]:
 def _divide(
     pairs: Iterator[tuple[bytes, bytes | None]], bucket: Bucket, keys: list[bytes], values: list[bytes]
 ) -> bool:
-    """Delete what the next changes delete, and list what they put; False when there were none."""
+    """Apply the deletes among the next changes, and collect the puts. Return False if there were no more changes."""
     part = list(islice(pairs, _AT_ONCE))
     for key, value in part:
         if value is None:

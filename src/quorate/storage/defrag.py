@@ -1,27 +1,25 @@
-"""Defragmentation without stopping the world (etcd's issue 9222).
+"""Online defragmentation, which does not block requests (etcd issue 9222).
 
-etcd locks everything while it copies the database. Here the copy is made from pinned views, in slices, while the member
-goes on, in passes:
+etcd locks the database while copying it. Quorate copies from pinned views, in small steps and several passes, while the
+member keeps serving:
 
-    pass 1     copies a view of everything into `db.tmp.<number>`, densely (bolt.compact), in the storage thread
-    pass n     brings over from a new view what was committed since the view before: in the bucket `key` all above the
-               highest key that the view before had, as revisions are appended; elsewhere, and below it, the keys that
-               commits have touched, which `_note` collects
-    last pass  the same with commits held back, as soon as a pass was short; writes go on, in the batch
+    pass 1     copies a view of everything into `db.tmp.<number>` (bolt.compact), in the storage thread
+    pass n     copies the changes since the previous view: new revisions, which lie above that view's highest key in
+               the `key` bucket, and all other keys that commits have touched, which `_note` collects
+    last pass  the same, with commits held; follows the first short pass. Writes continue, into the open batch
 
-Then the copy is synced, renamed to `db`, the directory synced, and the backend goes on with it and lets commits begin
-again. No call waits for the disk; slices of pass 1 are sized to take about STEP_NS, and there are pauses between them.
+The copy is then fsynced and renamed to `db`, the directory is fsynced, and the backend switches files and resumes
+commits. No call waits for the disk. The steps of pass 1 are sized to take about STEP_NS, with pauses in between.
 
-Crashes. Up to the rename nothing refers to the copy; it is removed at the next start. Whichever of the two files a
-crash during the rename leaves under the name `db` has everything that was ever committed, because nothing is committed
-between the last pass and the sync of the directory. Views of the old file stay readable until they are closed.
+Crashes: before the rename nothing refers to the copy, and the next start removes it. After a crash during the rename,
+`db` may be either file. Both hold all committed data, because nothing is committed between the last pass and the
+directory fsync. Views of the old file stay readable until they are closed.
 
-The copy never takes the last ROOM_BYTES of the disk, which the member needs for itself meanwhile, nor more than half of
-what is free where that is less.
+The copy leaves RESERVED_BYTES of the disk free for the member's own writes, or half of the free space if that is less.
 
-The consistent index is copied like every other key, from the same view as the effects of its entries; so a crash cannot
-make entries be applied twice (etcd's issue 14685). An I/O error on the copy ends the defragmentation, not the member;
-one after the rename ends the member, and so does damage found in the database.
+The consistent index is copied like any other key, from the same view as the effects of its entries, so a crash cannot
+cause entries to be applied twice (etcd issue 14685). An I/O error on the copy only aborts the defragmentation. An error
+during the rename, or corruption found in the database, is fatal to the member.
 """
 
 from __future__ import annotations
@@ -51,10 +49,10 @@ from quorate.storage.view import ReadView
 
 SLICE_PAIRS_MIN: Final = 16
 SLICE_BYTES: Final = 512 * 1024
-SYNC_BYTES: Final = 4 << 20  # of the copy that may lie unwritten: the member's own syncs wait behind its
-PAUSE_NS: Final = 500_000  # between slices, so that they take a part of the time only
+SYNC_BYTES: Final = 4 << 20  # fsync the copy after this many bytes, because the member's own fsyncs queue after it
+PAUSE_NS: Final = 500_000  # between steps, to leave time for other work
 PASSES_MAX: Final = 10
-ROOM_BYTES: Final = 96 << 20  # for a segment of the log, and what is committed before the copy is gone
+ROOM_BYTES: Final = 96 << 20  # for one WAL segment, and for commits made while the copy exists
 
 _FILL_PERCENT: Final = 0.9
 _CALLER: Final = "backend/backend.go"
@@ -63,13 +61,13 @@ REPLACED: Final = "the database was replaced by a snapshot"
 
 
 class Defragmentation:
-    """One run. It ends with `dones`, which may be added to; `cancel` ends it when the file is closed or replaced."""
+    """One defragmentation. It calls `dones` when it ends. `cancel` aborts it if the file is closed or replaced."""
 
     def __init__(
         self, backend: BatchedDb, loop: Loop, disk: Disk, log: Log, done: Callable[[Exception | None], None]
     ) -> None:
         self.dones: list[Callable[[Exception | None], None]] = [done]
-        self.took_ns: int = 0  # when it has succeeded
+        self.took_ns: int = 0  # set on success
         self._backend: BatchedDb = backend
         self._loop: Loop = loop
         self._disk: Disk = disk
@@ -79,28 +77,28 @@ class Defragmentation:
         self._started_ns: int = loop.monotonic_ns()
         self._size: int = 0
         self._size_in_use: int = 0
-        self._room: int = 0  # bytes of the disk that are not ours
+        self._room: int = 0  # bytes that must stay free on the disk
         self._dense_copy: DenseCopy | None = None
         self._slice_pairs: int = SLICE_PAIRS_MIN
         self._slice_pairs_max: int = backend.options.defrag_slice_pairs
-        self._slice_ns: int = 0  # when the slice under way began
+        self._slice_ns: int = 0  # when the current step began
         self._copy: Db | None = None
-        self._busy: bool = False  # the storage thread has a job for us
+        self._busy: bool = False  # a job is running in the storage thread
         self._commit: Commit | None = None
-        self._cancelled: str = ""  # why
+        self._cancelled: str = ""  # the reason
         self._done: Callable[[object], None] = self._opened
-        # The pass under way.
+        # The current pass.
         self._pass: int = 0
         self._last: bool = False
         self._view: ReadView | None = None
         self._names: list[bytes] = []
-        self._scan: Scan | None = None  # of what was appended to `key`
+        self._scan: Scan | None = None  # over the revisions appended to `key`
         self._changed: Iterator[tuple[bytes, bytes]] | None = None  # bucket and key, still to be copied
         self._pairs: int = 0  # copied in this pass
         # For the next pass.
         self._top: bytes = b""  # the highest key of `key` in the latest view
-        self._below: bytes = b""  # and in the one before
-        self._touched: dict[bytes, list[list[bytes]]] = {}  # by bucket the keys, a sorted list for each commit
+        self._below: bytes = b""  # the same for the previous view
+        self._touched: dict[bytes, list[list[bytes]]] = {}  # by bucket: one sorted list of keys per commit
 
     def start(self) -> None:
         self._size = self._backend.size()
@@ -114,7 +112,7 @@ class Defragmentation:
         self._backend.read_view(self._begin_first)
 
     def _note(self, batch: Batch) -> None:
-        """Take note of what a commit changes."""
+        """Record the keys that a commit changes."""
         for name, changes in batch.buckets.items():
             if changes:
                 keys = [key for key in changes if key <= self._top] if name == KEY else list(changes)
@@ -123,13 +121,13 @@ class Defragmentation:
                     self._touched.setdefault(name, []).append(keys)
 
     def cancel(self, why: str) -> None:
-        """Give up. What the storage thread is doing for us ends first."""
+        """Abort, after any job in the storage thread has finished."""
         self._cancelled = why
         if not self._busy:
             self._drop(OSError(why))
 
     def _work(self, job: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Run a job in the storage thread, then `done` unless it failed or there is no need for it any more."""
+        """Run a job in the storage thread, then call `done` unless the job failed or the run was canceled."""
         self._busy = True
         self._done = done
         self._loop.work(job, self._worked)
@@ -148,7 +146,7 @@ class Defragmentation:
     # -- the first pass
 
     def _begin_first(self, view: ReadView) -> None:
-        # No commit is in flight here, and none begins in this turn: what `_note` is told of from now on comes on top.
+        # No commit is in flight, and none begins in this iteration, so `_note` sees exactly the changes after the view.
         if self._cancelled:
             view.close()
             return
@@ -197,7 +195,7 @@ class Defragmentation:
             self._copy_begun(None)
 
     def _open_copy(self) -> None:
-        # Not Db.open, which would look at every page to find the free ones: there are none.
+        # Db.open would visit every page to find the free ones, but the copy has none.
         file = self._copy_disk.open(self._path)
         opened = False
         try:
@@ -216,7 +214,7 @@ class Defragmentation:
     def _opened(self, _result: object) -> None:
         self._end_pass()
 
-    # -- the passes after it
+    # -- later passes
 
     def _begin_pass(self, view: ReadView) -> None:
         if self._cancelled:
@@ -311,7 +309,7 @@ class Defragmentation:
         self._last = short or self._pass == PASSES_MAX
         self._backend.read_view(self._begin_pass)
 
-    # -- the swap
+    # -- replacing the file
 
     def _sync_copy(self) -> None:
         file = self._copy_disk.last
@@ -336,7 +334,7 @@ class Defragmentation:
             self._drop(OSError(self._cancelled))
             return
         if error is not None:
-            # Which file bears the name after a crash is unknown, so nothing may be committed to either.
+            # It is unknown which file would be named `db` after a crash, so nothing may be committed to either.
             backend.fail(error)
             return
         backend.replace(copy)
@@ -367,10 +365,10 @@ class Defragmentation:
             },
         )
 
-    # -- giving up
+    # -- aborting
 
     def _drop(self, error: BaseException) -> None:
-        """Remove the copy and go on as before."""
+        """Remove the copy and keep using the original file."""
         self._close_view()
         if self._dense_copy is not None:
             self._dense_copy.abort()

@@ -1,8 +1,7 @@
-"""A disk whose files are not synced while they need not be: for --unsafe-no-fsync, and while a copy is being made.
+"""A disk whose files skip fsync, for --unsafe-no-fsync and for the copy made by defragmentation.
 
-`NoSyncDisk` hands out files that pass everything on, except `sync` while `no_sync` is set. What was written then
-becomes durable with the first real sync, as fdatasync covers all that the file has received. A large copy is synced a
-part at a time all the same: the disk makes others wait behind a long sync.
+The files forward every call except `sync` while `no_sync` is set. The next real fdatasync makes all earlier writes
+durable. A large copy is still fsynced in parts, because one long fsync would delay other writes to the disk.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from quorate.interfaces import Disk, File
 
 
 class NoSyncFile(File):
-    """A file whose `sync` can be turned off. While it is, each `part` bytes that are written are synced (0: none)."""
+    """A file whose `sync` can be disabled. It is then fsynced after every `part` bytes written instead (0: never)."""
 
     def __init__(self, file: File, part: int) -> None:
         self.path = file.path
@@ -70,7 +69,7 @@ class NoSyncFile(File):
 
 
 class NoSyncDisk(Disk):
-    """Opens files that are not synced; `last` is the latest one. Nothing else of a disk is needed by who gets one."""
+    """Opens NoSyncFiles; `last` is the most recent one. Only `open` is implemented, because its users need no more."""
 
     def __init__(self, disk: Disk, part: int = 0) -> None:
         self.last: NoSyncFile | None = None

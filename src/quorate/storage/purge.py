@@ -1,11 +1,12 @@
-"""Removing old files, as etcd does every 30 seconds (etcd: client/pkg/fileutil/purge.go), without making anybody wait.
+"""Removes old WAL and snapshot files without delaying other disk work (etcd: client/pkg/fileutil/purge.go).
 
-Names of one kind sort by age. A file that somebody has locked is in use, and so are all that are younger.
+As in etcd, this runs every 30 seconds. File names of one kind sort by age. A locked file is in use, and so are all
+newer files.
 
-Freeing the space of a large file can take a file system a millisecond a megabyte (ext4 with discard), and the storage
-thread has syncs to do. So a file loses its name first, and then is truncated in steps, with pauses, before it is
-closed; when the member ends meanwhile, the system frees the rest. A file that has another name, as in a backup made of
-hard links, or that somebody reads is only closed.
+Freeing a large file can take a millisecond per megabyte (ext4 with discard), which would delay fsyncs in the storage
+thread. A file is therefore unlinked first, then truncated in steps with pauses, and finally closed. If the member exits
+meanwhile, the operating system frees the rest. A file that has another hard link, as in a backup, or that is still
+being read, is closed without truncating it.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _CALLER: Final = "fileutil/purge.go"
 
 
 class Eraser:
-    """Frees the space of a file that has lost its name, step by step, closes it, and calls `then`."""
+    """Frees the space of an unlinked file in steps, closes the file, and calls `then`."""
 
     def __init__(self, loop: Loop, file: File, then: Callable[[], None] | None = None) -> None:
         self._loop: Loop = loop
@@ -54,7 +55,7 @@ class Eraser:
 
 
 def take_away(disk: Disk, path: str) -> File:
-    """Remove a file's name and return the file, for an `Eraser`. Raises OSError."""
+    """Unlink a file and return it open, for an `Eraser`. Raises OSError."""
     file = disk.open(path)
     try:
         disk.remove(path)
@@ -65,7 +66,7 @@ def take_away(disk: Disk, path: str) -> File:
 
 
 class Purge:
-    """One purge of a kind of files: all but the `keep` newest whose names end with `suffix`; 0 keeps all."""
+    """Removes all but the newest `keep` files whose names end with `suffix`. A `keep` of 0 keeps all."""
 
     def __init__(self, loop: Loop, disk: Disk, directory: str, suffix: str, keep: int, log: Log) -> None:
         self.removed: list[str] = []
@@ -84,7 +85,7 @@ class Purge:
         self._loop.work(self._remove, self._removed)
 
     def at_once(self) -> None:
-        """Remove and free them now, at a start: the disk may be full of them, and the first write needs room."""
+        """Remove the files synchronously, at startup: they may fill the disk, and the first write needs space."""
         try:
             self._remove()
         except OSError as error:
@@ -95,7 +96,7 @@ class Purge:
             file.close()
 
     def _remove(self) -> None:
-        # In the storage thread, or before anything runs; nobody else touches this object meanwhile.
+        # Runs in the storage thread or at startup. Nothing else uses this object meanwhile.
         names = [name for name in self._disk.list_dir(self._directory) if name.endswith(self._suffix)]
         if self._suffix == ".wal":  # --wal-dir may hold files of other programs
             names = [name for name in names if parse_wal_name(name) is not None]

@@ -1,4 +1,4 @@
-"""A database that came with a snapshot, while it lies beside ours: open for reading until it is adopted."""
+"""A database received with a snapshot from the leader, open for reading until the backend adopts it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from quorate.storage.view import ReadView
 
 
 class ReceivedDb:
-    """The file at `path`. It has to be closed before the backend adopts it, for its lock."""
+    """The file at `path`. It must be closed, to release its lock, before the backend adopts it."""
 
     def __init__(self, disk: Disk, path: str, log: Log) -> None:
         self.path = path
@@ -23,14 +23,14 @@ class ReceivedDb:
         return None
 
     def view(self) -> ReadView:
-        """Return a view of the file; it ends with `close`."""
+        """Return a view of the file, valid until `close`."""
         assert self._db is not None, self.path
         if self._view is None:
             self._view = ReadView(self._db.begin_read(), _nothing)
         return self._view
 
     def close(self) -> None:
-        """Close view and file; harmless when done already."""
+        """Close the view and the file. Idempotent."""
         if self._view is not None:
             self._view.close()
             self._view = None
@@ -40,4 +40,4 @@ class ReceivedDb:
 
 
 def _nothing() -> None:
-    """Nobody waits."""
+    """A callback that does nothing."""

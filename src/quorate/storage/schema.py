@@ -1,10 +1,10 @@
-"""The backend's buckets, keys and values, as far as they are pure format (etcd: server/storage/schema).
+"""The names and encodings of the backend's buckets, keys and values (etcd: server/storage/schema).
 
 | bucket | key | value |
 |---|---|---|
 | key | revision, 17 bytes (18 for a tombstone); see mvcc | mvccpb.KeyValue |
 | meta | consistent_index, term | u64 big-endian |
-| meta | confState | JSON of a raftpb.ConfState, for people only |
+| meta | confState | JSON of a raftpb.ConfState; informational only |
 | meta | scheduledCompactRev, finishedCompactRev | revision, 17 bytes |
 | meta | storageVersion | "3.7.0", as the cluster version; absent below 3.6 |
 | lease | lease id, i64 big-endian | leasepb.Lease {1 ID, 2 TTL, 3 RemainingTTL} |
@@ -43,7 +43,7 @@ CONF_STATE: Final = b"confState"
 SCHEDULED_COMPACT_REV: Final = b"scheduledCompactRev"
 FINISHED_COMPACT_REV: Final = b"finishedCompactRev"
 STORAGE_VERSION: Final = b"storageVersion"
-# What members may differ in although their state is the same; Maintenance.Hash leaves these keys of `meta` out.
+# Keys of `meta` that may differ between members with the same data. Maintenance.Hash skips them.
 VOLATILE_META: Final = (CONSISTENT_INDEX, TERM, STORAGE_VERSION)
 
 CLUSTER_VERSION: Final = b"clusterVersion"
@@ -66,7 +66,7 @@ def decode_u64(value: bytes | None) -> int:
 
 
 def layout_version(stored: bytes | None, term: bytes | None) -> str:
-    """Return the version of a file's layout: `storageVersion`, or 3.5.0 by the presence of `term`, or "" for older."""
+    """Return a file's storage version: `storageVersion` if set, else 3.5.0 if it has a `term`, else "" (older)."""
     if stored:
         return stored.decode("utf-8", "replace")
     return "3.5.0" if term else ""

@@ -1,13 +1,13 @@
-"""The files of the snapshot directory (etcd: server/etcdserver/api/snap/snapshotter.go, db.go).
+"""The files in the snapshot directory (etcd: server/etcdserver/api/snap/snapshotter.go, db.go).
 
     <term>-<index>.snap   | 08 crc | 12 len data |: data is a raftpb.Snapshot, crc its CRC-32C, never 0
-    <index>.snap.db       a database received from the leader, not yet in the place of `db`
+    <index>.snap.db       a database received from the leader that has not replaced `db` yet
     db                    the database
-    tmp*, db.tmp*         a download, a defragmentation: worth nothing after a restart
+    tmp*, db.tmp*         temporary files of a download or a defragmentation; removed at startup
 
-Numbers in names have 16 hex digits, so that names sort by age. A .snap file is written and synced in place, before its
-record enters the write-ahead log: only a snapshot that the log knows counts. One that cannot be read is renamed to
-`.broken`, and the next older one is taken.
+Numbers in names have 16 hex digits, so names sort by age. A .snap file is written in place and fsynced before its
+record is added to the WAL, and only snapshots recorded in the WAL are used. An unreadable file is renamed to `.broken`,
+and the next older one is used.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def decode_snap(content: bytes) -> Snapshot:
 
 
 class SaveTimes:
-    """How long saving took, for the metrics. Counted in the thread that saves."""
+    """Metrics for saving snapshots. They are updated in the thread that saves."""
 
     def __init__(self, clock: Callable[[], int]) -> None:
         self.clock = clock
@@ -76,7 +76,7 @@ class SaveTimes:
         self.total_seconds: Histogram = Histogram(DISK_SECONDS)
 
     def observe(self, histogram: Histogram, since_ns: int) -> int:
-        """Count the time since then and return the present one."""
+        """Record the time since `since_ns`, and return the current time."""
         now_ns = self.clock()
         histogram.observe((now_ns - since_ns) / 1e9)
         return now_ns
@@ -111,7 +111,8 @@ def save(disk: Disk, directory: str, snapshot: Snapshot, log: Log, times: SaveTi
 def load_newest(disk: Disk, directory: str, candidates: list[WalSnapshot], log: Log) -> Snapshot | None:
     """Return the newest readable snapshot that is among the candidates, or None.
 
-    Others, left behind by a crash before their record entered the log, are passed over. Unreadable ones are renamed.
+    Other snapshots were left by a crash before they were recorded in the WAL, and are skipped. Unreadable files are
+    renamed.
     """
     known = {(candidate.term, candidate.index) for candidate in candidates}
     for name in reversed(_snap_names(disk, directory, log)):
@@ -144,7 +145,7 @@ def _snap_names(disk: Disk, directory: str, log: Log) -> list[str]:
 
 
 def clean_up(disk: Disk, directory: str, log: Log) -> None:
-    """Remove what an interrupted download or defragmentation left behind. For the start of the member."""
+    """Remove the temporary files of an interrupted download or defragmentation, at startup."""
     for name in disk.list_dir(directory):
         if name.startswith("db.tmp"):
             log.info(_CALLER, "found orphaned defragmentation file; deleting", path=name)
@@ -163,9 +164,10 @@ def remove_beyond(disk: Disk, directory: str, index: int) -> None:
 
 
 def release_snap_dbs(disk: Disk, directory: str, index: int, log: Log, starting: bool = False) -> None:
-    """Remove received databases older than a snapshot at `index`; at the start also those whose .snap file is missing.
+    """Remove received databases older than the snapshot at `index`, and at startup also those without a .snap file.
 
-    With that file, one is needed as soon as the log's commit index reaches a record that a crash has left there.
+    One that has a .snap file is kept: it is needed once the commit index reaches a snapshot record that a crash left in
+    the WAL.
     """
     names = disk.list_dir(directory)
     snapshots = {name.rpartition("-")[2] for name in names if name.endswith(_SNAP_SUFFIX)}

@@ -1,8 +1,8 @@
-"""A pinned view of everything that was committed at one moment, and the hash of it.
+"""A pinned view of the committed data at one moment, and its hash.
 
-A view shows the file alone, no open batch, and stays as it is while the database goes on, through a defragmentation
-too. Pages that it shows are kept from reuse, so it has to be closed, on the loop. Whoever reads much does it in slices,
-so that the loop stays free: a leaf page of `scan` at a time, or a chunk of `chunks`.
+A view shows only the file, without uncommitted batches. It is unaffected by later commits and by defragmentation. Its
+pages cannot be reused while it is open, so it must be closed, on the event loop. To avoid blocking the loop, read large
+amounts in steps: one leaf page of `scan`, or one chunk of `chunks`, at a time.
 """
 
 from __future__ import annotations
@@ -75,18 +75,18 @@ class ReadView:
             yield rest
 
     def dense_copy(self, disk: Disk, path: str) -> DenseCopy:
-        """Return a dense copy of the view in the making."""
+        """Start a copy of the view without free pages."""
         return DenseCopy(self._tx, disk, path)
 
     def hash(self, skip_volatile: bool = True) -> int:
-        """Return the hash of all buckets, at one go: for tools. See `ViewHash`."""
+        """Return the hash of all buckets in one blocking call, for tools. See `ViewHash`."""
         job = ViewHash(self, skip_volatile)
         while not job.step():
             pass
         return job.value
 
     def close(self) -> None:
-        """Let go of the view; harmless when done already."""
+        """Release the view. Idempotent."""
         closed, self._closed = self._closed, None
         if closed is not None:
             self._tx.close()

@@ -1,20 +1,21 @@
-"""The write-ahead log, in etcd's format (etcd: server/storage/wal/wal.go).
+"""The write-ahead log (WAL), in etcd's format (etcd: server/storage/wal/wal.go).
 
-`Wal.create` starts one, `Wal.open` reads one and goes on with it. Then `save` frames and writes a batch in one piece,
-and `sync` makes it durable; only then may anything that depends on the batch leave the member. A hard state that
-changes the commit index alone waits in memory for the next write, as in etcd.
+`Wal.create` creates a WAL, and `Wal.open` reads one and continues it. `save` frames a batch and writes it in one call,
+and `sync` makes it durable. Nothing that depends on a batch may leave the member before that. As in etcd, a hard state
+that changes only the commit index is held in memory until the next write.
 
-Threads. `sync` blocks on the disk, and may run in the storage thread while the loop does other things, but no other
-method may be called meanwhile, except `release_to`. When a segment is full, `sync` also cuts: it closes the segment and
-starts the next one, which takes several times as long as a plain sync; `cut_due` tells beforehand. Cutting there, and
-not in `save` as etcd does, keeps that wait off the loop. A segment exceeds SEGMENT_BYTES by what was saved before the
-next sync.
+Threads: `sync` blocks on the disk and may run in the storage thread. No other method except `release_to` may be called
+meanwhile. When a segment is full, `sync` also cuts it: it ends the segment and starts the next one. This takes several
+times as long as a plain fsync, and `cut_due` announces it. etcd cuts in `save`; cutting in `sync` keeps the wait off
+the event loop. A segment can exceed SEGMENT_BYTES by what is saved before the next `sync`.
 
-Errors. After any OSError the log refuses to go on: what the failed call has or has not brought to the disk is unknown,
-and a second fdatasync may succeed although the first one lost pages. The member must stop; the next start sorts it out.
+Errors: after any OSError the WAL rejects further calls. It is unknown what the failed call wrote, and a second
+fdatasync may succeed although the first one lost pages. The member must stop, and recovers at the next start.
 
-Invariants: a segment that is not the last one is synced and ends where its last record ends; the directory entry of a
-segment is durable before anything in it is acknowledged; the next segment waits preallocated as `0.tmp` or `1.tmp`.
+Invariants:
+- Every segment but the last is fsynced and ends with its last record.
+- A segment's directory entry is durable before anything in the segment is acknowledged.
+- The next segment is preallocated as `0.tmp` or `1.tmp`.
 """
 
 from __future__ import annotations
@@ -52,12 +53,12 @@ _NO_STATE: Final = HardState()
 
 
 def no_clock() -> int:
-    """A clock that stands still: durations are not measured."""
+    """The default clock, for when durations are not measured."""
     return 0
 
 
 class WalOptions:
-    """How a log behaves. `clock` gives monotonic nanoseconds and is called in the thread that calls `sync`."""
+    """The settings of a WAL. `clock` returns monotonic nanoseconds, and is called in the thread that calls `sync`."""
 
     def __init__(
         self,
@@ -71,9 +72,9 @@ class WalOptions:
 
 
 class Wal:
-    """An open log. Made by `create` and `open`.
+    """An open WAL. Use `create` or `open` to get one.
 
-    `fsync_seconds`, `write_seconds` (a batch of records) and `bytes_written` are for the metrics.
+    `fsync_seconds`, `write_seconds` (per batch of records) and `bytes_written` are metrics.
     """
 
     def __init__(self, disk: Disk, path: str, metadata: bytes, log: Log, options: WalOptions) -> None:
@@ -87,8 +88,8 @@ class Wal:
         self._options: WalOptions = options
         self._metadata: bytes = metadata
         self._state: HardState = _NO_STATE
-        # The highest of any record. A segment is named by it, so that readers find what belongs to an index: the record
-        # of a leader's snapshot stands before entries that lead up to it when a crash kept it from coming into force.
+        # The highest index of any record. Segments are named after it, so that readers can find the records for an
+        # index. If a crash kept a leader's snapshot from taking effect, its record precedes entries with lower indexes.
         self._last_index: int = 0
         self._framer: Framer = Framer(0)
         self._segments: list[File] = []  # locked, ascending; the last one is written to
@@ -99,14 +100,14 @@ class Wal:
         self._failed: bool = False
         self._closed: bool = False
 
-    # -- coming and going
+    # -- opening and closing
 
     @staticmethod
     def create(disk: Disk, path: str, metadata: bytes, log: Log, options: WalOptions | None = None) -> Wal:
-        """Make a new log in the directory `path`, which must hold none. Raises OSError.
+        """Create a WAL in the directory `path`, which must not contain one. Raises OSError.
 
-        The directory may exist, hold other files, and be a mount point or a symlink, so it is never replaced. The first
-        segment is written under a temporary name and renamed when it is durable: a crash leaves a whole log or none.
+        The directory may exist, hold other files, or be a mount point or symlink, so it is never replaced. The first
+        segment is written under a temporary name and renamed once it is durable. A crash leaves a complete WAL or none.
         """
         existed = disk.exists(path)
         if has_segments(disk, path):
@@ -138,10 +139,10 @@ class Wal:
     def open(
         disk: Disk, path: str, start: WalSnapshot, log: Log, options: WalOptions | None = None
     ) -> tuple[Wal, WalContents]:
-        """Read the log from a snapshot on and go on writing behind its last good record.
+        """Read the WAL from the snapshot `start`, and prepare to append after its last valid record.
 
-        A torn end is cut off; the segment as it was is kept beside it as `.broken`. Raises CorruptError for any other
-        damage, OSError; BlockingIOError when another process has the log open.
+        A torn tail is truncated, and a copy of the original segment is kept as `.broken`. Raises CorruptError for
+        corruption, BlockingIOError if another process has the WAL open, and OSError.
         """
         names = select_segments(list_segments(disk, path, log), path, start.index)
         wal = Wal(disk, path, b"", log, WalOptions() if options is None else options)
@@ -149,8 +150,8 @@ class Wal:
             for name in names:
                 segment = disk.open(f"{path}/{name}")
                 wal._segments.append(segment)
-                # Who opens a log has the member's database locked. When a process is killed, the system frees its locks
-                # one after the other, and these may come last.
+                # The caller already holds the database lock. The locks of a killed process are released one by one, and
+                # its WAL locks may be the last.
                 if not segment.inherit(LOCK_OFD):
                     raise _locked(segment)
             reader = RecordReader(wal._segments)
@@ -176,17 +177,17 @@ class Wal:
         self._framer = Framer(reader.crc)
         self.offset = reader.valid
         self._remove_spares()
-        # The last batch may be in the page cache alone: a sync that fails leaves pages there that count as clean. It is
-        # written once more, as we answer for all that we have read.
+        # The last batch may exist only in the page cache, because a failed fsync leaves its pages marked clean. Write
+        # it again, because the member now relies on everything that it has read.
         _copy(tail, tail, reader.synced, self.offset)
-        # What a crash left behind the end must never be taken for records, once something is written before it. It must
-        # be gone from the disk before that write: else sectors of both could mix.
+        # Data that a crash left after the end must never be mistaken for records. Erase it durably before the next
+        # write, or old and new sectors could mix.
         length = max(tail.size(), self._options.segment_bytes)
         tail.truncate(self.offset)
         tail.allocate(length)
         self._sync_tail()
         if not self._options.unsafe_no_fsync:
-            self._disk.sync_dir(self.path)  # the segment's maker may have been killed before it could
+            self._disk.sync_dir(self.path)  # the previous process may have been killed before it did this
 
     def _repair(self, valid: int) -> None:
         tail = self._segments[-1]
@@ -196,7 +197,7 @@ class Wal:
         except OSError as error:
             if error.errno not in _NO_SPACE:
                 raise
-            # The copy is for people to look at. A full disk is what tears a log, and must not keep the member down.
+            # The copy is only for diagnosis. A full disk can cause the torn write, and must not prevent startup.
             self._log.warn(_REPAIR, "failed to copy", **{"from": tail.path, "error": str(error)})
             if self._disk.exists(tail.path + ".broken"):
                 self._disk.remove(tail.path + ".broken")
@@ -216,7 +217,7 @@ class Wal:
         self._disk.sync_dir(self.path)
 
     def close(self) -> None:
-        """Write and sync what is held, unless the log has failed; give back files and locks. Raises OSError."""
+        """Write and fsync buffered records unless the WAL has failed, then release files and locks. Raises OSError."""
         if self._closed:
             return
         self._closed = True
@@ -245,9 +246,9 @@ class Wal:
     def save(self, state: HardState | None, entries: list[Entry]) -> None:
         """Append entries, then the hard state if it is not empty. Durable after the next `sync`. Raises OSError.
 
-        A state that differs from the last one in nothing but the commit index, without entries, is held back in memory
-        until something else is written. After entries, sync before entries are saved again: readers take what looks
-        otherwise for damage (wal_behind).
+        If there are no entries and only the commit index has changed, the state is buffered until the next write. After
+        saving entries, call `sync` before saving more. Otherwise readers may mistake a torn tail for corruption (see
+        `wal_tail`).
         """
         self._check()
         must_write = bool(entries)
@@ -290,7 +291,7 @@ class Wal:
             return
         clock = self._options.clock
         start = clock()
-        self._failed = True  # until proved otherwise
+        self._failed = True  # stays set if the write fails
         self._segments[-1].write_at(self._framer.take(), self.offset)
         self._failed = False
         self.write_seconds.observe((clock() - start) / 1e9)
@@ -344,20 +345,20 @@ class Wal:
         self._prepare_spare()
 
     def _remove_spares(self) -> None:
-        """Give back the space of what an earlier run has prepared: there may be no more than that."""
+        """Remove the spare segments of an earlier run, whose space may be needed."""
         for name in self._disk.list_dir(self.path):
             if name in _SPARE_NAMES:
                 self._disk.remove(f"{self.path}/{name}")
 
     def _prepare_spare(self) -> None:
-        # Whoever has no room for another segment now may have it when this one is full.
+        # If the disk is full now, `_cut` tries again when the current segment is full.
         try:
             self._spare = self._make_spare()
         except OSError as error:
             self._log.error(_PIPELINE, "failed to preallocate space when creating a new WAL", error=str(error))
 
     def _make_spare(self) -> File:
-        # Two names take turns, so that the file being renamed and the next one never meet.
+        # Alternate between two names, so that the next spare never collides with the one being renamed.
         path = f"{self.path}/{_SPARE_NAMES[self._spares % 2]}"
         self._spares += 1
         spare = self._disk.open(path, create=True, mode=0o600)
@@ -370,15 +371,15 @@ class Wal:
         except OSError:
             spare.close()
             if locked:
-                self._disk.remove(path)  # the part of the space that it got is wanted elsewhere
+                self._disk.remove(path)  # release any space that was partly allocated
             raise
         return spare
 
     def release_to(self, index: int) -> None:
         """Unlock the segments that are not needed for entries from `index` on, so that `purge` may remove them.
 
-        The last one whose first index lies before `index` is kept, and so are all after it. One that a cut under way
-        has not named yet begins behind every index that can be asked for.
+        The last segment that starts before `index` is kept, with all later ones. A segment that still has its temporary
+        name, because a cut is in progress, starts after any possible `index`.
         """
         keep = len(self._segments) - 1
         for place, segment in enumerate(self._segments):
@@ -395,7 +396,7 @@ class Wal:
 
 
 def has_segments(disk: Disk, path: str) -> bool:
-    """Tell whether a directory holds a WAL segment. Other files, even those that end in .wal, do not count."""
+    """Return whether a directory holds a WAL segment. Other files, even those that end in .wal, do not count."""
     return disk.exists(path) and any(parse_wal_name(name) is not None for name in disk.list_dir(path))
 
 

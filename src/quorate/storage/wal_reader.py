@@ -1,22 +1,25 @@
-"""Reading the write-ahead log: which segments, which records, and what a crash may have done to the last ones.
+"""Reads the WAL: selects segments, validates records, and distinguishes a torn tail from corruption.
 
-`RecordReader` yields records of one segment after the other and believes nothing unchecked. `read_log` and
-`valid_snapshots` give meaning to them (etcd: server/storage/wal/wal.go ReadAll, ValidSnapshotEntries).
+`RecordReader` reads and validates the records of consecutive segments. `read_log` and `valid_snapshots` interpret them
+(etcd: server/storage/wal/wal.go ReadAll, ValidSnapshotEntries).
 
-How a log ends. A clean end is a zero length word, or the end of the last file. A *torn* end is what a crash leaves of
-writes that were never synced, and so never acknowledged; it may be cut off. As appends go into zeroed space, a sector
-holds what had been appended to it at some moment, and zeros behind. So in the last segment a record is torn when
+A WAL ends cleanly with a zero length word, or at the end of the last file. A *torn* tail is what a crash leaves of
+writes that were never fsynced. They were never acknowledged, so the tail may be truncated. Records are appended to
+zeroed space, so each sector holds a prefix of what was appended to it, followed by zeros. A record in the last segment
+is therefore torn if:
 
-- it runs past the end of the file, or
-- it does not decode or its checksum is wrong, and one of its sectors, other than the one with its length word, is zero.
+- it extends past the end of the file, or
+- it cannot be decoded or has a wrong checksum, and one of its sectors, other than the one with its length word, is
+  zero.
 
-Anything else is corruption: CorruptError names file and offset. etcd's own test is a little laxer (a zero chunk of the
-record within a sector suffices, decoder.go isTornEntry), and so may take a flipped bit for a torn write and cut off
-entries that were acknowledged. For the same reason a record is never torn, and a zero length word never the end, when
-what stands behind the length word is a whole record with the right checksum: then the word itself is damaged. And
-neither is the end when what follows shows that it was synced once (wal_behind).
+Anything else is corruption, and raises CorruptError with the file and offset. etcd's test is less strict: any zeroed
+part of the record within a sector is enough (decoder.go isTornEntry). etcd can therefore mistake a flipped bit for a
+torn write, and truncate acknowledged entries. Two more cases count as corruption for the same reason:
 
-Types and terms are under no checksum either; hence the checks of form in `_Replay`.
+- The length word is zero or wrong, but a complete record with a correct checksum follows it.
+- Records after the apparent end prove that it had been fsynced (see `wal_tail`).
+
+A record's type is not covered by the checksum either, so `_Replay` checks that indexes and terms are plausible.
 """
 
 from __future__ import annotations
@@ -53,7 +56,7 @@ _extend: Final = google_crc32c.extend
 
 
 class WalContents:
-    """What a log says: `entries` follow the snapshot it was opened at, without gaps and without overridden ones."""
+    """The contents of a WAL. `entries` follow the starting snapshot, without gaps or overwritten entries."""
 
     def __init__(self, metadata: bytes, hard_state: HardState, entries: list[Entry]) -> None:
         self.metadata: bytes = metadata
@@ -64,9 +67,9 @@ class WalContents:
 class RecordReader:
     """Reads the records of consecutive segments.
 
-    After `next`, `data` is the record's data, `offset` where the record starts in `path`; `valid` is the offset behind
-    the last good record of that file, and `crc` the running checksum. What lies before `synced` in that file was synced
-    by whoever wrote it: entries are saved only when those before a hard state are durable (wal_behind).
+    After `next`, `data` is the record's data and `offset` is its position in the file `path`. `valid` is the offset
+    after the last valid record in that file, and `crc` is the running checksum. Everything before `synced` in that file
+    is known to have been fsynced, because a writer fsyncs each batch before it saves more entries (see `wal_tail`).
     """
 
     def __init__(self, files: list[File]) -> None:
@@ -76,7 +79,7 @@ class RecordReader:
         self.offset: int = 0
         self.valid: int = 0
         self.synced: int = 0
-        self._state: int = -1  # where the hard states behind the last entry begin
+        self._state: int = -1  # the offset of the first hard state after the last entry
         self._files: list[File] = files
         self._number: int = -1
         self._size: int = 0
@@ -118,7 +121,7 @@ class RecordReader:
                 return self._record(word)
             if word and len(word) < FRAME_BYTES:
                 if self._is_last():
-                    return TORN  # and nothing behind it
+                    return TORN  # a partial length word, with nothing after it
                 raise self._corrupt("unexpected EOF")
             if self._word_is_damaged():
                 raise self._corrupt("length of a whole record is zero")
@@ -154,7 +157,7 @@ class RecordReader:
         return kind
 
     def _decode(self, record: bytes) -> int:
-        # Takes a good record in: sets data and crc and returns its type. Returns END when it is not good.
+        # For a valid record, set `data` and `crc` and return its type. Otherwise return END.
         kind = 0
         crc = 0
         data = b""
@@ -172,7 +175,7 @@ class RecordReader:
         except ValueError:
             return END
         if kind == CRC:
-            # The first segment of a reading may start anywhere in the chain.
+            # The first segment that is read may start anywhere in the checksum chain.
             if data or (crc != self.crc and not (self._number == 0 and self._fresh)):
                 return END
             self.crc = crc
@@ -203,13 +206,12 @@ class RecordReader:
         return False
 
     def _word_is_damaged(self) -> bool:
-        # Word and record in different sectors: then the word's sector may be lost and the record's not.
+        # If the length word and the record are in different sectors, a crash may have lost only the word's sector.
         body = self.offset + FRAME_BYTES
         return body % SECTOR_BYTES != 0 and body < self._size and self._whole_length(body) > 0
 
     def _whole_length(self, body: int) -> int:
-        """Return the length of the record at `body`, judged without its length word; 0 when none with the right
-        checksum stands there."""
+        """Return the length of the record at `body`, ignoring its length word; 0 if none with a valid CRC is there."""
         head = self._read(body, min(32, self._size - body))
         try:
             kind_tag, at = read_varint(head, 0)
@@ -231,16 +233,17 @@ class RecordReader:
         return CorruptError(self.path, self.offset, f"wal: {text}")
 
     def corrupt(self, text: str) -> CorruptError:
-        """Return the error for a record that is well-formed but cannot be believed."""
+        """Return the error for a record that is well-formed but inconsistent."""
         return self._corrupt(text)
 
 
 class _Replay:
-    """Puts records together to the contents after a snapshot.
+    """Replays records to get the contents of the WAL after a snapshot.
 
-    An entry takes away what stood at its place and behind it, also one that the snapshot covers. A leader's snapshot
-    takes away the whole log, unless that holds its last entry; but only once it is in force, which a crash behind its
-    record may have kept it from. What is written next tells: without it the log goes on at or below its index.
+    An entry overwrites any entry at its index and all later ones, even if the snapshot covers it. A leader's snapshot
+    discards the whole log, unless the log contains the snapshot's last entry. It does so only once it has taken effect,
+    which a crash right after its record may have prevented. The next record shows which: if the snapshot did not take
+    effect, the log continues at or below its index.
     """
 
     def __init__(self, reader: RecordReader, start: WalSnapshot) -> None:
@@ -249,15 +252,15 @@ class _Replay:
         self.entries: list[Entry] = []
         self.last_index: int = 0
         self.found: bool = False
-        self.mismatch: CorruptError | None = None  # for a log that has a snapshot at that index, but of another term
+        self.mismatch: CorruptError | None = None  # set if the WAL has a snapshot at the start index with another term
         self._reader: RecordReader = reader
         self._start: WalSnapshot = start
-        self._start_term: int = 0  # of the log's own entry at the start; 0: not known
-        self._replaced: int = 0  # the index of a later snapshot that ends this log once it is in force
+        self._start_term: int = 0  # the term of the WAL's own entry at the start index; 0 if unknown
+        self._replaced: int = 0  # the index of a later snapshot that discards this log if it took effect
         self._top_term: int = 0
 
     def take(self, kind: int) -> None:
-        """Take the record that the reader stands on."""
+        """Process the reader's current record."""
         try:
             if kind == ENTRY:
                 self._entry(decode_entry(self._reader.data))
@@ -301,24 +304,24 @@ class _Replay:
             self._top_term = entry.term
 
     def _state(self, state: HardState) -> None:
-        # An entry without data has the form of a hard state, and the type of a record is under no checksum. Terms never
-        # fall, and no entry is newer than the hard state that was written after it.
+        # An entry without data is encoded like a hard state, and the record type has no checksum. So check that terms
+        # never decrease, and that no entry has a higher term than the hard state written after it.
         if state.term < self.state.term or state.term < self._top_term:
             raise self._reader.corrupt(f"hard state of term {state.term} after term {self._top_term}")
         self._reach(state.commit)
         self.state = state
 
     def hard_state(self) -> HardState:
-        """Return the last hard state, of the term of the newest entry at least.
+        """Return the last hard state, with its term raised to that of the newest entry if necessary.
 
-        The state of that term follows the entry in the same batch, and a crash may have left the entry alone. Who has
-        it has seen its term, and has not voted in it: a vote would have been synced before.
+        The hard state for a new term follows the entry in the same batch, so a crash may have kept only the entry. The
+        member has then seen that term but has not voted in it, because a vote would have been fsynced earlier.
         """
         state = self.state
         return state if state.term >= self._top_term else HardState(self._top_term, 0, state.commit)
 
     def _reach(self, index: int) -> None:
-        # The log goes up to an index: with a snapshot that ends what is there, or has never come into force.
+        # The log has reached `index`. If that is at or after a leader's snapshot, the snapshot took effect.
         if 0 < self._replaced <= index:
             text = f"the log from snapshot {self._start.index} on ends at snapshot {self._replaced}"
             raise self._reader.corrupt(text)
@@ -335,7 +338,8 @@ class _Replay:
             self.found = True
             if self._start_term not in (0, start.term):
                 self.entries.clear()
-        elif snapshot.index == start.index:  # perhaps a leader's that never came into force, before our own
+        # perhaps a leader's snapshot that never took effect, followed by a local one
+        elif snapshot.index == start.index:
             text = f"snapshot mismatch: term {snapshot.term} at index {snapshot.index}, expected {self._start.term}"
             self.mismatch = self._reader.corrupt(text)
 
@@ -358,8 +362,10 @@ def _decode_state(data: bytes) -> HardState:
 
 
 def read_log(reader: RecordReader, directory: str, start: WalSnapshot) -> tuple[WalContents, int, bool]:
-    """Read all records; returns the contents after `start`, the highest index of any record, and whether the end is
-    torn. Raises CorruptError."""
+    """Read all records. Raises CorruptError.
+
+    Return the contents after `start`, the highest index of any record, and whether the tail is torn.
+    """
     replay = _Replay(reader, start)
     kind = reader.next()
     while kind > END:
@@ -409,9 +415,9 @@ def select_segments(names: list[str], directory: str, index: int) -> list[str]:
 
 
 def valid_snapshots(disk: Disk, path: str, log: Log) -> list[WalSnapshot]:
-    """Return the snapshots that a log knows and has committed, in the order written.
+    """Return the committed snapshots that are recorded in a WAL, in the order written.
 
-    Reads all segments without locking or changing them; a torn end is passed over. Raises CorruptError, OSError.
+    Reads all segments without locking or changing them, and ignores a torn tail. Raises CorruptError, OSError.
     """
     files: list[File] = []
     snapshots: list[WalSnapshot] = []

@@ -1,19 +1,20 @@
-"""The records of the write-ahead log: framing, checksums, names (etcd: server/storage/wal/{encoder,decoder,util}.go).
+"""The WAL's record format: framing, checksums and file names (etcd: server/storage/wal/{encoder,decoder,util}.go).
 
     | u64 LE: pad flag, 56-bit length | Record: 08 type 10 crc 1a len data | zeros to a multiple of 8 |
 
-The length counts the Record only. When padding follows, the top byte of the word is 0x80 + its size (1 to 7). A word of
-zero is unwritten, preallocated space: the end of a segment. `crc` is CRC-32C over the data of this and all earlier
-records, across segments; a record of type CRC carries the running value and no data, and opens every segment. Nothing
-but `data` is covered by a checksum, so readers check the rest by its form.
+The length counts only the Record. If padding follows, the top byte of the length word is 0x80 plus its size (1 to 7). A
+zero word is unwritten, preallocated space, and marks the end of a segment. `crc` is the CRC-32C of the data of this
+record and all earlier ones, across segments. Every segment starts with a CRC record, which has the running value and no
+data. Only `data` is covered by the checksum, so readers must check that the other fields are plausible.
 
 Example, the head of a log (its metadata is node 97e6743b0e6fffb3, cluster 858f3e332583e1fd):
 
     0400000000000084 08041000 00000000                  CRC, running value 0
     2000000000000000 0801109fabd48206 1a16 08b3ffbf...  METADATA, crc 6055159f, 22 bytes
 
-A segment is preallocated to SEGMENT_BYTES and starts with CRC, METADATA and (unless it is the first) STATE; the first
-one has SNAPSHOT{0, 0} there. Its name is `%016x-%016x.wal`: its number, and the index of the first entry it may hold.
+A segment is preallocated to SEGMENT_BYTES and starts with CRC, METADATA and STATE records. The first segment has
+SNAPSHOT{0, 0} instead of STATE. A segment is named `%016x-%016x.wal`, after its sequence number and the index of the
+first entry that it may hold.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ _PAD: Final = [bytes(pad) for pad in range(8)]
 
 
 class WalSnapshot:
-    """What the log remembers of a snapshot. `conf_state` is None at index 0 and in records written before etcd 3.5."""
+    """A snapshot record in the WAL. `conf_state` is None at index 0 and in records written before etcd 3.5."""
 
     def __init__(self, index: int = 0, term: int = 0, conf_state: ConfState | None = None) -> None:
         self.index: int = index
@@ -113,7 +114,7 @@ class Framer:
         self._append(frame(kind, self.crc, data))
 
     def add_crc(self) -> None:
-        """Frame the record that tells the running checksum."""
+        """Frame a record that holds the running checksum."""
         self._append(frame(CRC, self.crc, None))
 
     def _append(self, framed: bytes) -> None:

@@ -1,12 +1,12 @@
-"""Whether what stands behind the end of a log proves that the end is damage, and no crash.
+"""Distinguishes a torn WAL tail from corruption, using the records that follow the apparent end.
 
-A crash leaves a log's last, unsynced batch in pieces: some of its sectors, in any order. What was synced before is
-whole. A member writes a batch (entries, then the hard state) only when the one before is synced, so records that go on
-behind the end with a hard state *between* entries cannot all be of one batch: the first of them was synced, and with it
-the place where the log now seems to end. Only records whose checksums continue each other count, so nothing but true
-records can prove this. (etcd does not look: it takes any zero word for the end, and a zeroed sector for a torn write.)
+A crash can leave any subset of the sectors of the last, unsynced batch. Earlier batches are intact, because a member
+writes a batch (entries, then the hard state) only after it has fsynced the previous one. If the records after the
+apparent end have a hard state *between* entries, they span two batches. The first batch was then fsynced, and so was
+the place where the WAL now seems to end. Only records whose checksums form a chain are counted, so other bytes cannot
+give a false proof. etcd has no such check: it treats any zero word as the end, and a zeroed sector as a torn write.
 
-    end | entry  entry  state | entry ...     damage
+    end | entry  entry  state | entry ...     corruption
     end | entry  entry  state                 may be the rest of a torn batch
 """
 
@@ -24,13 +24,13 @@ _extend: Final = google_crc32c.extend
 
 
 def proves_damage(data: bytes) -> bool:
-    """Tell whether `data`, the file from a multiple of 8 bytes behind the end on, has records of two batches."""
+    """Return whether `data` has records of two batches. It starts at a multiple of 8 bytes after the apparent end."""
     size = len(data)
     if data.count(0) == size:
         return False
     at = 0
-    crc = -1  # the checksum after the record before, -1 when what is before is no record
-    stage = 0  # 1 an entry was seen, 2 a state behind it
+    crc = -1  # the checksum after the previous record; -1 if the preceding bytes are not a record
+    stage = 0  # 1 after an entry, 2 after a hard state that follows an entry
     while at + FRAME_BYTES < size:
         length = int.from_bytes(data[at : at + 7], "little")
         pad = -length & 7
@@ -59,11 +59,11 @@ def proves_damage(data: bytes) -> bool:
 
 
 def _decode(record: bytes) -> tuple[int, int, bytes]:
-    """Return type, checksum and data of a record; type 0 when it is none."""
+    """Return the type, checksum and data of a record. The type is 0 if the bytes are not a record."""
     fields = FieldScanner(record)
     kind = crc = 0
     data = b""
-    seen = 0  # the number of the field before
+    seen = 0  # the number of the previous field
     try:
         while fields.next():
             if fields.number != seen + 1:

@@ -1,11 +1,11 @@
-"""Which watchers want a key: the matching structure of the watch hub.
+"""Finds the watchers of a key, for the watch hub.
 
-Three places, by the shape of the watched range; looking up a key costs:
+Watchers are indexed by the shape of their range. Looking up a key costs:
     one key                    a dictionary                              O(1)
     a short prefix [p, p + 1)  a dictionary for each length of p in use  O(lengths in use), PREFIX_MAX at most
     any other range            a `RangeTree`                             O(log n), and as much for each match
-Watchers of the same range share one place. Lists of matches are in a fixed order: places as above, and within a place
-the order in which the watchers came.
+Watchers of the same range share one entry. Matches have a fixed order: by index as listed above, and within an entry in
+the order in which the watchers were added.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def _is_short_prefix(watcher: Watcher) -> bool:
 
 
 class WatcherGroup:
-    """A set of watchers, asked by key."""
+    """A set of watchers that can be searched by key."""
 
     def __init__(self) -> None:
         self.size = 0

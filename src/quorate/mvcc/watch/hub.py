@@ -264,12 +264,12 @@ class WatchStream(Job):
             self.wake()
 
     def in_sync(self, watch_id: int) -> bool:
-        """Tell whether a watcher has all events up to the current revision, and that revision is in its range."""
+        """Return whether a watcher has all events up to the current revision, and that revision is in its range."""
         watcher, current = self.watchers[watch_id], self._hub.history.current_rev
         return (watcher.state == SYNCED or watcher.min_rev > current) and watcher.start_rev <= current
 
     def progress_all(self) -> bool:
-        """Tell whether there are watchers and all are in sync; the caller may then announce the current revision."""
+        """Return whether there are watchers and all are in sync; the caller may then announce the current revision."""
         return bool(self.watchers) and all(self.in_sync(watch_id) for watch_id in self.watchers)
 
     def wake(self) -> None:

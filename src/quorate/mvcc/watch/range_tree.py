@@ -1,7 +1,7 @@
-r"""Watched ranges, and who watches each: an AVL tree that finds the ranges which hold a key.
+r"""An AVL tree of watched ranges and their watchers, for finding the ranges that contain a key.
 
-Ranges are in the order of their starts, then of their ends. Each node knows the furthest end in its part of the tree,
-so that a search leaves out the parts that end before the key:
+Ranges are ordered by start, then by end. Each node stores the highest end in its subtree, so a search can skip subtrees
+that end before the key:
 
                [f, k)  z
               /         \
@@ -9,7 +9,7 @@ so that a search leaves out the parts that end before the key:
                             \
                            [n, t)  t
 
-To add or remove a watcher costs O(log n), to find m ranges O((m + 1) log n) at most.
+Adding or removing a watcher costs O(log n). Finding m ranges costs at most O((m + 1) log n).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from quorate.mvcc.watch.watcher import FROM_KEY, Watcher
 
 
 class _Node:
-    """A range with its watchers, in the order in which they came."""
+    """A range and its watchers, in the order in which they were added."""
 
     def __init__(self, watcher: Watcher) -> None:
         self.start = watcher.key
@@ -27,10 +27,10 @@ class _Node:
         self.left: _Node | None = None
         self.right: _Node | None = None
         self.height = 1
-        self.furthest = self.end  # of all ends from here down
+        self.furthest = self.end  # the highest end in this subtree
 
     def measure(self) -> None:
-        """Take note of new children."""
+        """Recompute `height` and `furthest` after the children have changed."""
         height = 0
         furthest = self.end
         if self.left is not None:
@@ -44,7 +44,7 @@ class _Node:
 
 
 class RangeTree:
-    """Watchers by range. An end is exclusive, or FROM_KEY: there is none."""
+    """Watchers by range. An end is exclusive; FROM_KEY means that the range has no end."""
 
     def __init__(self) -> None:
         self._root: _Node | None = None
@@ -68,7 +68,7 @@ class RangeTree:
 
 
 def _further(one: bytes, other: bytes) -> bytes:
-    """Return the end that is further up."""
+    """Return the higher of two ends."""
     if one == FROM_KEY or other == FROM_KEY:
         return FROM_KEY
     return max(one, other)
@@ -97,7 +97,7 @@ def _gather(node: _Node | None, found: list[Watcher]) -> None:
         _gather(node.right, found)
 
 
-# Each of these takes a part of the tree and returns what takes its place.
+# Each of these takes a subtree and returns its new root.
 
 
 def _with(node: _Node | None, watcher: Watcher) -> _Node:
@@ -130,7 +130,7 @@ def _is_left(watcher: Watcher, node: _Node) -> bool:
 
 
 def _joined(left: _Node | None, right: _Node | None) -> _Node | None:
-    """Put the first node of the right part above both."""
+    """Join two subtrees under the first node of the right one."""
     if left is None or right is None:
         return right if left is None else left
     first = right
@@ -149,7 +149,7 @@ def _without_first(node: _Node) -> _Node | None:
 
 
 def _balanced(node: _Node) -> _Node:
-    """Make the heights of both sides differ by one at most, where they differ by two."""
+    """Rebalance a node whose subtrees differ in height by at most two."""
     left, right = node.left, node.right
     lean = _height(left) - _height(right)
     if lean > 1 and left is not None:

@@ -31,7 +31,7 @@ class WatchSink:
     """Receives the events of a stream's watchers. A method may close its own stream, but not otherwise call the hub."""
 
     def ready(self) -> bool:
-        """Tell whether the client can take another response."""
+        """Return whether the client can take another response."""
         return False
 
     def waiting_bytes(self) -> int:

@@ -1,7 +1,12 @@
-"""Work on the files of a member that does not run: what `etcdutl`, and `etcdctl snapshot status|restore`, do.
+"""Operations on the files of a stopped member, used by `etcdutl` and by `etcdctl snapshot status|restore`.
 
-`status` (facts of a snapshot file), `restore` (a data directory from it), `records` (the `key` bucket, checked revision
-by revision), `offline` (a database opened for one change, or for reading; the directory's paths). Plain calls over the
-`Disk` port that block until they are done; progress goes to a `Log`. Every refusal that has an etcd text is a
-`BackupError` with that text; damage is a CorruptError that names file and offset.
+Reading order:
+- Helpers: `files` (paths, opening the database), `contents` (the WAL and .snap files), `records` (checks of the `key`
+  bucket).
+- Snapshots: `status`, `restore`, `hashkv`.
+- Verification: `findings` (the report), `database` (checks of the database), `verify`.
+- Other commands: `defrag`, `migrate`, `v2content` (`check v2store`), `legacy` (`backup` of etcd 3.5).
+
+All functions block on the `Disk` interface and report progress to a `Log`. A rejected operation raises `BackupError`,
+with etcd's text if etcd has one. Corruption raises `CorruptError`, which names the file and offset.
 """

@@ -1,4 +1,4 @@
-"""What the log and the .snap files of a stopped member say, read without a lock and without a change."""
+"""Reads the WAL and .snap files of a stopped member without locking or changing them, and writes a new WAL."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def read_snap(disk: Disk, path: str) -> Snapshot:
 
 
 def write_wal(disk: Disk, directory: str, contents: WalContents, start: WalSnapshot, log: Log) -> None:
-    """Make a log of what `read_wal` returns, and a record of the snapshot before it. Raises OSError."""
+    """Create a WAL that holds `contents` and a record of the snapshot `start`. Raises OSError."""
     parent = directory.rpartition("/")[0]
     if parent:
         disk.make_dirs(parent)
@@ -38,7 +38,7 @@ def write_wal(disk: Disk, directory: str, contents: WalContents, start: WalSnaps
 
 
 def newest_snap(disk: Disk, paths: Paths, log: Log) -> Snapshot | None:
-    """Return the newest readable snapshot of those that the log knows. Raises CorruptError, OSError."""
+    """Return the newest readable snapshot that is recorded in the WAL. Raises CorruptError, OSError."""
     known = {(each.term, each.index) for each in valid_snapshots(disk, paths.wal, log)}
     for name in reversed([name for name in disk.list_dir(paths.snap) if name.endswith(".snap")]):
         try:
@@ -52,7 +52,7 @@ def newest_snap(disk: Disk, paths: Paths, log: Log) -> Snapshot | None:
 
 
 def read_wal(disk: Disk, directory: str, start: WalSnapshot, log: Log) -> WalContents:
-    """Return what follows a snapshot. Raises CorruptError, OSError."""
+    """Return the WAL's contents after the snapshot `start`. Raises CorruptError, OSError."""
     files: list[File] = []
     try:
         for name in select_segments(list_segments(disk, directory, log), directory, start.index):

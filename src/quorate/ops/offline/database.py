@@ -1,4 +1,4 @@
-"""The database of a stopped member, checked: pages, buckets, and every kind of key and value that etcd keeps in it."""
+"""Verifies the database of a stopped member: its pages, its buckets, and every key and value that etcd stores."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ Rule = Callable[[bytes, bytes], None]
 
 
 class _Roots(Log):
-    """Notes what opening a database says of its two roots."""
+    """Adds the warnings about invalid meta pages, which are logged when a database is opened, to a report."""
 
     def __init__(self, report: Report, path: str) -> None:
         self._report = report
         self._path = path
 
     def warn(self, caller: str, msg: str, **fields: object) -> None:  # noqa: ARG002
-        """Note the warning."""
+        """Add the warning as a note."""
         advice = "a crash while it was written leaves this, and the state before it is used; the log makes up for it"
         self._report.add(NOTE, self._path, -1, f"{msg}: page {fields.get('page')}: {fields.get('error')}", advice)
 

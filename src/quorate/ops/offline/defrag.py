@@ -1,7 +1,7 @@
-"""Defragmentation of a directory that no member uses: `defrag --data-dir`.
+"""`etcdutl defrag --data-dir`: defragments the database of a stopped member.
 
-The copy is made beside the database, made durable and renamed over it, so a crash leaves one of the two. Source: etcd's
-etcdutl/etcdutl/defrag_command.go, server/storage/backend/backend.go.
+The copy is written next to the database, fsynced, and renamed over it, so a crash leaves either the old or the new
+file. Source: etcd's etcdutl/etcdutl/defrag_command.go, server/storage/backend/backend.go.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _STEP: Final = 10_000  # entries
 
 
 def defragment(disk: Disk, data_dir: str, log: Log, clock: Callable[[], int]) -> None:
-    """Defragment. `clock` gives nanoseconds. Raises BackupError, CorruptError, OSError; then nothing has changed."""
+    """Defragment. `clock` returns nanoseconds. Raises BackupError, CorruptError or OSError, without changing data."""
     path = Paths(data_dir).db
     require_file(disk, path)
     db = Db.open(disk, path, log)

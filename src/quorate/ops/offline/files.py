@@ -1,4 +1,4 @@
-"""The files of a stopped member: where they are, and its database opened for reading or for one change."""
+"""The paths of a data directory, and helpers that open a stopped member's database for reading or for one write."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ COPY_BYTES: Final = 4 << 20
 
 
 class BackupError(Exception):
-    """What was asked for cannot be done; the text is etcd's where it has one."""
+    """An offline operation was rejected. The text is etcd's, if etcd has one."""
 
 
 class Paths:
-    """The places of a data directory (etcd: server/storage/datadir)."""
+    """The paths in a data directory (etcd: server/storage/datadir)."""
 
     def __init__(self, data_dir: str, wal_dir: str = "", member: str = "member") -> None:
         self.data_dir = data_dir
@@ -38,7 +38,7 @@ def join(directory: str, name: str) -> str:
 
 
 def require_file(disk: Disk, path: str) -> None:
-    """Raise BackupError, as os.Stat says it, when there is no such file."""
+    """Raise BackupError, with the text of Go's os.Stat, if the file does not exist."""
     try:
         disk.mode(path)
     except OSError as error:
@@ -47,7 +47,7 @@ def require_file(disk: Disk, path: str) -> None:
 
 @contextmanager
 def reading(disk: Disk, path: str, log: Log, wait: bool = True) -> Iterator[tuple[Db, ReadTx]]:
-    """Open a database for reading, with a lock that other readers share. Raises CorruptError, OSError."""
+    """Open a database for reading, with a shared lock. Raises CorruptError, OSError."""
     db = Db.open(disk, path, log, read_only=True, wait=wait)
     try:
         tx = db.begin_read()
@@ -58,13 +58,13 @@ def reading(disk: Disk, path: str, log: Log, wait: bool = True) -> Iterator[tupl
 
 
 def meta_value(tx: ReadTx, name: bytes) -> bytes | None:
-    """Return what the bucket `meta` has by a name."""
+    """Return the value of a key in the `meta` bucket."""
     meta = tx.bucket(META)
     return meta.get(name) if meta is not None else None
 
 
 def leaves(tree: Tree | None) -> Iterator[Scan]:
-    """Go through a bucket, which may be absent, leaf by leaf; each time it is the same scan."""
+    """Iterate over the leaf pages of a bucket, which may be absent. The same Scan object is yielded each time."""
     if tree is not None:
         scan = Scan(tree, b"", None)
         while scan.next_leaf():
@@ -72,7 +72,7 @@ def leaves(tree: Tree | None) -> Iterator[Scan]:
 
 
 def change(disk: Disk, path: str, log: Log, edit: Callable[[WriteTx], None]) -> None:
-    """Open a database, make one change, durably, and close it. Raises CorruptError, OSError, what `edit` raises."""
+    """Open a database, commit one transaction, and close it. Raises CorruptError, OSError and errors of `edit`."""
     db = Db.open(disk, path, log)
     try:
         tx = db.begin_write()
@@ -85,14 +85,14 @@ def change(disk: Disk, path: str, log: Log, edit: Callable[[WriteTx], None]) -> 
 
 
 def refuse_damage(problems: Iterable[str]) -> None:
-    """Raise BackupError if anything was found wrong with a database, in the words of `snapshot status`."""
+    """Raise BackupError, with the text of etcd's `snapshot status`, if there are any problems."""
     found = list(problems)
     if found:
         raise BackupError(f"snapshot file integrity check failed. {len(found)} errors found.\n" + "\n".join(found))
 
 
 def explain(error: Exception) -> str:
-    """Return an error as a command prints it: etcd's words first, then where and what."""
+    """Format an error for a command's output: etcd's text first, then the location and details."""
     if isinstance(error, CorruptError):
         if "both meta pages are invalid" in error.text:
             return f"invalid database ({error})"

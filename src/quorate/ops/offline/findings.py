@@ -1,4 +1,4 @@
-"""What a check of files has found: facts, and findings with their place and what can be done."""
+"""The report of `etcdutl verify`: facts about the files, and findings with their location and advice."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ BAD: Final = "bad"
 
 @dataclass
 class Finding:
-    """One. `offset` is a byte of the file, -1 when no single place is to blame."""
+    """One finding. `offset` is a byte offset in the file, or -1 if the finding has no single location."""
 
     level: str
     path: str
@@ -24,7 +24,7 @@ class Finding:
 
 
 class Report:
-    """All of one run."""
+    """The facts and findings of one run."""
 
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
@@ -33,7 +33,7 @@ class Report:
 
     @property
     def damaged(self) -> bool:
-        """Tell whether anything is wrong."""
+        """Whether any finding is BAD."""
         return any(finding.level == BAD for finding in self.findings)
 
     def fact(self, name: str, text: str) -> None:
@@ -43,7 +43,7 @@ class Report:
         self.findings.append(Finding(level, path, offset, text, advice))
 
     def damage(self, error: Exception, path: str, advice: str) -> None:
-        """Note what a reader has raised."""
+        """Add an exception from a reader as a BAD finding."""
         if isinstance(error, CorruptError):
             self.add(BAD, error.path, error.offset, error.text, advice)
         else:

@@ -1,8 +1,8 @@
-"""HashKV of a file: the hash that a member gives of its history, without the member (etcd 3.6: etcdutl hashkv).
+"""`etcdutl hashkv`: computes the HashKV of a database file, as a running member would (added in etcd 3.6).
 
-Two files, or a file and a running member, have the same history up to a revision if this is equal for both with the
-same compact revision. Nothing is written: a compaction that was asked for and not finished counts as finished, as it
-does in a member that starts on the file.
+Two files, or a file and a running member, have the same history up to a revision if their hashes and compact revisions
+are equal. Nothing is written. A scheduled but unfinished compaction counts as finished, as it does in a member that
+starts from the file.
 """
 
 from __future__ import annotations

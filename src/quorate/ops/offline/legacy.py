@@ -1,9 +1,9 @@
-"""`backup` of etcd up to 3.5: a copy of a stopped (or, in ways, a running) member's directory as a cluster of its own.
+"""The `backup` command of etcd 3.5 and older: copies a member's data directory to start a separate cluster from it.
 
-The copy is started with --force-new-cluster. Its members are replaced by one that cannot be reached, so that it never
-meets the cluster it comes from: in the store of version 2 in the newest .snap file, in the database, and in the log,
-where entries that change members or their attributes become empty ones, so that all indexes stay. Without `with_v3` the
-entries of version 3 become empty too, and the database starts empty.
+The copy is started with --force-new-cluster. Its members are replaced by a single unreachable one, so that it never
+contacts the original cluster. They are replaced in the v2 store of the newest .snap file, in the database and in the
+WAL. WAL entries that change members or their attributes become empty entries, which preserves all indexes. Without
+`with_v3`, v3 entries become empty too and the database starts empty; only then may the source member be running.
 Source: etcd 3.5's etcdutl/etcdutl/backup_command.go.
 """
 
@@ -35,7 +35,7 @@ _ATTRIBUTES: Final = re.compile(r"/0/members/[0-9a-fA-F]{1,16}/attributes")
 
 
 def backup(disk: Disk, source: Paths, target: Paths, with_v3: bool, member_id: int, log: Log) -> None:
-    """Copy a directory. `member_id` is the new member's. Raises BackupError, CorruptError, OSError."""
+    """Copy a data directory. `member_id` is the ID of the new member. Raises BackupError, CorruptError, OSError."""
     require_file(disk, source.db)
     if disk.exists(target.db) or (disk.exists(target.wal) and disk.list_dir(target.wal)):
         raise BackupError(f'backup-dir "{target.data_dir}" is not empty')
@@ -74,7 +74,7 @@ def _with_members(data: bytes, member: Member) -> bytes:
 
 
 def _translate(entry: Entry, with_v3: bool, log: Log) -> Entry:
-    # An empty entry is what a new leader begins with; it changes nothing, and the indexes stay as they are.
+    # An empty entry, like the first entry of a new leader, changes nothing and preserves the indexes.
     empty = Entry(0, entry.term, entry.index, None)
     if entry.type == ENTRY_CONF_CHANGE:
         log.info(_CALLER, "ignoring EntryConfChange raft entry")

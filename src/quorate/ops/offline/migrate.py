@@ -1,9 +1,9 @@
-"""The storage version of a stopped member's database, raised or lowered: `migrate`.
+"""`etcdutl migrate`: upgrades or downgrades the storage version of a stopped member's database.
 
-3.6 added one field, `storageVersion` in the bucket `meta`; a file of 3.5 has a `term` and no such field. 3.7 changed
-nothing but that field's value. The cluster version in the file stays, so that a member of a lower version may refuse it
-all the same: the way back is a downgrade of the running cluster. Lowering is refused while the log holds entries that
-the lower version could not apply. Source: etcd's server/storage/schema.
+etcd 3.6 added the key `storageVersion` to the `meta` bucket. A 3.5 database has `term` but no `storageVersion`. etcd
+3.7 changed only that key's value. The cluster version in the file is not changed, so an older member may still reject
+the file; to roll back, downgrade the running cluster instead. A downgrade is rejected while the WAL holds entries that
+the older version cannot apply. Source: etcd's server/storage/schema.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def parse_target(text: str) -> Version:
 
 
 def migrate(disk: Disk, data_dir: str, target: Version, force: bool, log: Log) -> None:
-    """Give the database a storage version. Raises BackupError, CorruptError, OSError."""
+    """Set the database's storage version. Raises BackupError, CorruptError, OSError."""
     paths = Paths(data_dir)
     require_file(disk, paths.db)
     try:
@@ -88,7 +88,7 @@ def _stored_version(disk: Disk, path: str, log: Log) -> Version:
 
 
 def _needed_version(disk: Disk, paths: Paths, log: Log) -> Version | None:
-    """Return the lowest version that can apply all entries behind the newest snapshot; None: any."""
+    """Return the lowest version that can apply all entries after the newest snapshot, or None if any version can."""
     try:
         records = valid_snapshots(disk, paths.wal, log)
     except (CorruptError, OSError) as error:
@@ -100,7 +100,7 @@ def _needed_version(disk: Disk, paths: Paths, log: Log) -> Version | None:
     needed: Version | None = None
     for entry in contents.entries:
         if entry.type == ENTRY_NORMAL and parse_entry(entry.data or b"", entry.index).kind == DOWNGRADE_VERSION_TEST:
-            # The only kind of entry that came after 3.5; etcd writes it in its own tests alone.
+            # The only entry type added after 3.5. etcd writes it only in its own tests.
             needed = V3_6
     return needed
 

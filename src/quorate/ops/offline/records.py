@@ -1,15 +1,16 @@
-"""The `key` bucket, checked revision by revision for what bolt's pages cannot show, since they have no checksums.
+"""Checks the `key` bucket revision by revision, to find corruption that bbolt cannot detect (pages have no checksums).
 
-What etcd has ever written obeys these rules, so whatever breaks one is damage:
+Every etcd version follows these rules, so a violation means corruption:
 
-- a key is a revision of 17 bytes (18 for a tombstone), a value an encoded KeyValue; a tombstone's has nothing but a key
-- `mod_revision` is the main revision of the key it is stored under; `create_revision` is not above it
-- above the last compaction every main revision is there, from 2 on, and every sub revision, from 0 on
-- a key's records follow each other: after a put of version n comes version n+1 with the same `create_revision`, or a
-  tombstone; after a tombstone, and first of all above the last compaction, version 1 created just then
-- an empty record stands only where `--bump-revision` put it, which compacted up to there
+- A key is a revision of 17 bytes (18 for a tombstone). A value is an encoded KeyValue; a tombstone's holds only a key.
+- `mod_revision` equals the main revision that the record is stored under, and `create_revision` is not greater.
+- After the compact revision there are no gaps in the main revisions (from 2) or the sub revisions (from 0).
+- A put of version n is followed by version n+1 with the same `create_revision`, or by a tombstone. A put after a
+  tombstone, and a key's first record if it is after the compact revision, has version 1 and was created at that
+  revision.
+- An empty record exists only where `--bump-revision` wrote one, which also compacted up to that revision.
 
-Not found: changed bytes within a value or a lease id, and within a key whose only record this is.
+Not detected: changed bytes in a value or a lease ID, or in a key that has only one record.
 Source: etcd's server/storage/mvcc/kvstore.go and kvstore_txn.go.
 """
 
@@ -28,7 +29,7 @@ PROBLEMS_MAX: Final = 20
 
 
 class RecordCheck:
-    """Takes all pairs of the bucket, ascending. `malformed`: what is no record at all; `problems`: contradictions."""
+    """Checks the bucket's pairs in ascending order. `malformed` lists undecodable records, `problems` violations."""
 
     def __init__(self, compacted: int) -> None:
         self.revision = 0
@@ -36,14 +37,14 @@ class RecordCheck:
         self.malformed: list[str] = []
         self.problems: list[str] = []
         self.leases: dict[bytes, int] = {}
-        self.more = 0  # problems beyond the first ones
-        self.compacted = compacted  # the highest revision that a compaction was asked for
+        self.more = 0  # problems beyond PROBLEMS_MAX
+        self.compacted = compacted  # the highest revision for which a compaction was scheduled
         self._sub = 0
         self._histories: dict[bytes, tuple[int, int]] = {}  # create revision and version, zeros after a tombstone
 
     @staticmethod
     def of(tx: ReadTx) -> RecordCheck:
-        """Return the check of a database, whose `meta` bucket tells of compactions."""
+        """Return a check for a database, using the compact revision in its `meta` bucket."""
         compacted = 1
         for name in (SCHEDULED_COMPACT_REV, FINISHED_COMPACT_REV):
             stored = meta_value(tx, name)
@@ -52,7 +53,7 @@ class RecordCheck:
         return RecordCheck(compacted)
 
     def add(self, keys: list[bytes], values: list[bytes]) -> None:
-        """Take the next pairs."""
+        """Check the next pairs."""
         for key, value in zip(keys, values, strict=True):
             try:
                 check_key(key)
@@ -66,7 +67,7 @@ class RecordCheck:
                 self._record(key, value, fields)
 
     def finish(self) -> None:
-        """Say what only the end shows."""
+        """Add the number of problems that were not listed."""
         if self.more:
             self.problems.append(f"and {self.more} more")
 
@@ -128,7 +129,7 @@ class RecordCheck:
             return create == before[0] and version == before[1] + 1
         if before is not None or main > self.compacted:
             return create == main and version == 1
-        # What came before it may be compacted away.
+        # Earlier versions may have been compacted.
         return (create == main) if version == 1 else (version > 1 and 1 < create < main)
 
 

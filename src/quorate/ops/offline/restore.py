@@ -1,12 +1,12 @@
-"""A data directory for a member of a new cluster, from a snapshot file: `snapshot restore`.
+"""`snapshot restore`: creates the data directory for a member of a new cluster from a snapshot file.
 
-    <data-dir>/member/snap/db                the file without its digest: same revisions, leases, users; other members
-    <data-dir>/member/snap/<1>-<n>.snap      the membership at index n, the number of members
-    <data-dir>/member/wal/<0>-<0>.wal        identity, the n changes that add the members, a snapshot record at n
+    <data-dir>/member/snap/db                the snapshot's revisions, leases and users, with the new members
+    <data-dir>/member/snap/<1>-<n>.snap      the membership at index n, where n is the number of members
+    <data-dir>/member/wal/<0>-<0>.wal        the IDs, the n entries that add the members, and a snapshot record at n
 
-Member and cluster get new ids, made of peer URLs and token, so that a restored member never meets the old cluster. The
-directory is built under another name and renamed when it is durable: a restore that was cut short leaves nothing that
-a member would start on. Source: etcd's etcdutl/snapshot/v3_snapshot.go.
+The member and the cluster get new IDs, derived from the peer URLs and the token, so that a restored member does not
+talk to the old cluster. The directory is built under a temporary name and renamed once it is durable, so a member
+cannot start from an interrupted restore. Source: etcd's etcdutl/snapshot/v3_snapshot.go.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _TERM: Final = 1
 
 @dataclass
 class RestoreOptions:
-    """What `snapshot restore` is told; the names are those of its flags."""
+    """The options of `snapshot restore`, named after its flags."""
 
     path: str
     """The snapshot file."""
@@ -64,17 +64,17 @@ class RestoreOptions:
     bump_revision: int = 0
     mark_compacted: bool = False
     progress: Callable[[int, int], None] | None = None
-    """Called with the bytes copied and those in all."""
+    """Called with the bytes copied so far and the total."""
 
     memory_map_size: int = 0
-    """Without effect: nothing is mapped beyond the file's size. It shows in the log, as in etcd."""
+    """Has no effect, because only the file's size is mapped. It is logged, as in etcd."""
 
     resolve: Resolve = no_address
     """Looks up hosts if `peer_urls` and `initial_cluster` spell this member's URLs differently."""
 
 
 def restore(disk: Disk, options: RestoreOptions, log: Log) -> None:
-    """Make the directory. Raises BackupError, CorruptError, OSError; then nothing of it is left behind."""
+    """Create the data directory. Raises BackupError, CorruptError or OSError, after removing what it had created."""
     if bool(options.bump_revision) != options.mark_compacted:
         raise BackupError("--mark-compacted required if --revision-bump > 0")
     cluster = _cluster_of(options, log)
@@ -92,7 +92,7 @@ def restore(disk: Disk, options: RestoreOptions, log: Log) -> None:
         "initial-memory-map-size": options.memory_map_size,
     }
     log.info(_CALLER, "restoring snapshot", **shown)
-    # Cleaned, as the others are: `x/../y` may be asked for where there is no x.
+    # Normalize the path like the others: `x/../y` is valid even if x does not exist.
     root = join(paths.data_dir, ".")
     made = not disk.exists(root)
     building = Paths(root, options.wal_dir, RESTORING)
@@ -126,7 +126,7 @@ def _cluster_of(options: RestoreOptions, log: Log) -> Cluster:
 
 
 def _is_empty(disk: Disk, path: str) -> bool:
-    """Tell whether a directory is empty. The root of a new ext4 volume holds lost+found, and counts as empty."""
+    """Return whether a directory is empty. The root of a new ext4 volume holds lost+found, and counts as empty."""
     try:
         return disk.list_dir(path) in ([], ["lost+found"])
     except OSError:
@@ -159,7 +159,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
 
 
 def _checked_size(disk: Disk, options: RestoreOptions) -> int:
-    """Return how many bytes of the file are the database, once its digest is checked."""
+    """Verify the snapshot's checksum, and return the size of the database without it."""
     file = disk.open(options.path, read_only=True)
     try:
         size = file.size()
@@ -202,7 +202,7 @@ def _copy(disk: Disk, source: str, target: str, size: int, progress: Callable[[i
 
 
 def _check(disk: Disk, path: str, unsigned: bool, log: Log) -> int:
-    """Refuse a database whose pages contradict each other, and without a digest also records; return its revision."""
+    """Check the pages, and the records too if `unsigned` (the checksum was skipped). Return the last revision."""
     with reading(disk, path, log) as (db, tx):
         refuse_damage(db.check())
         tree = tx.bucket(schema.KEY)
@@ -238,7 +238,7 @@ def _set_members(tx: WriteTx, cluster: Cluster, log: Log) -> None:
 
 
 def _bump(tx: WriteTx, last: int, amount: int, log: Log) -> None:
-    """Let the revision jump, and have everything up to there compacted when the member starts."""
+    """Raise the revision by `amount`, and schedule a compaction up to it for when the member starts."""
     fields: dict[str, object] = {
         "latest-revision": last,
         "bump-amount": amount,
@@ -260,6 +260,6 @@ def _write_log(disk: Disk, paths: Paths, cluster: Cluster, member_id: int, log: 
     bare = {member.id: Member(member.id, member.peer_urls) for member in cluster.member_list()}
     data = encode_v2store(Membership(bare, set(), None))
     save_snap(disk, paths.snap, Snapshot(data, index, _TERM, conf_state), log)
-    # As etcd: a vote for the first one, so that the state is a whole one.
+    # As in etcd, record a vote for the first member so that the hard state is complete.
     contents = WalContents(metadata, HardState(state.term, ids[0], state.commit), entries)
     write_wal(disk, paths.wal, contents, WalSnapshot(index, _TERM, conf_state), log)

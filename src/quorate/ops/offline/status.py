@@ -1,8 +1,8 @@
-"""What a snapshot file holds: `snapshot status` (etcd: etcdutl/snapshot/v3_snapshot.go).
+"""`snapshot status`: summarizes a snapshot file (etcd: etcdutl/snapshot/v3_snapshot.go).
 
-The hash is a CRC-32C over, for every bucket by name, the name and then each key and value; it says whether two files
-hold the same, wherever the pages lie. The file may be a snapshot, whose last 32 bytes are the sha256 of what stands
-before them, or a database copied from a directory.
+The hash is a CRC-32C over each bucket's name, keys and values, in order. It is equal for files with the same content,
+whatever their page layout. The file may be a snapshot, whose last 32 bytes are the SHA-256 checksum of the rest, or a
+database copied from a data directory.
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ DIGEST_BYTES: Final = 32
 
 
 class Status:
-    """The facts. `total_key` counts the pairs of all buckets (etcd up to 3.5), `live_keys` the keys that exist now
-    (from 3.6 on); `version` is the storage version, empty below 3.6."""
+    """The summary of a snapshot file.
+
+    `total_key` counts the pairs in all buckets (as etcd 3.5 and older do), and `live_keys` the keys that exist at the
+    last revision (as etcd 3.6 and newer do). `version` is the storage version, which is empty before 3.6.
+    """
 
     def __init__(self) -> None:
         self.hash = 0
@@ -36,7 +39,7 @@ class Status:
 
 
 def has_digest(size: int) -> bool:
-    """Tell by its size whether a file ends with a sha256: pages are multiples of 512 bytes."""
+    """Return whether a file of this size ends with a SHA-256 checksum. Page sizes are multiples of 512 bytes."""
     return size % 512 == DIGEST_BYTES
 
 
@@ -49,7 +52,7 @@ def digest_of(file: File, size: int) -> bytes:
 
 
 def check_digest(disk: Disk, path: str) -> tuple[int, bool]:
-    """Return where a file's sha256 begins, -1 when it has none, and whether the file is what that was made of."""
+    """Return the offset of the file's SHA-256 checksum and whether it matches, or (-1, True) if it has none."""
     file = disk.open(path, read_only=True)
     try:
         size = file.size()
@@ -62,9 +65,9 @@ def check_digest(disk: Disk, path: str) -> tuple[int, bool]:
 
 
 def snapshot_status(disk: Disk, path: str, log: Log) -> Status:
-    """Read a snapshot file. Raises BackupError when its pages contradict each other, CorruptError, OSError.
+    """Read a snapshot file. Raises BackupError for inconsistent pages or a malformed record; CorruptError, OSError.
 
-    A digest that does not fit, and records that contradict each other, are warnings: the file can be read.
+    A checksum mismatch and inconsistent records are only logged as warnings, because the file is still readable.
     """
     if not check_digest(disk, path)[1]:
         text = "the file is damaged: it is not what its sha256 was made of; take another snapshot"

@@ -1,7 +1,7 @@
-"""Whether clients have left keys of version 2 in a member's files, on which 3.6 refuses to start: `check v2store`.
+"""`etcdutl check v2store`: finds keys written through the v2 API, which prevent etcd 3.6 from starting.
 
-Looked at are the newest .snap file that the log knows, and the entries behind it: of requests of version 2 only those
-are harmless by which members publish themselves and agree on the cluster's version.
+It checks the newest .snap file that is recorded in the WAL, and the entries after it. The only harmless v2 requests are
+those that publish a member's attributes or set the cluster version.
 Source: etcd 3.5's etcdutl/etcdutl/check_command.go.
 """
 
@@ -22,7 +22,7 @@ _OWN: Final = re.compile(r"/0/members/[0-9a-fA-F]{1,16}/attributes|/0/version")
 
 
 def check_v2_content(disk: Disk, paths: Paths, log: Log) -> None:
-    """Raise BackupError when there is such content; CorruptError, OSError."""
+    """Raise BackupError if there is custom v2 content. Also raises CorruptError, OSError."""
     if not disk.exists(paths.wal) or not any(name.endswith(".wal") for name in disk.list_dir(paths.wal)):
         return
     snapshot = newest_snap(disk, paths, log)

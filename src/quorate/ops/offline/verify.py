@@ -1,12 +1,12 @@
-"""Everything that can be checked of a stopped member's directory, or of a snapshot file, without changing a byte.
+"""`etcdutl verify`: read-only checks of a stopped member's data directory, or of a snapshot file.
 
-In this order: the log (checksums, form, gaps, identity), the .snap files (checksum, content, whether the log knows
-them), the database and received ones (pages, schema, records), and whether the three belong together. Each finding
-says where it is and what can be done. NOTE: nothing is wrong, but worth knowing; BAD: a member would not start on it,
-or would start with something lost or wrong.
+The checks run in this order: the WAL (checksums, format, gaps, IDs), the .snap files (checksum, content, whether the
+WAL records them), the database and any received ones (pages, schema, records), and the consistency of all three. Each
+finding has a location and advice. A NOTE is informational. BAD means that a member would fail to start, or would start
+with lost or wrong data.
 
-What cannot be found, since the format has no checksums over pages: changed bytes in a value, in a password, in a lease
-id. The hash of the history shows them beside that of another member (`etcdutl hashkv`, `etcdctl endpoint hashkv`).
+bbolt pages have no checksums, so changed bytes in a value, a password or a lease ID are not detected. To find changed
+values, compare the HashKV with another member's (`etcdutl hashkv`, `etcdctl endpoint hashkv`).
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def verify_file(disk: Disk, path: str) -> Report:
 
 
 def verify_directory(disk: Disk, paths: Paths) -> Report:
-    """Check a directory. Raises BackupError when there is none, OSError."""
+    """Check a data directory. Raises BackupError if the path is not one, and OSError."""
     if not disk.exists(paths.snap) and not disk.exists(paths.wal):
         raise BackupError(f"{paths.data_dir} is not the data directory of a member: no {paths.snap}, no {paths.wal}")
     report = Report(disk)
@@ -76,7 +76,7 @@ def verify_directory(disk: Disk, paths: Paths) -> Report:
 
 
 def _check_log(report: Report, paths: Paths) -> set[tuple[int, int]] | None:
-    """Read all records; return the snapshots that the log knows, None when it cannot be read."""
+    """Read all WAL records. Return the committed snapshots as (term, index), or None if the WAL is unreadable."""
     files: list[File] = []
     known: set[tuple[int, int]] = set()
     commit = 0
@@ -113,7 +113,7 @@ def _check_log(report: Report, paths: Paths) -> set[tuple[int, int]] | None:
 
 
 def _check_snaps(report: Report, paths: Paths, known: set[tuple[int, int]] | None) -> WalSnapshot | None:
-    """Check the .snap files; return the one that a start would take, None when that cannot be told."""
+    """Check the .snap files. Return the snapshot that the member would start from (index 0 if there is none)."""
     newest: WalSnapshot | None = None
     names = report.disk.list_dir(paths.snap) if report.disk.exists(paths.snap) else []
     count = 0
@@ -149,7 +149,7 @@ def _check_snaps(report: Report, paths: Paths, known: set[tuple[int, int]] | Non
 
 
 def _check_replay(report: Report, paths: Paths, start: WalSnapshot | None) -> WalContents | None:
-    """Read the log as a start would."""
+    """Replay the WAL as a starting member would."""
     if start is None:
         return None
     try:
@@ -168,7 +168,7 @@ def _check_replay(report: Report, paths: Paths, start: WalSnapshot | None) -> Wa
 
 
 def _check_received(report: Report, paths: Paths, start: WalSnapshot | None) -> bool:
-    """Check received databases that are not in place yet; tell whether the newest snapshot's is there."""
+    """Check received databases that are not installed yet. Return whether one belongs to the newest snapshot."""
     found = False
     names = report.disk.list_dir(paths.snap) if report.disk.exists(paths.snap) else []
     for name in names:
@@ -187,7 +187,7 @@ def _check_received(report: Report, paths: Paths, start: WalSnapshot | None) -> 
 
 
 def _is_old_wal(disk: Disk, paths: Paths, index: int) -> bool:
-    """Make the check of `server.bootrestored`, as a start would."""
+    """Run the startup check of `server.boot.restored_db`."""
     try:
         with reading(disk, paths.db, NullLog()) as (_, tx):
             members = [parse_member_json(each)[0] for scan in leaves(tx.bucket(MEMBERS)) for each in scan.values]

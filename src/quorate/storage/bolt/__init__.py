@@ -1,8 +1,8 @@
-"""The bbolt file format, read and written: the file `member/snap/db`.
+"""Reads and writes the bbolt file format, which `member/snap/db` uses.
 
-Reading order: `page` (the formats), `tree` (reading a bucket), `freelist`, `edit` (from changes to new pages), `tx`
-(transactions and the two halves of a commit), `reach` (which pages are in use), `db` (opening, the order of commits),
-`check` (every inconsistency), `compact` (a copy without gaps).
+Reading order: `page` (formats), `tree` (reading a bucket), `freelist`, `edit` (turning changes into new pages), `tx`
+(transactions and the two phases of a commit), `reach` (finding the pages in use), `db` (opening, ordering commits),
+`check` (consistency check), `compact` (the copy made by defragmentation).
 """
 
 from quorate.storage.bolt.compact import DenseCopy

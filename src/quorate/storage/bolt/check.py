@@ -1,16 +1,19 @@
-"""The consistency check of a state: every inconsistency as a line of text, in bbolt's words where it has them.
+"""The consistency check. It reports each inconsistency as a line of text, using bbolt's text if bbolt has one.
 
-Contract: reads everything, changes nothing, and never raises CorruptError: what cannot be read is a finding, and its
-subtree is passed over (so its pages show up as unreachable too). The order is the order of the walk.
+The check reads everything, changes nothing and never raises CorruptError. An unreadable page is reported and its
+subtree is skipped, so the subtree's pages are reported as unreachable too. Findings are in traversal order.
 
-Found: pages out of bounds, of a wrong type or id, used twice, in use and free, neither; element tables that point
-outside the page, or whose data overlaps, leaves gaps or trailing bytes; wrong element flags; keys that are empty, out
-of order or outside what the branch page above promises; broken bucket headers; plain values beside the top-level
-buckets. Not found, since the format has no checksums over pages: changed bytes in a value, in a key that stays in
-order, sizes of a page's last entry that stay within the zeros around its end, a branch entry that points to an older
-copy of the same subtree, and, in a file without a persisted freelist, a lost nested bucket.
+Detected:
+- pages that are out of bounds, have a wrong type or ID, are used twice, are both in use and free, or are neither;
+- element tables that point outside the page or have wrong flags, and data with overlaps, gaps or trailing bytes;
+- keys that are empty, out of order, or outside the range given by the parent branch page;
+- invalid bucket headers, and plain values next to the top-level buckets.
 
-Source: bbolt tx_check.go; the checks of element data are ours (every known writer packs it without gaps).
+Not detected, because pages have no checksums: changed bytes in a value, or in a key that stays in order; a wrong size
+of a page's last entry, if it ends within the zeros around the true end; a branch entry that points to an older copy of
+the same subtree; and a lost nested bucket in a file without a persisted freelist.
+
+Source: bbolt tx_check.go. The checks of element data are Quorate's own (every known writer packs it without gaps).
 """
 
 from __future__ import annotations
@@ -38,13 +41,13 @@ from quorate.storage.bolt.tree import NO_PAGE
 
 
 def check_state(pages: Pages, meta: Meta, freed: bytearray | None) -> Iterator[str]:
-    """Yield every inconsistency of a state. `freed` is nonzero for each free page; None: whatever is unreachable."""
+    """Yield every inconsistency. `freed` is nonzero for each free page; if it is None, unreachable pages are free."""
     checker = _Checker(pages, meta)
     yield from checker.run(freed)
 
 
 class _Visit:
-    """A page still to be visited, and what the page above says about it."""
+    """A page to visit, with the key range given by its parent."""
 
     def __init__(self, pgid: int, low: bytes, high: bytes | None, stack: tuple[int, ...], top: bool) -> None:
         self.pgid = pgid
@@ -111,7 +114,7 @@ class _Checker:
             self._leaf(page, keys, visit, stack)
 
     def _reach(self, page: bytes, pgid: int, stack: tuple[int, ...], freed: bytearray | None) -> bool:
-        """Note that a page and its overflow are in use; True when they were already."""
+        """Mark a page and its overflow pages as in use. Return True if any was already marked."""
         seen = False
         overflow: int = HEADER.unpack_from(page)[3]
         for used in range(pgid, pgid + overflow + 1):
@@ -150,7 +153,7 @@ class _Checker:
         return keys
 
     def _extents(self, page: bytes, extents: list[tuple[int, int]], overflow: int, name: str) -> None:
-        """Check that the elements' data fills the page from the table on, in whatever order."""
+        """Check that the elements' data is contiguous from the end of the table, in any order."""
         extents.sort()
         expected = PAGE_HEADER_SIZE + ELEMENT_SIZE * len(extents)
         for start, end in extents:

@@ -1,16 +1,15 @@
-"""Copying a state into a fresh file without gaps: defragmentation.
+"""Copies a database state into a new file without free pages, for defragmentation.
 
-Contract: reads a pinned state only, so it may run in slices or in the worker while commits go on. The copy has the same
-buckets, pairs and sequences, leaf pages filled to `fill`, no free pages and transaction ids 2 and 3 (0 and 1 are those
-of a file that was never used). It is durable when `finish` returns; the caller renames it into place and opens it.
-Memory is bounded by a few megabytes and one leaf page of the source, since pages are written as they fill, level by
-level from below.
+The copy reads only a pinned state, so it can run in steps or in the storage thread while commits continue. It has the
+same buckets, pairs and sequences, with leaf pages filled to `fill`. Its transaction IDs are 2 and 3, because 0 and 1
+mark a file that was never used. It is durable when `finish` returns; the caller then renames and opens it. Pages are
+written bottom-up as they fill, so memory use is limited to a few megabytes plus one leaf page of the source.
 
     copy = DenseCopy(read_tx, disk, path)
     while copy.step(1000): ...
     copy.finish()
 
-Entries committed after the pinned state are not in the copy; bringing them over is the caller's part.
+The copy lacks whatever is committed after the pinned state. The caller must transfer those changes.
 """
 
 from __future__ import annotations
@@ -26,14 +25,14 @@ from quorate.storage.bolt.tx import ReadTx, write_images
 
 COMPACT_FILL: Final = 0.9
 
-_LEAF_BATCH: Final = 64 << 10  # bytes that gather before leaf pages are cut
-_BRANCH_BATCH: Final = 1024  # entries that gather before branch pages are cut
-_KEEP: Final = 5  # entries that a cut leaves for the next page, so that it can be cut well
-_WRITE_BATCH: Final = 1 << 20  # bytes of pages that gather before they are written
+_LEAF_BATCH: Final = 64 << 10  # bytes to buffer before splitting them into leaf pages
+_BRANCH_BATCH: Final = 1024  # entries to buffer before splitting them into branch pages
+_KEEP: Final = 5  # entries held back for the next page, so that it is not too small
+_WRITE_BATCH: Final = 1 << 20  # bytes of pages to buffer before writing them
 
 
 class _Loader:
-    """Builds one bucket from ascending entries. `levels[0]` gathers leaf entries, the others those of branch pages."""
+    """Builds one bucket from ascending entries. `levels[0]` buffers leaf entries, the other levels branch entries."""
 
     def __init__(self, editor: Editor, fill: float) -> None:
         self.editor = editor
@@ -50,7 +49,7 @@ class _Loader:
         self._gather(sum(map(len, keys)) + sum(map(len, values)))
 
     def add_bucket(self, name: bytes, value: bytes) -> None:
-        """Take the next entry, a bucket."""
+        """Add a nested bucket as the next entry."""
         leaf = self.levels[0]
         leaf.flags = (leaf.flags or [0] * len(leaf.keys)) + [BUCKET_FLAG]
         leaf.keys.append(name)
@@ -64,7 +63,7 @@ class _Loader:
             self._write_full(0)
 
     def _write_full(self, level: int) -> None:
-        """Write the full pages of a level, and of those above where they gathered enough."""
+        """Write the full pages of a level, and of the levels above that have buffered enough."""
         node = self.levels[level]
         if level + 1 == len(self.levels):
             self.levels.append(Node(False))
@@ -92,7 +91,7 @@ class _Loader:
 
 
 class _Frame:
-    """A bucket that is being copied: how far, and where to."""
+    """A bucket that is being copied, with its position and destination."""
 
     def __init__(self, name: bytes, tree: Tree, loader: _Loader) -> None:
         self.name = name
@@ -103,7 +102,7 @@ class _Frame:
 
 
 class DenseCopy:
-    """The copy under way. Errors leave a useless file behind, for the caller to remove after `abort`."""
+    """A copy in progress. After an error the caller must call `abort` and remove the file."""
 
     def __init__(self, source: ReadTx, disk: Disk, path: str, fill: float = COMPACT_FILL) -> None:
         self._fill = fill
@@ -116,7 +115,7 @@ class DenseCopy:
         self._file.truncate(0)
 
     def step(self, entries: int) -> bool:
-        """Copy at least so many entries more, or all that are left; True when there are more."""
+        """Copy at least `entries` more entries, or all that remain. Return True if there are more."""
         while self._frames and entries > 0:
             frame = self._frames[-1]
             scan = frame.scan
@@ -136,7 +135,7 @@ class DenseCopy:
         return bool(self._frames)
 
     def finish(self) -> None:
-        """Make the copy durable and close it. Every step must have been taken."""
+        """Make the copy durable and close it. `step` must have returned False."""
         assert not self._frames, "the copy is not complete"
         self._flush()
         self._file.sync()
@@ -153,7 +152,7 @@ class DenseCopy:
         self._file.close()
 
     def _copy_entry(self, frame: _Frame) -> None:
-        """Copy one entry of a leaf page that has buckets; a bucket becomes the next thing to copy."""
+        """Copy one entry of a leaf page that contains buckets. If the entry is a bucket, it is copied next."""
         scan = frame.scan
         at = frame.at
         frame.at += 1

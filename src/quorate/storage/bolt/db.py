@@ -1,7 +1,7 @@
-"""A bbolt file as a database: opening, the current state, and the order of commits.
+"""A bbolt database: opening the file, tracking its current state, and ordering commits.
 
-Contract: one thread (the loop) owns a `Db`; only `Commit.write`, and reading a pinned state, may happen elsewhere. One
-write transaction at a time, and only when no commit is in flight:
+The event loop's thread owns a `Db`. Other threads may only call `Commit.write` and read pinned states. There is one
+write transaction at a time, and none while a commit is in flight:
 
     tx = db.begin_write()
     ...                          changes, in memory
@@ -9,15 +9,15 @@ write transaction at a time, and only when no commit is in flight:
     commit.write()               in the worker: disk
     db.finish(commit)            on the loop: the new state becomes the current one
 
-A commit whose write failed can never be finished, so the Db takes no further write transaction: what the disk holds is
-unknown (an fsync error is not to be retried), and the member must stop.
+A commit whose write failed cannot be finished, so the Db accepts no more write transactions. The content of the disk is
+unknown, an fsync error must not be retried, and the member must stop.
 
-Safety: commit T writes only pages that neither state T-1 nor any open reader shows, then, after a sync, the meta page
-that T-2 occupied. Whatever subset of unsynced writes a crash leaves, one meta page names a whole state: T-1 or T.
+Crash safety: commit T writes only pages that neither state T-1 nor any open reader uses. After an fsync it overwrites
+the meta page of T-2. Whichever unsynced writes survive a crash, one meta page points to a complete state, T-1 or T.
 
-As etcd does, the list of free pages is not kept in the file (bbolt: NoFreelistSync); opening for writing rebuilds it by
-visiting every page. A list that an older writer left is compared with what is reachable and dropped with the next
-commit. A file is not repaired here: if it cannot be trusted, CorruptError.
+As in etcd, the freelist is not stored in the file (bbolt: NoFreelistSync). Opening for writing rebuilds it by visiting
+every page. A freelist left by an older writer is compared with the reachable pages, and dropped by the next commit.
+This module never repairs a file; it raises CorruptError.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from quorate.storage.bolt.reach import Reach
 from quorate.storage.bolt.tx import Commit, Readers, ReadTx, WriteTx
 
 INITIAL_PAGES = 4
-_SOURCE = "storage/bolt"  # where log lines say they come from
+_SOURCE = "storage/bolt"  # the caller field of log lines
 
 
 class Db:
@@ -61,7 +61,7 @@ class Db:
         self.freelist = freelist  # None: open for reading only
         self.file_size = file.size()
         self._file = file
-        self._reach: Reach | None = None  # which looks for the free pages
+        self._reach: Reach | None = None  # the search for free pages, while it runs
         self._readers = Readers()
         self._writer: WriteTx | None = None
 
@@ -75,11 +75,11 @@ class Db:
         page_size: int = PAGE_SIZE,
         search: bool = True,
     ) -> Db:
-        """Open a file, or make it (with `page_size`) when it is absent or not made to the end; lock it as bbolt does.
+        """Open a file and lock it as bbolt does. A missing or partly initialized file is created with `page_size`.
 
-        Opening for reading shares the lock with other readers, makes nothing and does not look for free pages. Nor does
-        opening for writing without `search`: the caller does that with `search_free`. Raises BlockingIOError when the
-        lock is taken and `wait` is False, OSError, and CorruptError.
+        With `read_only` the lock is shared, nothing is created, and free pages are not searched for. If `search` is
+        False, a writer must call `search_free` itself. Raises BlockingIOError if the file is locked and `wait` is
+        False, OSError, and CorruptError.
         """
         file = _open_locked(disk, path, read_only, wait)
         opened = False
@@ -103,10 +103,10 @@ class Db:
                 file.close()
 
     def search_free(self, limit: int, log: Log) -> bool:
-        """Look at about `limit` pages for the free ones; return False when all are known. Raises CorruptError.
+        """Visit about `limit` pages to find the free ones. Return False when finished. Raises CorruptError.
 
-        Nothing may be written before that. It may run in the worker; but as it is all computation, the loop stands
-        still during each call.
+        Nothing may be written until then. This may run in the storage thread, but it is CPU-bound, so each call still
+        blocks the event loop.
         """
         reach = self._reach
         assert reach is not None, f"the free pages of {self.path} are known, or not needed"
@@ -158,7 +158,7 @@ class Db:
         self.pages = Pages(self.path, view, self.meta.page_size, self.meta.high_water)
 
     def check(self) -> Iterator[str]:
-        """Yield every inconsistency of the current state; none may be written meanwhile."""
+        """Yield every inconsistency of the current state. Nothing may be committed meanwhile."""
         assert self._in_flight() is None, "a commit is in flight"
         freed: bytearray | None = None
         if self.freelist is not None:
@@ -169,13 +169,13 @@ class Db:
                 for pgid in read_freelist(self.pages, self.meta.freelist)[0]:
                     freed[pgid] = 1
             except CorruptError:
-                freed = None  # the check itself says so
+                freed = None  # `check_state` reports this
         yield from check_state(self.pages, self.meta, freed)
 
     def move(self, disk: Disk, path: str) -> None:
-        """Put the file in the place of `path`, durably and without a moment in which it is not locked. Raises OSError.
+        """Rename the file to `path` durably, keeping it locked throughout. Raises OSError.
 
-        It blocks, and may run in the worker while the loop leaves this Db alone.
+        This blocks. It may run in the storage thread if the event loop does not use this Db meanwhile.
         """
         disk.rename(self.path, path)
         disk.sync_dir(path.rpartition("/")[0] or ".")
@@ -183,8 +183,8 @@ class Db:
         self._file.renamed(path)
 
     def detach(self) -> File:
-        """End this Db and return its file, open and locked. What reads its pages after that fails."""
-        # While there is a mapping, a file's space is not given back, and who looks at one that was cut off is killed.
+        """Retire this Db and return its file, still open and locked. Reading its pages fails from then on."""
+        # A mapping keeps the file's space allocated, and accessing a truncated part of it kills the process.
         self.pages.view.release()
         return self._file
 
@@ -192,15 +192,14 @@ class Db:
         return self._writer.commit if self._writer is not None else None
 
     def close(self) -> None:
-        """Close the file and give up the lock. Views of it must not be used any more."""
+        """Close the file and release the lock. Its views must not be used afterwards."""
         self._file.close()
 
 
 def _open_locked(disk: Disk, path: str, read_only: bool, wait: bool) -> File:
-    """Open and lock the file that bears the name when the lock is ours.
+    """Open and lock the file, and make sure that `path` still refers to it once it is locked.
 
-    Who had the lock before may have put another file in its place: a defragmentation does. To whoever only reads, the
-    old one is as good.
+    The previous lock holder may have replaced the file, as defragmentation does. A reader can use the old file.
     """
     while True:
         file = disk.open(path, create=not read_only, read_only=read_only, mode=0o600)
@@ -217,13 +216,13 @@ def _open_locked(disk: Disk, path: str, read_only: bool, wait: bool) -> File:
 
 
 def _never_used(file: File, page_size: int) -> bool:
-    """Tell whether a file is empty, or still being made when its maker died: no commit can be in so few pages."""
+    """Return whether a file is empty or its initialization was interrupted. So few pages cannot hold a commit."""
     size = file.size()
     if not 0 < size <= INITIAL_PAGES * page_size:
         return size == 0
     offset = 0
     while offset <= MAX_PAGE_SIZE:
-        # Wherever the second meta page may be: the maker may have used pages of another size.
+        # Try every possible offset of the second meta page, because the file may have another page size.
         meta = parse_meta(file.read_at(PAGE_HEADER_SIZE + META_SIZE, offset))
         if isinstance(meta, Meta) and (meta.txid > 1 or meta.high_water != INITIAL_PAGES):
             return False
@@ -250,7 +249,7 @@ def _choose_meta(file: File, path: str, log: Log) -> Meta:
         if isinstance(second, Meta) and second.page_size != first.page_size:
             second = f"page size {second.page_size} differs from that of the first meta page"
     else:
-        # Without the first one the page size is unknown, so the second one is looked for at each.
+        # The page size is unknown without the first meta page, so try each size.
         page_size = MIN_PAGE_SIZE
         while page_size <= MAX_PAGE_SIZE:
             found = parse_meta(file.read_at(length, page_size))
@@ -271,11 +270,11 @@ def _choose_meta(file: File, path: str, log: Log) -> Meta:
 
 
 def _make_durable(file: File, meta: Meta) -> None:
-    """Write the meta page once more, and sync.
+    """Rewrite the current meta page and fsync it.
 
-    Whoever wrote it may have been killed before the sync, or the sync has failed, after which the page cache takes for
-    clean what the disk lacks. The pages that it names were synced before it. But the next commit writes over those of
-    the state before, and the disk must not know that one alone then.
+    The previous writer may have been killed before its fsync. Or the fsync failed, after which the page cache treats
+    the unwritten page as clean. The pages that the meta page points to were fsynced before it. The next commit
+    overwrites pages of the previous state, so that state must not be the only one on disk.
     """
     for offset in (0, meta.page_size):
         page = file.read_at(PAGE_HEADER_SIZE + META_SIZE, offset)
@@ -297,7 +296,7 @@ def _check_bounds(file: File, path: str, meta: Meta) -> None:
 
 
 def _freelist_of(states: bytearray, pages: Pages, meta: Meta, log: Log) -> Freelist:
-    """Return the free pages of a state. Those that a persisted list lacks are free all the same, and logged."""
+    """Return the freelist of a state. Unreachable pages that a persisted freelist lacks are logged, and are free."""
     freelist = Freelist(states)
     if meta.freelist != NO_FREELIST:
         ids, _ = read_freelist(pages, meta.freelist)

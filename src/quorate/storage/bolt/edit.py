@@ -1,22 +1,24 @@
-"""Writing: from a tree and a sorted list of changes to the new pages.
+"""Builds the new pages of a tree from a sorted list of changes.
 
-Contract: `Editor.apply` turns one bucket's tree into a new one, copy on write. Pages that change are freed and written
-elsewhere, up to the root; pages that do not change stay. Nothing is written to the file here: the images of the new
-pages gather in `Editor.images`. A page that the editor wrote is never read or freed again in the same transaction.
+`Editor.apply` changes one bucket's tree by copy-on-write. Changed pages, up to the root, are freed and written
+elsewhere. Nothing is written to the file here: the new page images are collected in `Editor.images`. A page that the
+editor wrote is never read or freed again in the same transaction.
 
-The changes of a transaction come as one ascending list, so each page is decoded, changed and encoded once however many
-changes it takes. Down the tree, the list is divided among the children of a branch page; on the way up, a page becomes
-a `Node`, which is merged with a sibling when deletes left it too small, and cut into pages when it is too large. The
-right edge of etcd's `key` bucket is the plain case of this: one leaf takes all new revisions, and its node is cut into
-full pages by two tight loops (`_leaf_end` and `_leaf_page`).
+A transaction's changes arrive as one ascending list, so each page is decoded, changed and encoded only once. On the way
+down, the list is divided among the children of each branch page. On the way up, a page becomes a `Node`, which is
+merged with a sibling if deletes left it too small, and split into pages if it is too large. Appending to etcd's `key`
+bucket is the simplest case: one leaf takes all new revisions, and two tight loops (`_leaf_end` and `_leaf_page`) split
+it into full pages.
 
-Shapes are bbolt's (node.go: splitTwo, rebalance): a node is cut only when it has more than four entries and does not
-fit a page; a cut leaves at least two entries a page; a page larger than the page size takes overflow pages; a node is
-merged with its left sibling (the first one: with its right) when deletes left it a quarter full (half the fill
-percentage), or with one entry (leaf) or two (branch); a root branch with one child gives way to the child.
+The shape of the tree follows bbolt (node.go: splitTwo, rebalance):
+- A node is split only if it has more than four entries and does not fit in a page. Each page gets at least two entries.
+- A page that is larger than the page size uses overflow pages.
+- A node is merged with its left sibling (the first node with its right sibling) if deletes left it a quarter full (half
+  the fill percentage), or with one entry (leaf) or two (branch).
+- A root branch with one child is replaced by that child.
 
-What takes long with many changes is a generator: it yields behind each page, so that the loop can do other things, and
-returns its result at the end. `complete` runs one through.
+Long operations are generators that yield after each page, so that the event loop can do other work. `complete` runs
+such a generator to its end.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ MIN_FILL: Final = 0.1
 MAX_FILL: Final = 1.0
 DEFAULT_FILL: Final = 0.5
 
-_MIN_ENTRIES: Final = 2  # in a page that comes from a cut
+_MIN_ENTRIES: Final = 2  # per page after a split
 _APPENDED_AT_ONCE: Final = 4096  # entries
 
 T = TypeVar("T")
@@ -61,7 +63,7 @@ def complete(steps: Generator[None, None, T]) -> T:
 
 
 class Node:
-    """A page-to-be of any size. A leaf has `values`, and `flags` when some value is a bucket; a branch `children`."""
+    """A decoded page of any size. A leaf has `values`, and `flags` if any is a bucket. A branch has `children`."""
 
     def __init__(self, leaf: bool) -> None:
         self.leaf = leaf
@@ -77,7 +79,7 @@ class Node:
         return total + sum(map(len, self.values))
 
     def is_larger(self, limit: int) -> bool:
-        """Tell whether it would take more than `limit` bytes, without counting it to its end."""
+        """Return whether it would take more than `limit` bytes. Stops counting at the limit."""
         total = PAGE_HEADER_SIZE
         for index in range(len(self.keys)):
             total += ELEMENT_SIZE + len(self.keys[index])
@@ -97,7 +99,7 @@ class Node:
 
 
 class Editor:
-    """The page work of one write transaction."""
+    """Allocates, frees and encodes the pages of one write transaction."""
 
     def __init__(self, pages: Pages, freelist: Freelist, txid: int, note_born: bool) -> None:
         self.pages = pages
@@ -112,10 +114,10 @@ class Editor:
     def apply(
         self, tree: Tree, keys: list[bytes], values: list[bytes | None], headers: dict[bytes, int], fill: float
     ) -> Generator[None, None, Node | None]:
-        """Return the changed root of a bucket as a node, still to be given to `plant`; None when nothing changed.
+        """Return a bucket's changed root as a node, to be passed to `plant`, or None if nothing changed.
 
-        `keys` ascend; a value of None deletes, and deleting an absent key is no change. `headers` has the keys that are
-        buckets before or after: only these may replace or delete a bucket. Raises ValueError for one that is not there.
+        `keys` ascend. A value of None deletes; deleting a missing key is not a change. `headers` lists the keys that
+        are buckets before or after the change. Raises ValueError if any other key would replace or delete a bucket.
         """
         change = _Change(self, keys, values, headers, min(max(fill, MIN_FILL), MAX_FILL))
         if tree.root == NO_PAGE:
@@ -125,7 +127,7 @@ class Editor:
         return node
 
     def plant(self, node: Node, fill: float) -> Generator[None, None, int]:
-        """Write a root node and all levels that its cutting makes necessary; return the root page."""
+        """Write a root node, adding levels above it if it is split. Return the root page."""
         fill = min(max(fill, MIN_FILL), MAX_FILL)
         while node.leaf or len(node.keys) != 1:
             above = Node(False)
@@ -141,9 +143,9 @@ class Editor:
             first = self.cut_page(node, fill, parent, first, 0)
 
     def cut_page(self, node: Node, fill: float, parent: Node, first: int, keep: int) -> int:
-        """Write the page that begins with entry `first`, and add it to the parent's entries; return where it ends.
+        """Write the page that starts at entry `first`, add it to the parent, and return the index after its last entry.
 
-        It is not written, and ends where it begins, when it would reach into the last `keep` entries.
+        If the page would include any of the last `keep` entries, nothing is written and `first` is returned.
         """
         threshold = int(self.page_size * fill)
         count = len(node.keys)
@@ -281,7 +283,7 @@ def inline_page(node: Node) -> bytes:
 
 
 class _Change:
-    """One bucket's changes on their way through its tree."""
+    """Applies one bucket's changes to its tree."""
 
     def __init__(
         self, editor: Editor, keys: list[bytes], values: list[bytes | None], headers: dict[bytes, int], fill: float
@@ -325,7 +327,7 @@ class _Change:
         return node if len(node.keys) > before else None
 
     def _append(self, node: Node, low: int, high: int) -> None:
-        """Add the changes, which lie above all entries."""
+        """Append changes whose keys are greater than all of the node's keys."""
         for index in range(low, high):
             value = self.values[index]
             if value is not None:
@@ -333,7 +335,7 @@ class _Change:
                 node.values.append(value)
 
     def _merge(self, old: Node, low: int, high: int) -> Node | None:
-        """Return the old entries with the changes among them."""
+        """Return a node that merges the old entries with the changes."""
         node = Node(True)
         flagged = bool(old.flags or self.headers)
         old_flags = old.flags or ([0] * len(old.keys) if flagged else [])
@@ -381,7 +383,7 @@ class _Change:
             index = max(bisect_right(keys, self.keys[low]) - 1, 0)
             end = high
             if index + 1 < len(keys):
-                # A page whose keys are out of order would divide the changes wrongly, without end.
+                # Always advance. Otherwise a corrupt page with unordered keys would cause an endless loop.
                 end = max(bisect_left(self.keys, keys[index + 1], low, high), low + 1)
             node = yield from self.page(children[index], low, end, depth + 1)
             nodes[index] = node

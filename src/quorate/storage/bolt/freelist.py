@@ -1,18 +1,18 @@
-"""Which pages are in use, free, or waiting until no reader sees them any more.
+"""Tracks which pages are in use, free, or waiting for their last reader to close.
 
-Contract: `free` belongs to write transaction T and takes effect for allocation only after `release` found no open read
-transaction older than T. `release` runs when a write transaction begins, when no commit is in flight.
+Pages that write transaction T passes to `free` can be allocated again only after `release` finds no open read
+transaction older than T. `release` runs when a write transaction begins, so no commit is in flight.
 
-One byte a page: 0 in use, 1 free, 2 waiting. So a search for a run of free pages is a search for a byte string, at the
-speed of memchr, the lowest place first (which keeps the file short and neighbouring writes together), and two million
-pages (8 GiB) cost 2 MB. A stretch of pages in which a run was looked for in vain is passed over until something in it
-becomes free, so that many values of several pages do not search the same holes each. bbolt's `array` and `hashmap`
-freelists differ from this in memory only.
+The state is one byte per page: 0 in use, 1 free, 2 waiting. Two million pages (8 GiB) cost 2 MB. Finding a run of free
+pages is a byte-string search at the speed of memchr. The lowest run is used first, which keeps the file short and
+related writes adjacent. A stretch of pages where a search failed is skipped until one of its pages is freed, so that
+many multi-page values do not search the same holes. bbolt's `array` and `hashmap` freelists differ from this only in
+memory.
 
-A reader that stays open for minutes (a snapshot) must not make the file grow: a page that was both allocated and freed
-after the youngest reader that could see it is free at once (bbolt: internal/freelist/shared.go, releaseRange). `born`
-remembers for that the transaction that allocated a page, while a reader is open that is older. This is settled once for
-each transaction; what it leaves `waiting` costs nothing until the readers end, however many transactions follow.
+A reader that stays open for minutes, such as a snapshot, must not make the file grow. A page that was both allocated
+and freed after the newest older reader began is therefore free immediately (bbolt: internal/freelist/shared.go,
+releaseRange). For this, `born` records which transaction allocated a page while an older reader is open. The decision
+is made once per transaction. Pages left in `waiting` cost no time until the readers close.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Freelist:
     def __init__(self, state: bytearray, stretch: int = STRETCH_PAGES) -> None:
         self.state = state
         self.stretch = stretch
-        # By stretch of pages: no run of more free pages than this begins there. For runs of up to `stretch` pages.
+        # For each stretch, an upper bound on the length of free runs that start in it. Used for runs up to `stretch`.
         self.longest = [stretch] * (len(state) // stretch + 1)
         self.free_count = state.count(_FREE_BYTE)
         self.waiting_count = 0
@@ -103,9 +103,9 @@ class Freelist:
         return True
 
     def release(self, readers: list[int]) -> None:
-        """Make free what no reader sees; `readers` are the transactions that open read transactions show.
+        """Free the pages that no reader can see. `readers` are the transaction IDs of the open read transactions.
 
-        When a reader ends that was open for long, that is done in parts, one each time.
+        After a long-lived reader closes, its pages are freed in parts, one part per call.
         """
         oldest = min(readers) if readers else -1
         self._forget_born(oldest)
@@ -120,7 +120,7 @@ class Freelist:
             released += len(runs) // 2
 
     def _forget_born(self, oldest: int) -> None:
-        """Forget who allocated the pages that all readers see, those to come included; -1: there is no reader."""
+        """Drop the `born` entries of pages that all current and future readers see. `oldest` is -1 without readers."""
         seen: list[int] = []
         for page, txid in self.born.items():  # ascending by transaction
             if txid > oldest >= 0:
@@ -148,12 +148,12 @@ class Freelist:
         first = page // self.stretch
         last = (page + count - 1) // self.stretch
         if first and self.state[first * self.stretch - 1] == FREE:
-            first -= 1  # a run that begins there may go on here
+            first -= 1  # a run that starts in the previous stretch may continue into this one
         for number in range(first, last + 1):
             self.longest[number] = self.stretch
 
     def undo(self, txid: int, taken: list[int], high_water: int) -> None:
-        """Take back all that a failed transaction did: what it freed, and the runs in `taken` (page, count, ...)."""
+        """Undo a failed transaction: restore the pages it freed, and free the runs in `taken` (page, count, ...)."""
         entry = self.freed.pop(txid, [])
         for at in range(0, len(entry), 3):
             page, count = entry[at], entry[at + 1]

@@ -1,12 +1,12 @@
-"""The pages of a bbolt file: their formats, and checked access to them through the mapped file.
+"""The page formats of a bbolt file, and bounds-checked access to pages through the memory map.
 
-Contract: `Pages` shows one committed state of a file. Whatever it reads is bounds-checked before it is believed, and a
-violation is a CorruptError that names the file and the byte. It keeps nothing: a page is copied out of the map when it
-is asked for (a copy of 4 KiB costs less than two slices of the map), and forgotten by the caller.
+`Pages` shows one committed state of a file. Everything that it reads is bounds-checked, and a violation raises
+CorruptError with the file and offset. It caches nothing: each access copies the page out of the map, because copying 4
+KiB costs less than taking two slices of the map.
 
 Source of the format: bbolt internal/common/{page,meta,inode,bucket}.go. Everything is little-endian. The page size is
-the writing machine's (4096 on amd64) and stands in the meta pages. A page that needs more room is followed by
-`overflow` further pages without headers.
+that of the machine that created the file (4096 on amd64) and is stored in the meta pages. A page that needs more space
+is followed by `overflow` more pages without headers.
 
     page header, 16 bytes
     | u64 page id | u16 flags | u16 count | u32 overflow |
@@ -34,8 +34,8 @@ Example, the meta that transaction 1 leaves in a fresh file (root page 3, freeli
     edda0ced 02000000 00100000 00000000 0300000000000000 0000000000000000
     0200000000000000 0400000000000000 0100000000000000 0f4879511a354c26
 
-bbolt pages carry no checksums. A flipped bit in a key or value is not seen unless it breaks the key order; `check`
-sees those in headers, element tables and page references.
+bbolt pages have no checksums. A flipped bit in a key or value goes undetected unless it breaks the key order. `check`
+detects flipped bits in headers, element tables and page references.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ def fnv1a(data: bytes) -> int:
 
 
 class Meta:
-    """The root of one committed state. Values, never changed after they are made."""
+    """The root of one committed state. Immutable."""
 
     def __init__(self, page_size: int, root: int, sequence: int, freelist: int, high_water: int, txid: int) -> None:
         self.page_size = page_size
@@ -103,7 +103,7 @@ class Meta:
         self.txid = txid
 
     def page(self, number: int, txid: int) -> bytes:
-        """Return the image of meta page `number` (0 or 1) that states this root under `txid`."""
+        """Return the image of meta page `number` (0 or 1) for this root and `txid`."""
         body = _META.pack(
             MAGIC, VERSION, self.page_size, 0, self.root, self.sequence, self.freelist, self.high_water, txid
         )
@@ -112,7 +112,7 @@ class Meta:
 
 
 def parse_meta(data: bytes) -> Meta | str:
-    """Return the meta in the first bytes of a meta page, or what is wrong with it."""
+    """Parse the start of a meta page. Return the Meta, or a description of why it is invalid."""
     if len(data) < PAGE_HEADER_SIZE + META_SIZE:
         return "the file ends inside a meta page"
     body = data[PAGE_HEADER_SIZE : PAGE_HEADER_SIZE + META_SIZE - 8]
@@ -141,11 +141,11 @@ class Pages:
         self.high_water = high_water
 
     def fault(self, offset: int, why: str) -> CorruptError:
-        """Return the error for a violation at a byte of the file."""
+        """Return the error for corruption at an offset in the file."""
         return CorruptError(self.path, offset, why)
 
     def load(self, pgid: int) -> bytes:
-        """Return a branch or leaf page with its overflow, header and room for the element table checked."""
+        """Return a branch or leaf page with its overflow pages, after checking its header and element count."""
         size = self.page_size
         at = pgid * size
         if pgid < 2 or pgid >= self.high_water:
@@ -286,7 +286,7 @@ class Pages:
 
 
 def is_branch(page: bytes) -> bool:
-    """Tell whether a checked page is a branch (it is a leaf otherwise)."""
+    """Return whether a checked page is a branch (it is a leaf otherwise)."""
     return page[8] == BRANCH
 
 

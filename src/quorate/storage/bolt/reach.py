@@ -1,7 +1,7 @@
-"""Which pages a state uses: the walk that rebuilds the list of free pages when a file is opened for writing.
+"""Finds the pages that a state uses, to rebuild the freelist when a file is opened for writing.
 
-Contract: every branch and leaf page is visited, since its overflow and the buckets in it are known only from itself.
-Headers, references and bucket headers are checked on the way (CorruptError); keys are not (see check).
+Every branch and leaf page is visited, because only the page itself records its overflow pages and nested buckets.
+Headers, page references and bucket headers are checked on the way (CorruptError). Keys are not; see `check`.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ _FREE_BYTE: Final = bytes([FREE])
 
 
 class Reach:
-    """The walk, in steps. `states` has one byte a page, FREE or USED, as `Freelist` takes it, when all is done.
+    """An incremental traversal. When it has finished, `states` has one byte per page, FREE or USED, for `Freelist`.
 
-    A persisted freelist's own pages are in use.
+    The pages that hold a persisted freelist count as used.
     """
 
     def __init__(self, pages: Pages, meta: Meta) -> None:

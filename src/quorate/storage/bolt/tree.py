@@ -1,10 +1,11 @@
-"""Reading one bucket: a B+tree of pages, or the single leaf page that lies inline in the parent's value.
+"""Reads one bucket: a B+tree of pages, or a single leaf page stored inline in the parent's value.
 
-Contract: a `Tree` shows one committed state and never changes; it may be read from any thread while the state is
-pinned by a read transaction. Keys are compared as bytes. Nothing is cached.
+A `Tree` shows one committed state and never changes. Any thread may read it while a read transaction pins that state.
+Keys are compared as bytes. Nothing is cached.
 
-`get` bisects in each page without decoding it. `Scan` is the way to read much: it decodes a leaf page at a time into
-two lists. Both look only at the pages that they need, so a fault elsewhere in the file stays unseen until `check`.
+`get` does a binary search in each page without decoding it. `Scan` is for bulk reads: it decodes one leaf page at a
+time into two lists. Both read only the pages they need, so corruption elsewhere in the file goes unnoticed until
+`check`.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class Tree:
         """Return the values of ascending keys, as `get` does. Those that share a leaf page are found together."""
         pages = self.pages
         values: list[bytes | None] = []
-        last = b""  # the highest key of the leaf page at hand
+        last = b""  # the highest key of the current leaf page
         found: dict[bytes, bytes] = {}  # its pairs
         following = len(keys) - 1
         for place, key in enumerate(keys):
@@ -112,10 +113,10 @@ class Tree:
         return found
 
     def part(self, start: bytes, end: bytes | None, limit: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
-        """Return the first pairs of a range, as `range` does, and the key where the rest begins, b"" at the end.
+        """Return the first pairs of a range, like `range`, and the key to resume at (b"" at the end).
 
-        They are at most `limit`, and end with the leaf page that brings their values to PART_BYTES: who walks through a
-        bucket part by part needs little memory and little time for each, whatever the size of the values.
+        It returns at most `limit` pairs, and stops after the leaf page at which the values reach PART_BYTES. This
+        bounds the time and memory of each call, whatever the size of the values.
         """
         found: list[tuple[bytes, bytes]] = []
         size = 0
@@ -138,7 +139,7 @@ class Tree:
         return page[start:middle], page[middle:end]
 
     def _leaf_of(self, key: bytes | None) -> tuple[bytes, int]:
-        """Return the leaf page that covers the key, the last one for None, and its place in the file."""
+        """Return the leaf page that covers the key (the last leaf for None), and its offset in the file."""
         pgid = self.root
         if pgid == NO_PAGE:
             return self.inline, self.base
@@ -167,14 +168,14 @@ def open_bucket(pages: Pages, value: bytes, base: int) -> Tree:
 
 
 class Scan:
-    """Walks the leaf pages of a bucket in key order, from `start` up to but without `end` (None: to the last).
+    """Iterates over the leaf pages of a bucket in key order, for the range [start, end) (`end` None: no limit).
 
         scan = Scan(tree, b"", None)
         while scan.next_leaf():
             for key, value in zip(scan.keys, scan.values): ...
 
-    After `next_leaf` returned True, `keys` and `values` are fresh lists with at least one pair. `flags` is empty when
-    all are plain pairs, otherwise it has one place a pair. `base` is the page's place in the file.
+    After `next_leaf` returns True, `keys` and `values` are new lists with at least one pair. `flags` is empty if the
+    page has no buckets, and otherwise has one item per pair. `base` is the page's offset in the file.
     """
 
     def __init__(self, tree: Tree, start: bytes, end: bytes | None) -> None:
@@ -188,7 +189,7 @@ class Scan:
         self._end = end
         self._last = b""  # the highest key so far
         self._started = False
-        # The way down: the branch pages, their places in the file, and which child comes next.
+        # The path from the root: the branch pages, their offsets in the file, and the next child of each.
         self._branches: list[bytes] = []
         self._bases: list[int] = []
         self._next: list[int] = []
@@ -233,7 +234,7 @@ class Scan:
         self._next.pop()
 
     def _descend(self, pgid: int) -> bytes:
-        """Return the leaf under `pgid` where the range begins, noting the way; later leaves are found from the way."""
+        """Return the first leaf of the range under `pgid`, and record the path to it for finding the next leaves."""
         pages = self._pages
         for _ in range(MAX_DEPTH - len(self._next)):
             page = pages.load(pgid)

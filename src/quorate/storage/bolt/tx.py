@@ -1,12 +1,12 @@
-"""Transactions: many that read, one at a time that writes.
+"""Transactions: any number of readers, and one writer at a time.
 
-Contract: a `ReadTx` pins one committed state. Its pages are not used again until it is closed, which must happen on the
-loop; reading it may happen in any thread. A `WriteTx` gathers changes in memory and reads through to the state it
-began from; `prepare` turns them into a `Commit`, which the worker writes. Values are taken over by reference, so the
-caller must not pass a buffer that changes later (bytes cannot).
+A `ReadTx` pins one committed state, whose pages are not reused until it is closed. Any thread may read it, but it must
+be closed on the event loop. A `WriteTx` buffers changes in memory on top of the state that it began from. `prepare`
+turns them into a `Commit`, which the storage thread writes. Values are kept by reference, so the caller must not pass a
+mutable buffer.
 
-A write transaction ends with `prepare` or `rollback`. After `prepare` the next one can begin only when the Db has
-finished the commit; until then all reads see the old state.
+A write transaction ends with `prepare` or `rollback`. After `prepare`, the next one cannot begin until the Db has
+finished the commit. Until then, all reads see the old state.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _WRITE_LIMIT: Final = 4 << 20  # bytes of adjacent pages that are joined into on
 
 
 class Readers:
-    """The states that open read transactions show: how many by transaction id."""
+    """Counts the open read transactions by transaction ID."""
 
     def __init__(self) -> None:
         self.counts: dict[int, int] = {}
@@ -50,7 +50,7 @@ class Readers:
         self.total += 1
 
     def leave(self, txid: int) -> None:
-        """Take back one pin."""
+        """Release one pin."""
         self.total -= 1
         left = self.counts[txid] - 1
         if left:
@@ -91,9 +91,9 @@ class ReadTx:
         return self.root.buckets()
 
     def stream(self, chunk_size: int = 1 << 20) -> Iterator[bytes]:
-        """Yield the state as the bytes of a file (bbolt: Tx.WriteTo): both metas, then all pages, in chunks.
+        """Yield the state as the bytes of a file (bbolt: Tx.WriteTo): both meta pages, then all other pages, in chunks.
 
-        Both meta pages state this root, the second one under the transaction before, so the first one counts.
+        Both meta pages point to this root. The second has the previous transaction ID, so the first takes precedence.
         """
         size = self.meta.page_size
         yield self.meta.page(0, self.txid) + self.meta.page(1, self.txid - 1)
@@ -102,16 +102,16 @@ class ReadTx:
             yield view[at : min(at + chunk_size, self.size)].tobytes()
 
     def close(self) -> None:
-        """Give the pages free; harmless when done already. The views that came from here must not be used again."""
+        """Unpin the pages. Idempotent. Trees from this transaction must not be used afterwards."""
         if self._open:
             self._open = False
             self._readers.leave(self.txid)
 
 
 class Commit:
-    """The outcome of a write transaction: what is to be written, immutable, and how.
+    """The page images of a write transaction, ready to be written.
 
-    `write` runs in the worker. When it raises, nobody knows what is on the disk: it must never be tried again.
+    `write` runs in the storage thread. If it raises, the content of the disk is unknown, and it must never be retried.
     """
 
     def __init__(self, file: File, meta: Meta, images: list[tuple[int, bytes]], grow_to: int) -> None:
@@ -158,15 +158,15 @@ def write_images(file: File, images: list[tuple[int, bytes]], page_size: int) ->
 
 
 class Bucket:
-    """A bucket that is being written: what is in the file, and the changes over it."""
+    """A bucket in a write transaction: its stored tree plus the buffered changes."""
 
     def __init__(self, pages: Pages, tree: Tree | None) -> None:
-        self.fill = DEFAULT_FILL  # how full a page is made when it is cut; 0.9 suits ascending keys
+        self.fill = DEFAULT_FILL  # how full pages are after a split; 0.9 suits ascending keys
         self._pages = pages
         self._tree = tree  # None: a new bucket
         self._sequence = tree.sequence if tree is not None else 0
         self._resequenced = False
-        # The changes: None deletes. Ascending appends stay apart, above all other changes.
+        # The changes; None deletes. Ascending appends, whose keys exceed all others, are kept in the tail lists.
         self._changes: dict[bytes, bytes | None] = {}
         self._highest = b""  # no change is above it
         self._tail_keys: list[bytes] = []
@@ -250,7 +250,7 @@ class Bucket:
             return False
         self._children[name] = None
         if child._tree is not None:
-            # What was deleted from the child before is found through its tree in the file too.
+            # Releasing the stored tree also covers any buckets that were deleted from the child earlier.
             self._deleted.append(child._tree)
         return True
 
@@ -292,7 +292,7 @@ class Bucket:
         return node
 
     def _spill_children(self, editor: Editor) -> Generator[None, None, dict[bytes, int]]:
-        """Make the changes of the buckets in this one changes of their headers; return the flags of those."""
+        """Write the nested buckets and add their new headers to this bucket's changes. Return the headers' flags."""
         self._fold()
         headers: dict[bytes, int] = {}
         for name in sorted(self._children):
@@ -366,7 +366,7 @@ class WriteTx:
             raise
 
     def preparing(self) -> Generator[None, None, Commit]:
-        """Do the same in steps. Nothing but reading may be done with the Db until the last one, or after an error."""
+        """Like `prepare`, in steps. The Db may only be read until the last step, and after an error."""
         assert not self.ended, "the write transaction has ended"
         self.ended = True
         old = self._meta
@@ -375,7 +375,7 @@ class WriteTx:
         self._editor = editor
         root = yield from self._root.spill_root(editor)
         if old.freelist != NO_FREELIST:
-            # What is free is not kept in the file any more; the old list is in use until this commit is done.
+            # The new state has no persisted freelist. The old one's pages stay reserved until this commit finishes.
             editor.release_run(old.freelist, read_freelist(self._pages, old.freelist)[1])
         editor.images.sort()
         high_water = len(freelist.state)
@@ -386,5 +386,5 @@ class WriteTx:
         return self.commit
 
     def rollback(self) -> None:
-        """Drop all changes; harmless after the end."""
+        """Drop all changes. Does nothing if the transaction has ended."""
         self.ended = True
