@@ -84,12 +84,12 @@ class Access:
 
     def refusal(self, need: int, call: Completion) -> RpcError | None:
         """Return the error for a call that needs a user (NEEDS_USER) or the root role (NEEDS_ROOT); None if allowed."""
-        who = self.authenticated_user(call)
-        if isinstance(who, RpcError):
-            return who
+        user = self.authenticated_user(call)
+        if isinstance(user, RpcError):
+            return user
         if need == NEEDS_ROOT:
-            return self._store.admin_error(who)
-        return USER_EMPTY if who is NOBODY else None
+            return self._store.admin_error(user)
+        return USER_EMPTY if user is NOBODY else None
 
     # -- Tokens whose entry is not applied yet
 
@@ -133,13 +133,13 @@ class Access:
             self._waiting = [one for one in self._waiting if one.index > index]
             self._end(ready, None)
 
-    def tick(self, patience: int) -> None:
+    def tick(self, max_wait_ticks: int) -> None:
         """Count a tick: expire tokens, and reject calls that have waited for more than `max_wait_ticks`."""
         self._tick += 1
         self.tokens.expire()
-        if self._waiting and self._waiting[0].tick + patience < self._tick:
-            late = [one for one in self._waiting if one.tick + patience < self._tick]
-            self._waiting = [one for one in self._waiting if one.tick + patience >= self._tick]
+        if self._waiting and self._waiting[0].tick + max_wait_ticks < self._tick:
+            late = [one for one in self._waiting if one.tick + max_wait_ticks < self._tick]
+            self._waiting = [one for one in self._waiting if one.tick + max_wait_ticks >= self._tick]
             self._end(late, INVALID_AUTH_TOKEN)
 
 

@@ -41,7 +41,7 @@ class KeyProblem(Exception):  # noqa: N818 (the text is what etcd prints)
     """A key that cannot be used; the text is etcd's where it has one."""
 
 
-class _Believed:
+class _Verified:
     """A verified token: its claim and its validity period, in nanoseconds."""
 
     def __init__(self, claim: Claim, from_ns: int, until_ns: int) -> None:
@@ -63,7 +63,7 @@ class JwtTokens(Tokens):
         self._algorithm: Any = get_default_algorithms()[method]
         self._signer, self._verifier = _load_keys(method, private, public)
         self._header = _encode(json.dumps({"alg": method, "typ": "JWT"}, separators=(",", ":")).encode())
-        self._believed: dict[bytes, _Believed] = {}
+        self._verified: dict[bytes, _Verified] = {}
 
     def sign(self, username: str, revision: int) -> str:
         """Return a new token. Raises VERIFY_ONLY."""
@@ -79,17 +79,17 @@ class JwtTokens(Tokens):
         return (signed + b"." + _encode(signature)).decode()
 
     def claim(self, token: bytes) -> Claim | None:
-        found = self._believed.get(token)
+        found = self._verified.get(token)
         if found is None:
             found = self._verify(token)
             if found is None:
                 return None
-            if len(self._believed) >= _CACHE_MAX:
-                del self._believed[next(iter(self._believed))]
-            self._believed[token] = found
+            if len(self._verified) >= _CACHE_MAX:
+                del self._verified[next(iter(self._verified))]
+            self._verified[token] = found
         return found.claim if found.from_ns <= self._loop.time_ns() < found.until_ns else None
 
-    def _verify(self, token: bytes) -> _Believed | None:
+    def _verify(self, token: bytes) -> _Verified | None:
         parts = token.split(b".")
         if len(parts) != 3 or len(token) > _TOKEN_BYTES_MAX:
             return None
@@ -105,7 +105,7 @@ class JwtTokens(Tokens):
             return None
 
 
-def _read_claims(claims: object) -> _Believed | None:
+def _read_claims(claims: object) -> _Verified | None:
     """Parse a token's claims. Return None, or raise ValueError, if they are invalid."""
     if not isinstance(claims, dict):
         return None
@@ -123,7 +123,7 @@ def _read_claims(claims: object) -> _Believed | None:
         else:
             return None
     username.encode()  # raises if the name is not valid UTF-8; no user has such a name, and a Raft entry cannot hold it
-    return _Believed(Claim(username, min(max(0, int(revision)), _MAX_REVISION)), bounds[0], bounds[1])
+    return _Verified(Claim(username, min(max(0, int(revision)), _MAX_REVISION)), bounds[0], bounds[1])
 
 
 def _is_number(value: Any) -> bool:

@@ -44,7 +44,7 @@ CHECKPOINT_INTERVAL_NS: Final = 300 * SECOND
 
 _LOADED: Final = 1_000  # leases loaded per step
 _ADDED_MAX: Final = 1_000
-_LOOKS: Final = 2_000  # leases examined per call, in either queue
+_SCAN_MAX: Final = 2_000  # leases examined per call, in either queue
 
 
 class KeyCheck:
@@ -63,7 +63,7 @@ class Lease:
         self.id = lease_id
         self.ttl_s = ttl_s
         self.remaining_ttl_s = remaining_ttl_s
-        self.reign = 0  # the epoch in which the following times were set
+        self.epoch = 0  # the epoch in which the following times were set
         self.expiry_ns = FOREVER
         self.scan_ns = FOREVER  # its time in the expiry queue
         self.checkpoint_ns = FOREVER  # its time in the checkpoint queue
@@ -141,7 +141,8 @@ class LeaseTable(KeyLeases):
             except ValueError as error:
                 raise CorruptError("db", -1, f"bucket lease, key {key.hex()}: {error}") from error
             if schema.lease_key(lease_id) != key:
-                raise CorruptError("db", -1, f"bucket lease, key {key.hex()}: holds lease {lease_id:x}")
+                text = f"key does not match the lease ID {lease_id:x} in the value"
+                raise CorruptError("db", -1, f"bucket lease, key {key.hex()}: {text}")
             self._leases[lease_id] = Lease(lease_id, max(ttl_s, self._min_ttl_s), remaining_ttl_s)
         return rest
 
@@ -172,11 +173,11 @@ class Lessor(LeaseTable):
         self._schedules_checkpoints = checkpoints
         self._persist_checkpoints = persist
         self._primary = False
-        self._reign = 0
+        self._epoch = 0
         self._promoted_ns = 0
         self._extend_ns = 0
         self._unsettled: list[Lease] = []
-        self._crowds: dict[int, int] = {}  # how many expiries `settle` has put into each second
+        self._expiries_by_second: dict[int, int] = {}  # how many expiries `settle` has put into each second
         self._after_full: dict[int, int] = {}  # a full second -> a later one that may not be full
         self.expiries = LeaseQueue()
         self.checkpoints = LeaseQueue()
@@ -217,7 +218,7 @@ class Lessor(LeaseTable):
             del self._lease_by_key[key]
         self._backend.delete(schema.LEASE, schema.lease_key(lease_id))
         self.revoked_total += 1
-        if self._primary and lease.reign == self._reign:
+        if self._primary and lease.epoch == self._epoch:
             self.expiries.drop(lease.id, lease.scan_ns)
             self.checkpoints.drop(lease.id, lease.checkpoint_ns)
 
@@ -241,7 +242,7 @@ class Lessor(LeaseTable):
         """Become primary: each lease expires after its remaining TTL plus `extend_ns`. Call `settle` afterwards."""
         self.demote()
         self._primary = True
-        self._reign += 1
+        self._epoch += 1
         self._promoted_ns = now_ns
         self._extend_ns = extend_ns
         self._unsettled = list(self._leases.values())
@@ -249,12 +250,12 @@ class Lessor(LeaseTable):
     def settle(self, limit: int) -> bool:
         """Set the times of up to `limit` leases after a promotion. Return False when all are set."""
         for lease in self._unsettled[-limit:]:
-            if self._leases.get(lease.id) is lease and lease.reign != self._reign:
+            if self._leases.get(lease.id) is lease and lease.epoch != self._epoch:
                 self._settle(lease)
         del self._unsettled[-limit:]
         if self._unsettled:
             return True
-        self._crowds = {}
+        self._expiries_by_second = {}
         self._after_full = {}
         return False
 
@@ -262,10 +263,10 @@ class Lessor(LeaseTable):
         lease.refresh(self._promoted_ns, self._extend_ns)
         if len(self._leases) >= SPREAD_FROM_LEASES:
             second = lease.expiry_ns // SECOND
-            lease.expiry_ns += (self._second_with_room(second) - second) * SECOND
+            lease.expiry_ns += (self._second_with_capacity(second) - second) * SECOND
         self._begin(lease, self._promoted_ns)
 
-    def _second_with_room(self, wanted: int) -> int:
+    def _second_with_capacity(self, wanted: int) -> int:
         """Return the first second, from `wanted` on, that has fewer than EXPIRIES_PER_SECOND expiries.
 
         This gives clients of the previous leader more time, and keeps all revocations from entering the Raft log at
@@ -278,15 +279,15 @@ class Lessor(LeaseTable):
             following = self._after_full[wanted]
             self._after_full[wanted] = second
             wanted = following
-        crowd = self._crowds.get(second, 0) + 1
-        self._crowds[second] = crowd
-        if crowd == EXPIRIES_PER_SECOND:
+        count = self._expiries_by_second.get(second, 0) + 1
+        self._expiries_by_second[second] = count
+        if count == EXPIRIES_PER_SECOND:
             self._after_full[second] = second + 1
         return second
 
     def _begin(self, lease: Lease, now_ns: int) -> None:
         """Put a lease that has an expiry into the queues."""
-        lease.reign = self._reign
+        lease.epoch = self._epoch
         lease.scan_ns = lease.expiry_ns
         self.expiries.add(lease.id, lease.scan_ns)
         self._schedule_checkpoint(lease, now_ns)
@@ -295,7 +296,7 @@ class Lessor(LeaseTable):
         """Stop being primary. No lease expires on this member from now on."""
         self._primary = False
         self._unsettled = []
-        self._crowds = {}
+        self._expiries_by_second = {}
         self._after_full = {}
         self.expiries = LeaseQueue()
         self.checkpoints = LeaseQueue()
@@ -323,7 +324,7 @@ class Lessor(LeaseTable):
         Each call examines a limited number of leases. There may be more while `behind` returns True.
         """
         found: list[int] = []
-        for lease_id in self.expiries.due(now_ns, _LOOKS):
+        for lease_id in self.expiries.due(now_ns, _SCAN_MAX):
             lease = self._leases[lease_id]
             if lease.expiry_ns > now_ns:
                 self._scan_at(lease, lease.expiry_ns)
@@ -351,7 +352,7 @@ class Lessor(LeaseTable):
     def due_checkpoints(self, now_ns: int, limit: int) -> list[tuple[int, int]]:
         """Return up to `limit` checkpoints to propose, as (lease ID, remaining TTL in seconds, rounded up)."""
         due: list[tuple[int, int]] = []
-        for lease_id in self.checkpoints.due(now_ns, _LOOKS):
+        for lease_id in self.checkpoints.due(now_ns, _SCAN_MAX):
             lease = self._leases[lease_id]
             if lease.checkpoint_ns > now_ns:
                 continue
@@ -370,7 +371,7 @@ class Lessor(LeaseTable):
     def lookup(self, lease_id: int) -> Lease | None:
         """Return a lease, or None. On the primary, this sets the lease's times if `settle` has not yet."""
         lease = self._leases.get(lease_id)
-        if lease is not None and self._primary and lease.reign != self._reign:
+        if lease is not None and self._primary and lease.epoch != self._epoch:
             self._settle(lease)
         return lease
 

@@ -232,7 +232,7 @@ class Cluster:
     def _add(self, member: Member) -> None:
         self.members[member.id] = member
         self._save(member)
-        self._say("added member", "added-peer", member, "peer-urls")
+        self._log_change("added member", "added-peer", member, "peer-urls")
 
     def _remove(self, member_id: int) -> None:
         member = self.members.pop(member_id)
@@ -241,13 +241,13 @@ class Cluster:
             key = schema.member_key(member_id)
             self._backend.delete(schema.MEMBERS, key)
             self._backend.put(schema.MEMBERS_REMOVED, key, schema.MEMBER_REMOVED)
-        self._say("removed member", "removed-remote-peer", member)
+        self._log_change("removed member", "removed-remote-peer", member)
 
     def _update_peer_urls(self, member_id: int, urls: list[str]) -> None:
         member = self.members[member_id]
         member.peer_urls = list(urls)
         self._save(member)
-        self._say("updated member", "updated-remote-peer", member)
+        self._log_change("updated member", "updated-remote-peer", member)
 
     def _promote(self, member_id: int) -> None:
         member = self.members[member_id]
@@ -366,7 +366,7 @@ class Cluster:
     def _ids(self) -> dict[str, object]:
         return {"cluster-id": hex_id(self.cluster_id), "local-member-id": hex_id(self.local_id)}
 
-    def _say(self, text: str, which: str, member: Member, urls: str = "urls") -> None:
+    def _log_change(self, text: str, which: str, member: Member, urls: str = "urls") -> None:
         fields = self._ids()
         fields[f"{which}-id"] = hex_id(member.id)
         fields[f"{which}-{urls}"] = member.peer_urls

@@ -122,8 +122,8 @@ def learner_json(member: Member, max_learners: int) -> bytes:
 
 def learners_allowed(context: bytes, default: int) -> int:
     """Return the learner limit in such a context, or `default` if upstream etcd proposed the change."""
-    told = json.loads(context).get("maxLearners")
-    return told if isinstance(told, int) else default
+    limit = json.loads(context).get("maxLearners")
+    return limit if isinstance(limit, int) else default
 
 
 def promote_json(member_id: int) -> bytes:

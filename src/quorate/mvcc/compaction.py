@@ -45,7 +45,7 @@ def read_meta_revision(backend: Backend | ReadView, name: bytes) -> int:
     if stored is None:
         return -1
     if len(stored) != PUT_LENGTH:
-        raise CorruptError("db", -1, f"meta key {name.decode()}: {stored!r} is not a revision")
+        raise CorruptError("db", -1, f"meta key {name.decode()}: {stored!r} is not a valid revision")
     check_key(stored)
     return main_of(stored)
 

@@ -25,33 +25,33 @@ class _Block:
     """A block of creates and deletes."""
 
     def __init__(self) -> None:
-        self.key_count_log = array("q")  # main * 2 + 1 for a create, main * 2 for a delete; mains ascend
+        self.events = array("q")  # main * 2 + 1 for a create, main * 2 for a delete; mains ascend
         self.keys: list[bytes] = []
         self.size = 0  # bytes of the keys
-        self._born: list[bytes] = []
-        self._died: list[bytes] = []
+        self._created: list[bytes] = []
+        self._deleted: list[bytes] = []
 
     def close(self) -> None:
         """Sort the keys: the block is full."""
         for place, key in enumerate(self.keys):
-            if self.key_count_log[place] & 1:
-                self._born.append(key)
+            if self.events[place] & 1:
+                self._created.append(key)
             else:
-                self._died.append(key)
-        self._born.sort()
-        self._died.sort()
+                self._deleted.append(key)
+        self._created.sort()
+        self._deleted.sort()
 
-    def net_births(self, start: bytes, end: bytes) -> int:
+    def net_creates(self, start: bytes, end: bytes) -> int:
         """Return creates minus deletes in the range. The block must be full."""
-        return _count(self._born, start, end) - _count(self._died, start, end)
+        return _count(self._created, start, end) - _count(self._deleted, start, end)
 
-    def net_births_from(self, place: int, start: bytes, end: bytes) -> int:
+    def net_creates_from(self, place: int, start: bytes, end: bytes) -> int:
         """Return creates minus deletes in the range, from position `place` on, in any block."""
         net = 0
         for at in range(place, len(self.keys)):
             key = self.keys[at]
             if key >= start and (not end or key < end):
-                net += 1 if self.key_count_log[at] & 1 else -1
+                net += 1 if self.events[at] & 1 else -1
         return net
 
 
@@ -73,7 +73,7 @@ class KeyCountLog:
         self._blocks = [_Block()]
         self._firsts = [0]  # the first event of each block; 0 for the initial block
 
-    def add(self, key: bytes, flip: int) -> None:
+    def add(self, key: bytes, event: int) -> None:
         """Add an event: main * 2 + 1 for a create, main * 2 for a delete."""
         block = self._blocks[-1]
         if len(block.keys) == self._size or block.size >= BLOCK_BYTES:
@@ -81,13 +81,13 @@ class KeyCountLog:
             self._bytes += block.size
             block = _Block()
             self._blocks.append(block)
-            self._firsts.append(flip)
+            self._firsts.append(event)
             while len(self._blocks) > self._kept or self._bytes > BYTES_MAX:
-                self.since = self._blocks[0].key_count_log[-1] >> 1
+                self.since = self._blocks[0].events[-1] >> 1
                 self._bytes -= self._blocks[0].size
                 del self._blocks[0]
                 del self._firsts[0]
-        block.key_count_log.append(flip)
+        block.events.append(event)
         block.keys.append(key)
         block.size += len(key)
 
@@ -98,20 +98,20 @@ class KeyCountLog:
         looks = len(self._blocks[at].keys) - place
         return looks if at == last else looks + last - 1 - at + len(self._blocks[last].keys)
 
-    def net_births(self, start: bytes, end: bytes, rev: int) -> int:
+    def net_creates(self, start: bytes, end: bytes, rev: int) -> int:
         """Return creates minus deletes in [start, end) after `rev`, which must not precede `since`; b"": no end."""
         at, place = self._find(rev)
         blocks = self._blocks
         last = len(blocks) - 1
-        net = blocks[at].net_births_from(place, start, end)
+        net = blocks[at].net_creates_from(place, start, end)
         if at < last:
             for full in range(at + 1, last):
-                net += blocks[full].net_births(start, end)
-            net += blocks[last].net_births_from(0, start, end)
+                net += blocks[full].net_creates(start, end)
+            net += blocks[last].net_creates_from(0, start, end)
         return net
 
     def _find(self, rev: int) -> tuple[int, int]:
         """Return the block and position of the first event after `rev`."""
         after = (rev + 1) * 2
         at = max(0, bisect_left(self._firsts, after) - 1)
-        return at, bisect_left(self._blocks[at].key_count_log, after)
+        return at, bisect_left(self._blocks[at].events, after)

@@ -144,13 +144,13 @@ class History:
 class KeyIndex:
     """All keys and their revisions. An `end` of b"" means: no upper bound. Revisions only ever grow."""
 
-    def __init__(self, flip_blocks: int = 128, flip_block_size: int = 1024) -> None:
+    def __init__(self, log_blocks: int = 128, log_block_size: int = 1024) -> None:
         """The arguments set how many recent creates and deletes are remembered; see `KeyCountLog`."""
         self.entries: dict[bytes, int | History] = {}
         self.live = SortedKeys()
         self.dead = SortedKeys()
         self.looked = 0  # keys examined by reads at older revisions
-        self.key_count_log = KeyCountLog(flip_blocks, flip_block_size)
+        self.key_count_log = KeyCountLog(log_blocks, log_block_size)
 
     # Writing
 
@@ -159,7 +159,7 @@ class KeyIndex:
         entry = self.entries.get(key)
         if entry is None:
             self.entries[key] = main if sub == 0 else History(main, 1, main, sub, False)
-            self._born(key, main)
+            self._note_create(key, main)
             return main, 1
         if isinstance(entry, int):
             history = History(entry, 2, entry, 0, False)
@@ -170,7 +170,7 @@ class KeyIndex:
                 history.create = main
                 history.version = 1
                 self.dead.remove(key)
-                self._born(key, main)
+                self._note_create(key, main)
             else:
                 history.version += 1
         history.push(main, sub, False)
@@ -178,18 +178,18 @@ class KeyIndex:
 
     def tombstone(self, key: bytes, main: int, sub: int) -> None:
         """Add a deletion of a key that exists."""
-        self._bury(key, main, sub)
+        self._note_delete(key, main, sub)
         self.live.remove(key)
         self.dead.add(key)
 
     def tombstones(self, keys: list[bytes], main: int, sub: int) -> None:
         """Add deletions of many ascending keys that exist, under the sub revisions from `sub` on."""
         for place, key in enumerate(keys):
-            self._bury(key, main, sub + place)
+            self._note_delete(key, main, sub + place)
         self.live.remove_all(keys)
         self.dead.add_all(keys)
 
-    def _bury(self, key: bytes, main: int, sub: int) -> None:
+    def _note_delete(self, key: bytes, main: int, sub: int) -> None:
         entry = self.entries[key]
         if isinstance(entry, int):
             history = History(entry, 1, entry, 0, False)
@@ -337,7 +337,7 @@ class KeyIndex:
         looks = key_count_log.looks(rev)
         if rev >= key_count_log.since and looks <= now + self.dead.count(start, end):
             self.looked += looks
-            return now - key_count_log.net_births(start, end, rev)
+            return now - key_count_log.net_creates(start, end, rev)
         return -1
 
     def any_at(self, rev: int) -> bool:
@@ -431,7 +431,7 @@ class KeyIndex:
 
     # Helpers
 
-    def _born(self, key: bytes, main: int) -> None:
+    def _note_create(self, key: bytes, main: int) -> None:
         self.live.add(key)
         self.key_count_log.add(key, main * 2 + 1)
 

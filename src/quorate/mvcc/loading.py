@@ -101,17 +101,17 @@ class Loading:
             follows = index.load(key, main, sub, dead, create, version)
             if main > compacted:
                 if main == before:
-                    whole = sub == sub_before + 1
+                    contiguous = sub == sub_before + 1
                 else:
-                    whole = sub == 0 and main == (before if before > compacted else compacted) + 1
-                if not whole:
-                    text = f"it follows {before}/{sub_before}: what is between them is lost"
+                    contiguous = sub == 0 and main == (before if before > compacted else compacted) + 1
+                if not contiguous:
+                    text = f"follows {before}/{sub_before}: revisions are missing"
                     raise CorruptError("db", -1, f"revision {main}/{sub}: {text}")
                 if not follows or mod != (0 if dead else main):
-                    text = f"its record, version {version} of {create}, is not what follows for its key"
+                    text = f"record (version {version}, create_revision {create}) does not fit its key's history"
                     raise CorruptError("db", -1, f"revision {main}/{sub}: {text}")
             elif mod != main and not dead and record:
-                raise CorruptError("db", -1, f"revision {main}/{sub}: its record is of revision {mod}")
+                raise CorruptError("db", -1, f"revision {main}/{sub}: the record has the wrong mod_revision {mod}")
             if lease != 0:
                 leases[key] = lease
             elif leases:

@@ -35,13 +35,13 @@ from quorate.storage.schema import KEY
 LEVELS_MAX: Final = 20_000
 DEPTH_MAX: Final = 32
 FOLLOWED_MAX: Final = 100_000  # if the scan lags by more revisions than this, it starts over instead of catching up
-TOLD_MAX: Final = 10_000
-TOLD_BYTES_MAX: Final = 2 << 20  # of the names of the levels in one result
+RESULT_LEVELS_MAX: Final = 10_000
+RESULT_BYTES_MAX: Final = 2 << 20  # of the names of the levels in one result
 STEP: Final = 100
 PAUSE_NS: Final = 10_000_000  # between background steps
 POLL_INTERVAL_NS: Final = 1 * SECOND  # between checks for background work
 BUSY: Final = 500  # puts per poll interval above which the background refresh stops
-GONE_NS: Final = 10 * SECOND  # after this long without a query, no client is assumed to be waiting
+QUERY_IDLE_NS: Final = 10 * SECOND  # after this long without a query, no client is assumed to be waiting
 _ABSENT: Final = -1
 _UNKNOWN: Final = -1
 
@@ -83,7 +83,7 @@ class Level:
             self._largest = max(self._values, default=0)
         return self._largest
 
-    def give_up(self) -> None:
+    def merge_into_parent(self) -> None:
         """Move this level's value sizes to its parent."""
         assert self.above is not None
         for size, count in self._values.items():
@@ -120,16 +120,16 @@ class PrefixUsage:
         self._pin: _Follower | None = None
         self._base = 0  # the revision at which the existing data is summed
         self._next = b""  # the first revision that has not been counted
-        self._asked_ns = store.loop.monotonic_ns() - GONE_NS
-        self._hurrying = False
-        self._glance_ns = store.loop.monotonic_ns()  # when the write rate was last sampled,
-        self._glance_puts = store.counts.puts  # and the put counter at that time
+        self._asked_ns = store.loop.monotonic_ns() - QUERY_IDLE_NS
+        self._catching_up = False
+        self._poll_ns = store.loop.monotonic_ns()  # when the write rate was last sampled,
+        self._poll_puts = store.counts.puts  # and the put counter at that time
         self._busy = False
         self._failed = False
 
     def ask(self) -> None:
         """Start a query. If the statistics lag too far, they are discarded and rebuilt."""
-        if self._behind() > self._followed_max:
+        if self._lag() > self._followed_max:
             self.let_go()
 
     def step(self, limit: int) -> bool:
@@ -187,12 +187,12 @@ class PrefixUsage:
             top = below[top.name][0]
             found.append(top)
         row = [top]
-        told = 0
+        name_bytes = 0
         for number in range(depth):
             kept_apart = row[0].depth < self._depth_max
             row = [each for level in row for each in below.get(level.name, ())]
-            told += sum([len(each.name) for each in row])
-            if not kept_apart or len(found) + len(row) > TOLD_MAX or told > TOLD_BYTES_MAX:
+            name_bytes += sum([len(each.name) for each in row])
+            if not kept_apart or len(found) + len(row) > RESULT_LEVELS_MAX or name_bytes > RESULT_BYTES_MAX:
                 return found if number else None
             if not row:
                 break
@@ -211,16 +211,16 @@ class PrefixUsage:
     def start_background_refresh(self) -> None:
         """Keep the statistics up to date from now on, unless an error occurs."""
         if not self._failed:
-            self._store.loop.later(POLL_INTERVAL_NS, self._glance)
+            self._store.loop.later(POLL_INTERVAL_NS, self._poll)
 
-    def _glance(self) -> None:
+    def _poll(self) -> None:
         """Sample the write rate, and continue counting if it is low."""
         store = self._store
         now_ns = store.loop.monotonic_ns()
-        written = store.counts.puts - self._glance_puts
-        self._busy = written * POLL_INTERVAL_NS > BUSY * (now_ns - self._glance_ns)
-        self._glance_ns, self._glance_puts = now_ns, store.counts.puts
-        if self._busy or self._hurrying:
+        written = store.counts.puts - self._poll_puts
+        self._busy = written * POLL_INTERVAL_NS > BUSY * (now_ns - self._poll_ns)
+        self._poll_ns, self._poll_puts = now_ns, store.counts.puts
+        if self._busy or self._catching_up:
             self.start_background_refresh()
         else:
             store.loop.scheduler.submit(CLIENT, self._work)
@@ -229,8 +229,8 @@ class PrefixUsage:
         loop = self._store.loop
         if not self._try_advance():
             self.start_background_refresh()
-        elif loop.monotonic_ns() - self._glance_ns > POLL_INTERVAL_NS:
-            self._glance()
+        elif loop.monotonic_ns() - self._poll_ns > POLL_INTERVAL_NS:
+            self._poll()
         else:
             loop.later(PAUSE_NS, self._resume)
 
@@ -239,20 +239,20 @@ class PrefixUsage:
 
     def on_compaction_waiting(self) -> None:
         """Catch up quickly because a compaction is waiting, or discard the statistics."""
-        if self._hurrying:
+        if self._catching_up:
             return
-        alone = self._store.loop.monotonic_ns() - self._asked_ns > GONE_NS
-        if (alone and self._busy) or self._behind() > self._followed_max:
+        alone = self._store.loop.monotonic_ns() - self._asked_ns > QUERY_IDLE_NS
+        if (alone and self._busy) or self._lag() > self._followed_max:
             self.let_go()
         else:
-            self._hurrying = True
-            self._store.loop.scheduler.submit(CLIENT, self._hurry)
+            self._catching_up = True
+            self._store.loop.scheduler.submit(CLIENT, self._catch_up)
 
-    def _hurry(self) -> None:
+    def _catch_up(self) -> None:
         if self._pin is not None and self._try_advance():
-            self._store.loop.scheduler.submit(CLIENT, self._hurry)
+            self._store.loop.scheduler.submit(CLIENT, self._catch_up)
         else:
-            self._hurrying = False
+            self._catching_up = False
 
     def _try_advance(self) -> bool:
         """Do one background step. Return whether there are more."""
@@ -270,7 +270,7 @@ class PrefixUsage:
         """Return whether the data at the base revision is still being summed."""
         return main_of(self._next) <= self._base
 
-    def _behind(self) -> int:
+    def _lag(self) -> int:
         """Return how many revisions have not been counted yet."""
         return 0 if self._pin is None else self._store.current_rev - self._pin.rev
 
@@ -370,6 +370,6 @@ class PrefixUsage:
         """Merge the deepest levels into their parents."""
         deepest = max([level.depth for level in self._levels.values()])
         for level in [level for level in self._levels.values() if level.depth == deepest]:
-            level.give_up()
+            level.merge_into_parent()
             del self._levels[level.name]
         self._depth_max = deepest - 1

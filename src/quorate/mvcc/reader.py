@@ -86,7 +86,7 @@ class StoreReader:
         self.index = KeyIndex()
         self.cache = ValueCache(options.cache_bytes)
         self.paused = False  # a transaction is paused, so the index holds changes that are not visible yet
-        self.leases_told = True  # the lessor knows every key's lease: no record refers to a missing lease
+        self.leases_known = True  # the lessor knows every key's lease: no record refers to a missing lease
 
     def range(self, key: bytes, end: bytes, rev: int, limit: int, count_only: bool) -> RangeResult:
         """Return the keys of the range at `rev` (0 or less: now), ascending, at most `limit` of them (0 or less: all).
@@ -109,7 +109,7 @@ class StoreReader:
 
     def bare_page(self, start: bytes, end: bytes, limit: int) -> tuple[list[bytes], bytes]:
         """Like `page`, without values. This normally needs only the index."""
-        if not self.leases_told:
+        if not self.leases_known:
             records, rest = self.page(start, end, limit, False)
             return [without_value(record) for record in records], rest
         keys = self.index.live.page(start, end, limit)

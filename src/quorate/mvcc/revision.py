@@ -63,4 +63,4 @@ def check_key(key: bytes) -> None:
         and key[9] < 0x80
     ):
         return
-    raise CorruptError("db", -1, f"bucket key: {key!r} is not a revision")
+    raise CorruptError("db", -1, f"bucket key: {key!r} is not a valid revision")

@@ -97,7 +97,7 @@ class Store(StoreReader):
         self.pins.deleted_rev = max(scheduled, finished)
         self.index = loaded.index
         self.current_rev = loaded.current_rev
-        self.leases_told = not loaded.unattached
+        self.leases_known = not loaded.unattached
         for lease in loaded.unattached:
             self._log.error("mvcc/kvstore.go", "failed to attach a lease", **{"lease-id": f"{lease:016x}"})
         self._log.info("mvcc/kvstore.go", "kvstore restored", **{"current-rev": self.current_rev})

@@ -69,7 +69,7 @@ class Backend(BatchedDb):
         if self._defrag is None:
             self._defrag = Defragmentation(self, self._loop, self._disk, self._log, self._defragmented)
             self._defrag.start()
-        self._defrag.dones.append(done)
+        self._defrag.callbacks.append(done)
 
     def _defragmented(self, error: Exception | None) -> None:
         defrag, self._defrag = self._defrag, None

@@ -99,7 +99,7 @@ class BatchedDb:
         self._scheduled: bool = False
         self._again: bool = False
         self._held: bool = False
-        self._half: bool = False
+        self._suspended: bool = False
         self._stopped: bool = False
         self._closing: bool = False
         self._waiters: list[Callable[[], None]] = []
@@ -251,11 +251,11 @@ class BatchedDb:
 
     def suspend(self) -> None:
         """Begin no commit until `resume`, because a transaction is partly written."""
-        self._half = True
+        self._suspended = True
 
     def resume(self) -> None:
         """Let commits begin again."""
-        self._half = False
+        self._suspended = False
         if self._again:
             self._again = False
             self._request()
@@ -287,7 +287,7 @@ class BatchedDb:
         self._scheduled = False
         if self._stopped:
             return
-        if self._in_flight is not None or self._held or self._half or self.adopting:
+        if self._in_flight is not None or self._held or self._suspended or self.adopting:
             self._again = True
             return
         try:
@@ -301,7 +301,7 @@ class BatchedDb:
         if self._freeze():
             self._build()
         else:
-            self._tell()
+            self._notify()
 
     def _freeze(self) -> bool:
         """Start a new batch and prepare to commit the old one. Return False if there are no changes."""
@@ -368,7 +368,7 @@ class BatchedDb:
             self.fail(error)
         else:
             self._finish(commit)
-            self._tell()
+            self._notify()
 
     def _finish(self, commit: Commit) -> None:
         self._db.finish(commit)
@@ -381,19 +381,19 @@ class BatchedDb:
         self.write_seconds.observe((now_ns - self._prepared_ns) / 1e9)
         self.commit_seconds.observe((now_ns - self._began_ns) / 1e9)
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         """Call the callbacks of the finished commit, then request the next commit if one is pending."""
         waiters, self._commit_waiters = self._commit_waiters, []
         views, self._commit_views = self._commit_views, []
         try:
             for waiter in waiters:
                 waiter()
-            for give in views:
-                give(ReadView(self._db.begin_read(), self._reap))
+            for callback in views:
+                callback(ReadView(self._db.begin_read(), self._reap))
         except CorruptError as error:
             self.fail(error)
             return
-        if self._again and not self._held and not self._half:
+        if self._again and not self._held and not self._suspended:
             self._again = False
             self._request()
 

@@ -16,7 +16,7 @@ from quorate.storage.bolt.tx import Bucket, Commit, WriteTx
 from quorate.storage.schema import KEY
 
 FILL_PERCENT: Final = 0.9  # of the bucket `key`, whose keys ascend
-_AT_ONCE: Final = 4096  # changes per step
+_STEP_CHANGES: Final = 4096  # changes per step
 
 
 class CommitBuilder:
@@ -89,8 +89,8 @@ def fill(db: Db, batch: Batch) -> Generator[None, None, WriteTx]:
         pairs = iter(changes.items())
         while _divide(pairs, bucket, keys, values):
             yield
-        for at in range(0, len(keys), _AT_ONCE):
-            bucket.append(keys[at : at + _AT_ONCE], values[at : at + _AT_ONCE])
+        for at in range(0, len(keys), _STEP_CHANGES):
+            bucket.append(keys[at : at + _STEP_CHANGES], values[at : at + _STEP_CHANGES])
             yield
     return tx
 
@@ -99,7 +99,7 @@ def _divide(
     pairs: Iterator[tuple[bytes, bytes | None]], bucket: Bucket, keys: list[bytes], values: list[bytes]
 ) -> bool:
     """Apply the deletes among the next changes, and collect the puts. Return False if there were no more changes."""
-    part = list(islice(pairs, _AT_ONCE))
+    part = list(islice(pairs, _STEP_CHANGES))
     for key, value in part:
         if value is None:
             bucket.delete(key)

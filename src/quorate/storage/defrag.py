@@ -43,7 +43,7 @@ from quorate.storage.bolt.page import META_SIZE, PAGE_HEADER_SIZE, Meta, parse_m
 from quorate.storage.bolt.tree import Scan
 from quorate.storage.bolt.tx import Commit
 from quorate.storage.nosync import NoSyncDisk
-from quorate.storage.purge import Eraser, take_away
+from quorate.storage.purge import Eraser, unlink_and_keep_open
 from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
@@ -52,7 +52,7 @@ SLICE_BYTES: Final = 512 * 1024
 SYNC_BYTES: Final = 4 << 20  # fsync the copy after this many bytes, because the member's own fsyncs queue after it
 PAUSE_NS: Final = 500_000  # between steps, to leave time for other work
 PASSES_MAX: Final = 10
-ROOM_BYTES: Final = 96 << 20  # for one WAL segment, and for commits made while the copy exists
+RESERVED_BYTES: Final = 96 << 20  # for one WAL segment, and for commits made while the copy exists
 
 _FILL_PERCENT: Final = 0.9
 _CALLER: Final = "backend/backend.go"
@@ -61,12 +61,12 @@ REPLACED: Final = "the database was replaced by a snapshot"
 
 
 class Defragmentation:
-    """One defragmentation. It calls `dones` when it ends. `cancel` aborts it if the file is closed or replaced."""
+    """One defragmentation. It calls `callbacks` when it ends. `cancel` aborts it if the file is closed or replaced."""
 
     def __init__(
         self, backend: BatchedDb, loop: Loop, disk: Disk, log: Log, done: Callable[[Exception | None], None]
     ) -> None:
-        self.dones: list[Callable[[Exception | None], None]] = [done]
+        self.callbacks: list[Callable[[Exception | None], None]] = [done]
         self.took_ns: int = 0  # set on success
         self._backend: BatchedDb = backend
         self._loop: Loop = loop
@@ -77,7 +77,7 @@ class Defragmentation:
         self._started_ns: int = loop.monotonic_ns()
         self._size: int = 0
         self._size_in_use: int = 0
-        self._room: int = 0  # bytes that must stay free on the disk
+        self._reserved: int = 0  # bytes that must stay free on the disk
         self._dense_copy: DenseCopy | None = None
         self._slice_pairs: int = SLICE_PAIRS_MIN
         self._slice_pairs_max: int = backend.options.defrag_slice_pairs
@@ -163,7 +163,7 @@ class Defragmentation:
     def _begin_copy(self) -> None:
         view = self._view
         assert view is not None
-        self._room = min(ROOM_BYTES, self._disk.free_space(self._backend.path) // 2)
+        self._reserved = min(RESERVED_BYTES, self._disk.free_space(self._backend.path) // 2)
         self._dense_copy = view.dense_copy(self._copy_disk, self._path)
 
     def _copy_begun(self, _result: object) -> None:
@@ -173,7 +173,7 @@ class Defragmentation:
     def _compact(self) -> bool:
         copy = self._dense_copy
         assert copy is not None
-        self._require_room()
+        self._require_free_space()
         if copy.step(self._slice_pairs):
             return True
         copy.finish()
@@ -241,14 +241,14 @@ class Defragmentation:
 
     def _write(self) -> None:
         assert self._commit is not None
-        self._require_room()
+        self._require_free_space()
         self._commit.write()
 
-    def _require_room(self) -> None:
-        if self._disk.free_space(self._path) < self._room:
+    def _require_free_space(self) -> None:
+        if self._disk.free_space(self._path) < self._reserved:
             text = (
-                f"no space left on device but {human_bytes(self._room)} for the member itself; "
-                "etcdutl defrag may use them while it is stopped"
+                f"no space left on device: online defragmentation keeps {human_bytes(self._reserved)} free for the "
+                "member's writes; free some disk space, or stop the member and run `etcdutl defrag`"
             )
             raise OSError(errno.ENOSPC, text, self._path)
 
@@ -345,7 +345,7 @@ class Defragmentation:
     def _end(self, error: Exception | None) -> None:
         self._backend.on_freeze = None
         self._backend.release()
-        for done in self.dones:
+        for done in self.callbacks:
             done(error)
 
     def _report(self) -> None:
@@ -378,7 +378,7 @@ class Defragmentation:
         self._end(error if isinstance(error, Exception) else OSError(str(error)))
 
     def _remove_copy(self) -> File | None:
-        return take_away(self._disk, self._path) if self._disk.exists(self._path) else None
+        return unlink_and_keep_open(self._disk, self._path) if self._disk.exists(self._path) else None
 
     def _removed(self, result: object, error: BaseException | None) -> None:
         if isinstance(result, File):

@@ -54,7 +54,7 @@ class Eraser:
             self._then()
 
 
-def take_away(disk: Disk, path: str) -> File:
+def unlink_and_keep_open(disk: Disk, path: str) -> File:
     """Unlink a file and return it open, for an `Eraser`. Raises OSError."""
     file = disk.open(path)
     try:
@@ -77,7 +77,7 @@ class Purge:
         self._keep: int = keep
         self._log: Log = log
         self._done: Callable[[], None] | None = None
-        self._nameless: list[File] = []
+        self._unlinked: list[File] = []
 
     def start(self, done: Callable[[], None] | None = None) -> None:
         """Begin; `done` is called when all is removed. An error is logged, and ends the purge."""
@@ -89,10 +89,10 @@ class Purge:
         try:
             self._remove()
         except OSError as error:
-            self._tell(error)
+            self._log_result(error)
         else:
-            self._tell(None)
-        for file in self._nameless:
+            self._log_result(None)
+        for file in self._unlinked:
             file.close()
 
     def _remove(self) -> None:
@@ -112,20 +112,20 @@ class Purge:
                 if not removed:
                     file.close()
             self.removed.append(file.path)
-            self._nameless.append(file)
+            self._unlinked.append(file)
 
     def _removed(self, _result: object, error: BaseException | None) -> None:
-        self._tell(error)
+        self._log_result(error)
         self._erase()
 
-    def _tell(self, error: BaseException | None) -> None:
+    def _log_result(self, error: BaseException | None) -> None:
         if error is not None:
             self._log.error(_CALLER, "failed to remove file", path=self._directory, error=str(error))
         for path in self.removed:
             self._log.info(_CALLER, "purged", path=path)
 
     def _erase(self) -> None:
-        if self._nameless:
-            Eraser(self._loop, self._nameless.pop(0), self._erase).start()
+        if self._unlinked:
+            Eraser(self._loop, self._unlinked.pop(0), self._erase).start()
         elif self._done is not None:
             self._done()

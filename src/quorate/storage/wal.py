@@ -283,7 +283,7 @@ class Wal:
 
     def _check(self) -> None:
         if self._failed or self._closed:
-            raise storage_error(OSError(errno.EIO, "wal: closed, or an earlier write or sync has failed", self.path))
+            raise storage_error(OSError(errno.EIO, "wal: unusable after close or a failed write or fsync", self.path))
 
     def _flush(self) -> None:
         size = self._framer.size

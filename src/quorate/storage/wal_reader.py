@@ -45,7 +45,7 @@ from quorate.storage.wal_record import (
     decode_wal_snapshot,
     parse_wal_name,
 )
-from quorate.storage.wal_tail import WINDOW_BYTES, proves_damage
+from quorate.storage.wal_tail import WINDOW_BYTES, proves_corruption
 
 END: Final = 0
 TORN: Final = -1
@@ -123,10 +123,10 @@ class RecordReader:
                 if self._is_last():
                     return TORN  # a partial length word, with nothing after it
                 raise self._corrupt("unexpected EOF")
-            if self._word_is_damaged():
-                raise self._corrupt("length of a whole record is zero")
+            if self._word_is_corrupt():
+                raise self._corrupt("length field is zero, but a complete record follows it")
             if not self._next_file():
-                self._check_behind(self.offset + FRAME_BYTES)
+                self._check_after_end(self.offset + FRAME_BYTES)
                 return END
 
     def _record(self, word: bytes) -> int:
@@ -134,15 +134,15 @@ class RecordReader:
         pad = word[7] & 7 if word[7] & 0x80 else 0
         body = self.offset + FRAME_BYTES
         if length + pad > self._size - body:
-            if self._is_last() and self._whole_length(body) in (length, 0):
+            if self._is_last() and self._intact_length(body) in (length, 0):
                 return TORN
-            raise self._corrupt(f"record of {length} bytes exceeds the file of {self._size} bytes")
+            raise self._corrupt(f"record length {length} exceeds the rest of the file ({self._size - body} bytes)")
         if pad != -length & 7 or word[7] != (0x80 | pad if pad else 0):
-            raise self._corrupt(f"malformed length word {word.hex()}")
+            raise self._corrupt(f"malformed length field {word.hex()}")
         kind = self._decode(self._read(body, length))
         if kind == END:
             if self._is_torn(body, body + length + pad):
-                self._check_behind(body + length + pad)
+                self._check_after_end(body + length + pad)
                 return TORN
             raise self._corrupt("crc mismatch or malformed record")
         if self._fresh and kind != CRC:
@@ -187,15 +187,15 @@ class RecordReader:
         self.data = data
         return kind
 
-    def _check_behind(self, offset: int) -> None:
-        if proves_damage(self._files[self._number].read_at(WINDOW_BYTES, offset)):
-            raise self._corrupt("damaged: whole records of later batches follow")
+    def _check_after_end(self, offset: int) -> None:
+        if proves_corruption(self._files[self._number].read_at(WINDOW_BYTES, offset)):
+            raise self._corrupt("corrupt record, not a torn write: valid records of later batches follow")
 
     def _is_last(self) -> bool:
         return self._number == len(self._files) - 1
 
     def _is_torn(self, body: int, end: int) -> bool:
-        if not self._is_last() or self._whole_length(body) > 0:
+        if not self._is_last() or self._intact_length(body) > 0:
             return False
         sector = (self.offset // SECTOR_BYTES + 1) * SECTOR_BYTES
         file = self._files[self._number]
@@ -205,12 +205,12 @@ class RecordReader:
             sector += SECTOR_BYTES
         return False
 
-    def _word_is_damaged(self) -> bool:
+    def _word_is_corrupt(self) -> bool:
         # If the length word and the record are in different sectors, a crash may have lost only the word's sector.
         body = self.offset + FRAME_BYTES
-        return body % SECTOR_BYTES != 0 and body < self._size and self._whole_length(body) > 0
+        return body % SECTOR_BYTES != 0 and body < self._size and self._intact_length(body) > 0
 
-    def _whole_length(self, body: int) -> int:
+    def _intact_length(self, body: int) -> int:
         """Return the length of the record at `body`, ignoring its length word; 0 if none with a valid CRC is there."""
         head = self._read(body, min(32, self._size - body))
         try:
@@ -278,7 +278,7 @@ class _Replay:
     def _entry(self, entry: Entry) -> None:
         start = self._start.index
         if entry.type > ENTRY_CONF_CHANGE_V2 or entry.term == 0 or entry.index == 0:
-            raise self._reader.corrupt(f"impossible entry: type {entry.type}, term {entry.term}, index {entry.index}")
+            raise self._reader.corrupt(f"invalid entry: type {entry.type}, term {entry.term}, index {entry.index}")
         if entry.type != ENTRY_NORMAL and entry.data is None:
             raise self._reader.corrupt(f"entry {entry.index} of type {entry.type} has no data")
         self._reach(entry.index - 1)
@@ -294,7 +294,9 @@ class _Replay:
                     f"current entry[Index: {entry.index}, Term: {entry.term}], len(ents): {len(self.entries)}"
                 )
             if place > 0 and entry.term < self.entries[place - 1].term:
-                raise self._reader.corrupt(f"entry {entry.index} of term {entry.term} follows a newer one")
+                raise self._reader.corrupt(
+                    f"entry {entry.index} of term {entry.term} follows an entry of a higher term"
+                )
             if place < len(self.entries):
                 del self.entries[place:]
             self.entries.append(entry)
@@ -307,7 +309,7 @@ class _Replay:
         # An entry without data is encoded like a hard state, and the record type has no checksum. So check that terms
         # never decrease, and that no entry has a higher term than the hard state written after it.
         if state.term < self.state.term or state.term < self._top_term:
-            raise self._reader.corrupt(f"hard state of term {state.term} after term {self._top_term}")
+            raise self._reader.corrupt(f"hard state of term {state.term} follows a record of a higher term")
         self._reach(state.commit)
         self.state = state
 
@@ -323,7 +325,7 @@ class _Replay:
     def _reach(self, index: int) -> None:
         # The log has reached `index`. If that is at or after a leader's snapshot, the snapshot took effect.
         if 0 < self._replaced <= index:
-            text = f"the log from snapshot {self._start.index} on ends at snapshot {self._replaced}"
+            text = f"cannot replay from snapshot {self._start.index}: the snapshot at index {self._replaced} is needed"
             raise self._reader.corrupt(text)
 
     def _snapshot(self, snapshot: WalSnapshot) -> None:
@@ -372,7 +374,7 @@ def read_log(reader: RecordReader, directory: str, start: WalSnapshot) -> tuple[
         replay.take(kind)
         kind = reader.next()
     if replay.metadata is None:
-        raise CorruptError(directory, -1, "wal: no metadata")
+        raise CorruptError(directory, -1, "wal: no metadata record found")
     if not replay.found:
         if replay.mismatch is not None:
             raise replay.mismatch

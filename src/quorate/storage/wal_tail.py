@@ -23,7 +23,7 @@ WINDOW_BYTES: Final = 1 << 20
 _extend: Final = google_crc32c.extend
 
 
-def proves_damage(data: bytes) -> bool:
+def proves_corruption(data: bytes) -> bool:
     """Return whether `data` has records of two batches. It starts at a multiple of 8 bytes after the apparent end."""
     size = len(data)
     if data.count(0) == size:

@@ -1,4 +1,4 @@
-"""verify: what it says of damage, where, and its exit status."""
+"""etcdutl verify: its findings, their locations, and its exit status."""
 
 from __future__ import annotations
 
@@ -73,14 +73,14 @@ def test_a_healthy_directory(folder: Path) -> None:
     code, found = verify(folder)
     assert (code, bad(found)) == (FINE, [])
     assert set(found["facts"]) == {"log", "snapshots", "member", "entries", "database", "history"}
-    assert re.search(r"the last at \d+ of term [1-9]", found["facts"]["entries"])
+    assert re.search(r"last index \d+, last term [1-9]", found["facts"]["entries"])
     done = ours(folder, "verify", "--data-dir=d")
     assert done.code == FINE
     assert done.stdout.decode().endswith("fine: nothing is wrong\n")
     assert b"\x1b" not in done.stdout
 
 
-def test_damage_in_the_log(folder: Path) -> None:
+def test_corruption_in_the_wal(folder: Path) -> None:
     log = next((folder / "d/member/wal").glob("*.wal"))
     spoil(log, 300)
     code, found = verify(folder)
@@ -94,18 +94,22 @@ def test_damage_in_the_log(folder: Path) -> None:
     assert done.stdout.decode().endswith(" things are wrong\n")
 
 
-def test_a_torn_end_is_no_damage(folder: Path) -> None:
+def test_a_torn_tail_is_not_corruption(folder: Path) -> None:
     log = max((folder / "d/member/wal").glob("*.wal"))
     content = log.read_bytes().rstrip(b"\0")
     log.write_bytes(content + bytes(-len(content) % 8) + (500).to_bytes(8, "little") + b"\x08\x02\x10")
     code, found = verify(folder)
     assert (code, bad(found)) == (FINE, [])
-    notes = [each for each in found["findings"] if each["text"].startswith("torn end: 11 bytes")]
+    notes = [
+        each
+        for each in found["findings"]
+        if each["text"].startswith("torn write at the end of the WAL: the last 11 bytes")
+    ]
     assert len(notes) == 1
     assert notes[0]["offset"] == len(content) + -len(content) % 8
 
 
-def test_a_log_that_lost_what_the_database_has_seen(folder: Path) -> None:
+def test_wal_that_ends_before_the_consistent_index(folder: Path) -> None:
     log = max((folder / "d/member/wal").glob("*.wal"))
     content = log.read_bytes()
     log.write_bytes(content[: len(content.rstrip(b"\0")) // 2])
@@ -114,7 +118,7 @@ def test_a_log_that_lost_what_the_database_has_seen(folder: Path) -> None:
     assert any("snapshot not found" in text or "lost" in text for _, _, text in bad(found))
 
 
-def test_damage_in_snap_files(folder: Path) -> None:
+def test_corruption_in_snap_files(folder: Path) -> None:
     newest = max((folder / "d/member/snap").glob("*.snap"))
     spoil(newest, 60)
     code, found = verify(folder)
@@ -122,7 +126,7 @@ def test_damage_in_snap_files(folder: Path) -> None:
     assert bad(found)[0] == (f"d/member/snap/{newest.name}", -1, "snap: crc mismatch")
 
 
-def test_damage_in_the_database(folder: Path) -> None:
+def test_corruption_in_the_database(folder: Path) -> None:
     path = folder / "d" / DB
     content = path.read_bytes()
     metas = [parse_meta(content[at : at + 80]) for at in (0, 4096)]
@@ -131,7 +135,7 @@ def test_damage_in_the_database(folder: Path) -> None:
     code, found = verify(folder)
     assert code == DAMAGED
     assert bad(found)[0][:2] == (f"d/{DB}", root * 4096)
-    assert "carries another id" in bad(found)[0][2]
+    assert "has the wrong ID" in bad(found)[0][2]
     path.write_bytes(content)
     spoil(path, PAGE_HEADER_SIZE + 60)
     spoil(path, 4096 + PAGE_HEADER_SIZE + 60)
@@ -140,12 +144,12 @@ def test_damage_in_the_database(folder: Path) -> None:
     assert bad(found)[0][0] == f"d/{DB}"
     assert "both meta pages are invalid" in bad(found)[0][2]
     path.unlink()
-    assert (f"d/{DB}", -1, "there is no database") in bad(verify(folder)[1])
+    assert (f"d/{DB}", -1, "database file is missing") in bad(verify(folder)[1])
 
 
 def test_no_log_and_no_directory(folder: Path) -> None:
     shutil.rmtree(folder / "d/member/wal")
-    assert bad(verify(folder)[1])[0] == ("d/member/wal", -1, "there is no log")
+    assert bad(verify(folder)[1])[0] == ("d/member/wal", -1, "no WAL files found")
     done = ours(folder, "verify", "--data-dir=nope")
     assert done.code == BLIND
     assert "is not the data directory of a member" in done.errors
@@ -163,16 +167,18 @@ def test_snapshot_files(tmp_path: Path) -> None:
     assert verify(folder, "snap.db")[0] == FINE
     pair.put("copied.db", content[:-32])
     code, found = verify(folder, "copied.db")
-    assert (code, [each["text"] for each in found["findings"]]) == (FINE, ["no sha256 at the end"])
+    assert (code, [each["text"] for each in found["findings"]]) == (FINE, ["file has no SHA-256 checksum"])
     at = content.rindex(b"29 of 1")
     pair.put("value.db", content[:at] + b"?" + content[at + 1 :])
     code, found = verify(folder, "value.db")
     assert code == DAMAGED
-    assert bad(found) == [("value.db", len(content) - 32, "not what its sha256 was made of")]
+    assert bad(found) == [("value.db", len(content) - 32, "SHA-256 checksum mismatch")]
+    assert "--skip-hash-check" in found["findings"][0]["advice"]
+    assert ours(folder, "snapshot", "restore", "value.db", "--data-dir=r", "--skip-hash-check").code == 0
 
 
-def test_records_that_contradict_each_other(tmp_path: Path) -> None:
-    """What the pages cannot show: a changed key, version or revision in a file without a digest."""
+def test_inconsistent_records(tmp_path: Path) -> None:
+    """A changed key in a file without a checksum leaves the pages valid, so only the record check finds it."""
     content = saved("ours")[0].read_bytes()[:-32]
     at = content.rindex(b"\n\x03k29\x10")  # key, then create_revision
     (tmp_path / "bad.db").write_bytes(content[: at + 4] + b"8" + content[at + 5 :])
@@ -180,9 +186,11 @@ def test_records_that_contradict_each_other(tmp_path: Path) -> None:
     assert code == DAMAGED
     assert all(offset >= 0 for _, offset, _ in bad(found))
     assert any("follows" in text for _, _, text in bad(found))
+    # Restore rejects this file even with --skip-hash-check, so the advice must not suggest that flag.
+    assert not any("--skip-hash-check" in each["advice"] for each in found["findings"] if each["level"] == "bad")
     restored = ours(tmp_path, "snapshot", "restore", "bad.db", "--data-dir=r", "--skip-hash-check")
     assert restored.code == 1
     assert restored.errors.startswith("Error: snapshot file integrity check failed. ")
     status = ours(tmp_path, "snapshot", "status", "bad.db")
     assert status.code == 0
-    assert [message for _, message, _ in status.log] == ["the records contradict each other"] * len(bad(found))
+    assert [message for _, message, _ in status.log] == ["snapshot has an inconsistent record"] * len(bad(found))

@@ -125,13 +125,13 @@ def test_what_is_refused_leaves_nothing_behind(tmp_path: Path) -> None:
     damaged.write_bytes(content[:5000] + b"\xff" + content[5001:])
     assert refused(damaged, target).startswith("expected sha256 [")
     damaged.write_bytes(content[: 4 * 4096])
-    assert "the file is cut short" in refused(damaged, target, skip_hash_check=True)
+    assert "the file is truncated" in refused(damaged, target, skip_hash_check=True)
     pages = bytearray(content[:-32])
     pages[4096 * 2 : 4096 * 3], pages[4096 * 3 : 4096 * 4] = pages[4096 * 3 : 4096 * 4], pages[4096 * 2 : 4096 * 3]
     damaged.write_bytes(pages)
-    assert "carries another id" in refused(damaged, target, skip_hash_check=True)
+    assert "has the wrong ID" in refused(damaged, target, skip_hash_check=True)
     assert refused(path, target, bump_revision=1) == "--mark-compacted required if --revision-bump > 0"
-    assert "last possible revision" in refused(path, target, bump_revision=1 << 63, mark_compacted=True)
+    assert "is too large: the maximum" in refused(path, target, bump_revision=1 << 63, mark_compacted=True)
 
 
 def test_a_snapshot_that_is_not_what_was_sent_is_reported(tmp_path: Path) -> None:

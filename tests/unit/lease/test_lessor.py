@@ -82,7 +82,7 @@ def test_recover_finds_what_was_stored() -> None:
     assert [(lease.id, lease.ttl_s) for lease in again.leases()] == [(7, 30), (-7, 31)]
     assert all(lease.expiry_ns == FOREVER for lease in again.leases())
     backend.data[b"lease", schema.lease_key(9)] = schema.encode_lease(8, 1, 0)
-    with pytest.raises(CorruptError, match="holds lease 8"):
+    with pytest.raises(CorruptError, match="does not match the lease ID 8"):
         again.recover()
     backend.data[b"lease", schema.lease_key(9)] = b"\xff"
     with pytest.raises(CorruptError, match="bucket lease"):

@@ -173,7 +173,7 @@ def test_the_log_of_births_and_deaths_counts_as_a_walk_does(
     for rev in range(max(1, min(compacted, main)), main + 1):
         if rev >= index.key_count_log.since:
             now = index.live.count(start, end)
-            assert now - index.key_count_log.net_births(start, end, rev) == counts[rev]
+            assert now - index.key_count_log.net_creates(start, end, rev) == counts[rev]
         assert index.count_at(start, end, rev) == counts[rev]
         whole = index.page_at(start, end, rev, 0)
         assert len(whole) == counts[rev]
@@ -298,5 +298,5 @@ def test_long_keys_that_are_gone_take_little_memory() -> None:
     assert not index.entries
     assert held < 40_000_000
     for rev in range(index.key_count_log.since, 202):
-        assert index.key_count_log.net_births(b"", b"", rev) == (0 if rev % 2 else -1)
+        assert index.key_count_log.net_creates(b"", b"", rev) == (0 if rev % 2 else -1)
     assert 0 < index.key_count_log.since < 190

@@ -8,7 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from quorate.errors import RpcError
-from quorate.mvcc.prefix_usage import BUSY, GONE_NS, POLL_INTERVAL_NS, Level, PrefixUsage
+from quorate.mvcc.prefix_usage import BUSY, POLL_INTERVAL_NS, QUERY_IDLE_NS, Level, PrefixUsage
 from quorate.mvcc.record import key_and_value_length
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.store import StoreOptions
@@ -158,7 +158,7 @@ def test_it_keeps_count_while_little_is_written() -> None:
     write(BUSY // 2)
     turns(loop.now_ns + 3 * POLL_INTERVAL_NS)
     assert by_name(usage.levels(b"", 9)) == scanned(member, b"")
-    turns(loop.now_ns + GONE_NS)
+    turns(loop.now_ns + QUERY_IDLE_NS)
     while loop.calls:
         loop.turn()
 

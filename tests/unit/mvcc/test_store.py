@@ -328,7 +328,7 @@ def test_a_record_that_is_none_stops_the_member() -> None:
     content = Buckets()
     content.put(b"key", b"\x00" * 8 + b"x" * 9, b"")
     content.put(b"key", revision_key(2, 0)[:-1], b"")
-    with pytest.raises(CorruptError, match="is not a revision"):
+    with pytest.raises(CorruptError, match="is not a valid revision"):
         Member(content=content)
     content = Buckets()
     content.put(b"meta", b"finishedCompactRev", b"short")
@@ -387,7 +387,7 @@ def test_a_lost_revision_stops_the_member(main: int, sub: int, dead: bool) -> No
     content = history()
     Member(content=content.copy())
     content.delete(b"key", (tombstone_key if dead else revision_key)(main, sub))
-    with pytest.raises(CorruptError, match="what is between them is lost"):
+    with pytest.raises(CorruptError, match="revisions are missing"):
         Member(content=content)
 
 
@@ -400,5 +400,5 @@ def test_a_record_that_does_not_follow_stops_the_member() -> None:
     ):
         content = history()
         content.put(b"key", revision_key(main, 0), record)
-        with pytest.raises(CorruptError, match="is not what follows for its key"):
+        with pytest.raises(CorruptError, match="does not fit its key's history"):
             Member(content=content)

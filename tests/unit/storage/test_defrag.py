@@ -13,7 +13,7 @@ import pytest
 from quorate.interfaces import File, Log
 from quorate.runtime.disk import OsDisk
 from quorate.storage.backend import Backend, BackendOptions
-from quorate.storage.defrag import ROOM_BYTES, SYNC_BYTES
+from quorate.storage.defrag import RESERVED_BYTES, SYNC_BYTES
 from quorate.storage.purge import STEP_BYTES
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
 from tests.support.fakes.disk import PowerCut, SimDisk
@@ -344,7 +344,7 @@ def test_it_is_the_way_out_of_a_disk_that_is_nearly_full() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop)
     disk.capacity = disk.used() + 3 * backend.size_in_use()
-    assert disk.free_space("d") < ROOM_BYTES
+    assert disk.free_space("d") < RESERVED_BYTES
     outcome: list[Exception | None] = []
     backend.defragment(outcome.append)
     loop.run_until(lambda: outcome)

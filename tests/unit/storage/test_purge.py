@@ -1,7 +1,7 @@
 """Removing old files in steps."""
 
 from quorate.interfaces import LOCK_OFD, NullLog
-from quorate.storage.purge import STEP_BYTES, Eraser, Purge, take_away
+from quorate.storage.purge import STEP_BYTES, Eraser, Purge, unlink_and_keep_open
 from tests.support.fakes.disk import SimDisk
 from tests.unit.storage.loop import FakeLoop
 
@@ -47,7 +47,7 @@ def test_a_large_file_loses_its_name_and_then_its_space_in_steps() -> None:
     disk, loop = SimDisk(), FakeLoop()
     make(disk, "1.snap", "2.snap", size=3 * STEP_BYTES + 5)
     sizes = []
-    file = take_away(disk, "d/1.snap")
+    file = unlink_and_keep_open(disk, "d/1.snap")
     assert disk.list_dir("d") == ["2.snap"]
     done: list[int] = []
     Eraser(loop, file, lambda: done.append(1)).start()

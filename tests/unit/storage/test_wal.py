@@ -384,7 +384,7 @@ def test_a_leaders_snapshot_ends_a_log_of_another_term() -> None:
     _, contents = reopen(disk, received)
     assert contents.entries == []
     disk.kill()
-    with pytest.raises(CorruptError, match="from snapshot 0 on ends at snapshot 4"):
+    with pytest.raises(CorruptError, match="from snapshot 0: the snapshot at index 4 is needed"):
         reopen(disk)
 
 
@@ -830,6 +830,6 @@ def test_a_lost_sector_before_later_batches_is_damage(batches: int) -> None:
         # Of the first nothing but its end and its state are left, and one batch more says nothing of when.
         assert len(Wal.open(disk, "d/wal", WalSnapshot(), LOG)[1].entries) == 10
         return
-    with pytest.raises(CorruptError, match="whole records of later batches follow") as caught:
+    with pytest.raises(CorruptError, match="valid records of later batches follow") as caught:
         Wal.open(disk, "d/wal", WalSnapshot(), LOG)
     assert caught.value.offset == ends[0]

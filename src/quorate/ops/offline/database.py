@@ -27,7 +27,7 @@ _PAGE_PROBLEMS_MAX: Final = 20
 Rule = Callable[[bytes, bytes], None]
 
 
-class _Roots(Log):
+class _MetaPageWarnings(Log):
     """Adds the warnings about invalid meta pages, which are logged when a database is opened, to a report."""
 
     def __init__(self, report: Report, path: str) -> None:
@@ -36,24 +36,27 @@ class _Roots(Log):
 
     def warn(self, caller: str, msg: str, **fields: object) -> None:  # noqa: ARG002
         """Add the warning as a note."""
-        advice = "a crash while it was written leaves this, and the state before it is used; the log makes up for it"
+        advice = (
+            "use the file as it is; the other meta page is valid, and a member replays any later writes from its WAL "
+            "(a crash during a commit can cause this)"
+        )
         self._report.add(NOTE, self._path, -1, f"{msg}: page {fields.get('page')}: {fields.get('error')}", advice)
 
 
 def check_database(report: Report, path: str, advice: str) -> int:
     """Check a database; return its consistent index, -1 when it cannot be read. Raises OSError."""
     try:
-        db = Db.open(report.disk, path, _Roots(report, path), read_only=True, wait=False)
+        db = Db.open(report.disk, path, _MetaPageWarnings(report, path), read_only=True, wait=False)
     except BlockingIOError:
-        report.add(BAD, path, -1, "in use by a member: what is read may change meanwhile", "stop the member first")
+        report.add(BAD, path, -1, "database is locked by a running process", "stop the member first, then verify again")
         return -1
     except CorruptError as error:
-        report.damage(error, path, advice)
+        report.add_error(error, path, advice)
         return -1
     try:
         return _check(report, db, path, advice)
     except CorruptError as error:
-        report.damage(error, path, advice)
+        report.add_error(error, path, advice)
         return -1
     finally:
         db.close()
@@ -76,7 +79,7 @@ def _check(report: Report, db: Db, path: str, advice: str) -> int:
             _check_bucket(report, tx.bucket(name), name, path, advice)
     for name, _ in tx.buckets():
         if name not in schema.BUCKETS:
-            report.add(NOTE, path, -1, f"bucket {name!r} is not etcd's", "etcd does not look at it")
+            report.add(NOTE, path, -1, f"unknown bucket {name!r}", "leave it; etcd does not use this bucket")
     _check_records(report, tx, path, advice)
     try:
         index = schema.decode_u64(meta_value(tx, schema.CONSISTENT_INDEX))
@@ -89,7 +92,7 @@ def _check(report: Report, db: Db, path: str, advice: str) -> int:
 def _check_records(report: Report, tx: ReadTx, path: str, advice: str) -> None:
     tree = tx.bucket(schema.KEY)
     if tree is None:
-        report.add(BAD, path, -1, "there is no bucket key", advice)
+        report.add(BAD, path, -1, "bucket key is missing", advice)
         return
     check = RecordCheck.of(tx)
     found = 0
@@ -100,19 +103,21 @@ def _check_records(report: Report, tx: ReadTx, path: str, advice: str) -> None:
             report.add(BAD, path, scan.base, problem, advice)
         found = len(problems)
     if check.more:
-        report.add(BAD, path, -1, f"and {check.more} more of this kind", advice)
+        report.add(BAD, path, -1, f"{check.more} more invalid records are not listed", advice)
     report.fact("history", f"revision {check.revision}, {len(check.live)} keys")
     leases = tx.bucket(schema.LEASE)
     for name, lease in sorted(check.leases.items()):
         if leases is None or leases.get(schema.lease_key(lease)) is None:
-            text = f"key {name!r} has the lease {lease:x}, which does not exist"
-            report.add(BAD, path, -1, text, "the key will not expire; put it anew")
+            text = f"key {name!r} is attached to lease {lease:x}, which does not exist"
+            report.add(
+                BAD, path, -1, text, "put the key again with a valid lease, or delete it; otherwise it never expires"
+            )
 
 
 def _check_bucket(report: Report, tree: Tree | None, name: bytes, path: str, advice: str) -> None:
     if tree is None:
         if name in (schema.META, schema.MEMBERS):
-            report.add(BAD, path, -1, f"there is no bucket {name.decode()}", advice)
+            report.add(BAD, path, -1, f"bucket {name.decode()} is missing", advice)
         return
     rule = _RULES[name]
     for scan in leaves(tree):
@@ -149,35 +154,35 @@ def _cluster(key: bytes, value: bytes) -> None:
 def _member(key: bytes, value: bytes) -> None:
     member, _ = parse_member_json(value)
     if schema.member_key(member.id) != key:
-        raise ValueError(f"holds member {member.id:x}")
+        raise ValueError(f"key does not match the member ID {member.id:x} in the value")
 
 
 def _removed(key: bytes, value: bytes) -> None:
     schema.parse_member_key(key)
     if value != schema.MEMBER_REMOVED:
-        raise ValueError(f"holds {value!r}")
+        raise ValueError(f"unexpected value {value!r}")
 
 
 def _lease(key: bytes, value: bytes) -> None:
     lease_id, ttl_s, remaining_s = schema.decode_lease(value)
     if schema.lease_key(lease_id) != key:
-        raise ValueError(f"holds lease {lease_id:x}")
+        raise ValueError(f"key does not match the lease ID {lease_id:x} in the value")
     if ttl_s <= 0 or not 0 <= remaining_s <= ttl_s:
-        raise ValueError(f"impossible times: TTL {ttl_s}, remaining {remaining_s}")
+        raise ValueError(f"invalid TTL {ttl_s} s or remaining TTL {remaining_s} s")
     if schema.encode_lease(lease_id, ttl_s, remaining_s) != value:
-        raise ValueError("not as etcd encodes a lease")
+        raise ValueError("lease is not in etcd's encoding")
 
 
 def _alarm(key: bytes, value: bytes) -> None:
     member_id, alarm = schema.decode_alarm(key)
     if alarm not in _ALARM_TYPES or value or schema.encode_alarm(member_id, alarm) != key:
-        raise ValueError("not an alarm")
+        raise ValueError("invalid alarm record")
 
 
 def _auth(key: bytes, value: bytes) -> None:
     if key == b"authEnabled":
         if value not in (b"\0", b"\1"):
-            raise ValueError(f"holds {value!r}")
+            raise ValueError(f"unexpected value {value!r}")
     elif key == b"authRevision":
         schema.decode_u64(value)
     else:
@@ -186,12 +191,12 @@ def _auth(key: bytes, value: bytes) -> None:
 
 def _user(key: bytes, value: bytes) -> None:
     if User.FromString(value).name != key:
-        raise ValueError("holds another user")
+        raise ValueError("key does not match the user name in the value")
 
 
 def _role(key: bytes, value: bytes) -> None:
     if Role.FromString(value).name != key:
-        raise ValueError("holds another role")
+        raise ValueError("key does not match the role name in the value")
 
 
 _RULES: Final[dict[bytes, Rule]] = {

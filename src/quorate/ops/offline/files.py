@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate.errors import CorruptError, path_error
 from quorate.interfaces import Disk, Log
-from quorate.storage.bolt.db import Db
+from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
 from quorate.storage.bolt.tree import Scan, Tree
 from quorate.storage.bolt.tx import ReadTx, WriteTx
 from quorate.storage.schema import META
@@ -84,7 +84,7 @@ def change(disk: Disk, path: str, log: Log, edit: Callable[[WriteTx], None]) -> 
         db.close()
 
 
-def refuse_damage(problems: Iterable[str]) -> None:
+def raise_if_corrupt(problems: Iterable[str]) -> None:
     """Raise BackupError, with the text of etcd's `snapshot status`, if there are any problems."""
     found = list(problems)
     if found:
@@ -94,7 +94,7 @@ def refuse_damage(problems: Iterable[str]) -> None:
 def explain(error: Exception) -> str:
     """Format an error for a command's output: etcd's text first, then the location and details."""
     if isinstance(error, CorruptError):
-        if "both meta pages are invalid" in error.text:
+        if BOTH_METAS_INVALID in error.text:
             return f"invalid database ({error})"
         return str(error)
     if isinstance(error, IsADirectoryError):

@@ -42,7 +42,7 @@ class Report:
     def add(self, level: str, path: str, offset: int, text: str, advice: str) -> None:
         self.findings.append(Finding(level, path, offset, text, advice))
 
-    def damage(self, error: Exception, path: str, advice: str) -> None:
+    def add_error(self, error: Exception, path: str, advice: str) -> None:
         """Add an exception from a reader as a BAD finding."""
         if isinstance(error, CorruptError):
             self.add(BAD, error.path, error.offset, error.text, advice)

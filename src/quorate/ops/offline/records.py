@@ -69,7 +69,7 @@ class RecordCheck:
     def finish(self) -> None:
         """Add the number of problems that were not listed."""
         if self.more:
-            self.problems.append(f"and {self.more} more")
+            self.problems.append(f"{self.more} more invalid records are not listed")
 
     def _note(self, notes: list[str], text: str) -> None:
         if len(notes) < PROBLEMS_MAX:
@@ -85,7 +85,7 @@ class RecordCheck:
             else:
                 wanted = (max(self.revision, self.compacted) + 1, 0)
             if (main, sub) != wanted:
-                text = f"revision {_shown(key)} follows {self.revision}/{self._sub}: what is between them is lost"
+                text = f"revision {_shown(key)} follows {self.revision}/{self._sub}: revisions are missing"
                 self._note(self.problems, text)
         self.revision, self._sub = main, sub
 
@@ -102,7 +102,7 @@ class RecordCheck:
             return
         if is_tombstone(key):
             if value != encode_tombstone(name):
-                self._note(self.problems, f"revision {_shown(key)}: a tombstone with more than a key")
+                self._note(self.problems, f"revision {_shown(key)}: the tombstone holds more than a key")
             if main > self.compacted and not (before and before[1]):
                 self._note(self.problems, f"revision {_shown(key)}: deletes {name!r}, which does not exist")
             self._histories[name] = (0, 0)
@@ -110,13 +110,12 @@ class RecordCheck:
             self.leases.pop(name, None)
             return
         if mod != main:
-            self._note(self.problems, f"revision {_shown(key)}: mod_revision is {mod}")
+            self._note(self.problems, f"revision {_shown(key)}: the record has the wrong mod_revision {mod}")
         elif value != encode_key_value(name, create, mod, version, data, lease):
-            self._note(self.problems, f"revision {_shown(key)}: not as etcd encodes a record")
+            self._note(self.problems, f"revision {_shown(key)}: the record is not in etcd's encoding")
         if not self._follows(main, create, version, before):
-            told = "nothing" if before is None else f"version {before[1]} created at {before[0]}"
-            text = f"revision {_shown(key)}: version {version} of {name!r}, created at {create}, follows {told}"
-            self._note(self.problems, text)
+            text = f"key {name!r} has version {version} (create_revision {create}), but {_previous(before)}"
+            self._note(self.problems, f"revision {_shown(key)}: {text}")
         self._histories[name] = (create, version)
         self.live.add(name)
         if lease:
@@ -131,6 +130,13 @@ class RecordCheck:
             return create == main and version == 1
         # Earlier versions may have been compacted.
         return (create == main) if version == 1 else (version > 1 and 1 < create < main)
+
+
+def _previous(before: tuple[int, int] | None) -> str:
+    """Describe a key's previous record, given as its create revision and version."""
+    if before is None:
+        return "it has no earlier record"
+    return f"follows version {before[1]} (create_revision {before[0]})" if before[1] else "follows a deletion"
 
 
 def _shown(key: bytes) -> str:

@@ -23,7 +23,7 @@ from quorate.membership.member import Member, hex_id, member_json, parse_initial
 from quorate.membership.v2store import Membership, encode_v2store
 from quorate.mvcc.revision import main_of, revision_key
 from quorate.ops.offline.contents import write_wal
-from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, join, leaves, reading, refuse_damage
+from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, join, leaves, raise_if_corrupt, reading
 from quorate.ops.offline.records import RecordCheck
 from quorate.ops.offline.status import DIGEST_BYTES, digest_of, has_digest
 from quorate.proto.etcdserver_pb2 import Metadata
@@ -139,7 +139,9 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     _copy(disk, options.path, paths.db, size, options.progress)
     last = _check(disk, paths.db, options.skip_hash_check, log)
     if options.bump_revision > _REVISION_MAX - last:
-        raise BackupError(f"--bump-revision {options.bump_revision} goes beyond the last possible revision")
+        raise BackupError(
+            f"--bump-revision {options.bump_revision} is too large: the maximum here is {_REVISION_MAX - last}"
+        )
     log.info("schema/membership.go", "Trimming membership information from the backend...")
 
     def edit(tx: WriteTx) -> None:
@@ -154,7 +156,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     disk.sync_dir(paths.snap)
     member = cluster.member_by_name(options.name)
     assert member is not None, options.name
-    _write_log(disk, paths, cluster, member.id, log)
+    _write_wal_and_snap(disk, paths, cluster, member.id, log)
     disk.sync_dir(paths.member)
 
 
@@ -201,13 +203,13 @@ def _copy(disk: Disk, source: str, target: str, size: int, progress: Callable[[i
         old.close()
 
 
-def _check(disk: Disk, path: str, unsigned: bool, log: Log) -> int:
-    """Check the pages, and the records too if `unsigned` (the checksum was skipped). Return the last revision."""
+def _check(disk: Disk, path: str, hash_skipped: bool, log: Log) -> int:
+    """Check the pages, and the records too if the checksum was skipped. Return the last revision."""
     with reading(disk, path, log) as (db, tx):
-        refuse_damage(db.check())
+        raise_if_corrupt(db.check())
         tree = tx.bucket(schema.KEY)
         last = tree.last() if tree is not None else None
-        if unsigned:
+        if hash_skipped:
             _check_records(tx)
         return main_of(last[0]) if last is not None and len(last[0]) >= 17 else 0
 
@@ -217,7 +219,7 @@ def _check_records(tx: ReadTx) -> None:
     for scan in leaves(tx.bucket(schema.KEY)):
         check.add(scan.keys, scan.values)
     check.finish()
-    refuse_damage(check.malformed + check.problems)
+    raise_if_corrupt(check.malformed + check.problems)
 
 
 def _set_members(tx: WriteTx, cluster: Cluster, log: Log) -> None:
@@ -251,7 +253,7 @@ def _bump(tx: WriteTx, last: int, amount: int, log: Log) -> None:
     tx.create_bucket(schema.META).put(schema.SCHEDULED_COMPACT_REV, revision)
 
 
-def _write_log(disk: Disk, paths: Paths, cluster: Cluster, member_id: int, log: Log) -> None:
+def _write_wal_and_snap(disk: Disk, paths: Paths, cluster: Cluster, member_id: int, log: Log) -> None:
     state, entries = first_entries(cluster)
     ids = sorted(cluster.members)
     index = len(entries)

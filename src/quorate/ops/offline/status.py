@@ -14,7 +14,7 @@ from google_crc32c import extend
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, File, Log
-from quorate.ops.offline.files import COPY_BYTES, BackupError, leaves, meta_value, reading, refuse_damage
+from quorate.ops.offline.files import COPY_BYTES, BackupError, leaves, meta_value, raise_if_corrupt, reading
 from quorate.ops.offline.records import RecordCheck
 from quorate.storage.bolt.page import BUCKET_FLAG
 from quorate.storage.schema import KEY, STORAGE_VERSION
@@ -70,11 +70,11 @@ def snapshot_status(disk: Disk, path: str, log: Log) -> Status:
     A checksum mismatch and inconsistent records are only logged as warnings, because the file is still readable.
     """
     if not check_digest(disk, path)[1]:
-        text = "the file is damaged: it is not what its sha256 was made of; take another snapshot"
+        text = "snapshot file is corrupt: SHA-256 checksum mismatch; use another backup or take a new snapshot"
         log.warn("snapshot/v3_snapshot.go", text, path=path)
     status = Status()
     with reading(disk, path, log) as (db, tx):
-        refuse_damage(db.check())
+        raise_if_corrupt(db.check())
         status.total_size = tx.size
         status.version = (meta_value(tx, STORAGE_VERSION) or b"").decode("utf-8", "replace")
         check = RecordCheck.of(tx)
@@ -82,7 +82,7 @@ def snapshot_status(disk: Disk, path: str, log: Log) -> Status:
             parts: list[bytes] = [name]
             for scan in leaves(tree):
                 if any(flags & BUCKET_FLAG for flags in scan.flags):
-                    raise CorruptError(path, scan.base, f"bucket {name!r} has a bucket in it")
+                    raise CorruptError(path, scan.base, f"bucket {name!r} contains an unexpected nested bucket")
                 if name == KEY:
                     check.add(scan.keys, scan.values)
                 for key, value in zip(scan.keys, scan.values, strict=True):
@@ -98,5 +98,5 @@ def snapshot_status(disk: Disk, path: str, log: Log) -> Status:
         if check.malformed:
             raise BackupError(check.malformed[0])
         for problem in check.problems:
-            log.warn("snapshot/v3_snapshot.go", "the records contradict each other", path=path, problem=problem)
+            log.warn("snapshot/v3_snapshot.go", "snapshot has an inconsistent record", path=path, problem=problem)
     return status

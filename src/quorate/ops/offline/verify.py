@@ -30,52 +30,63 @@ from quorate.storage.snapfile import snap_name
 from quorate.storage.wal_reader import TORN, RecordReader, WalContents, list_segments, valid_snapshots
 from quorate.storage.wal_record import SNAPSHOT, STATE, WalSnapshot, decode_wal_snapshot
 
-_FROM_OTHERS: Final = (
-    "remove this member from the cluster and add it again with an empty directory; "
-    "without a cluster, restore a snapshot"
+_REPLACE_MEMBER: Final = (
+    "remove this member from the cluster and add it again with an empty data directory; "
+    "if no healthy member is left, restore a backup with `etcdutl snapshot restore`"
 )
-_RETAKE: Final = "take another snapshot; --skip-hash-check restores this one with whatever is wrong in it"
+_USE_ANOTHER: Final = "copy the file again, use another backup, or take a new snapshot"
+_SKIP_HASH_CHECK: Final = (
+    "as a last resort, `etcdutl snapshot restore --skip-hash-check` accepts this file if there is no other problem, "
+    "but the restored data may be wrong"
+)
 
 
 def verify_file(disk: Disk, path: str) -> Report:
     """Check a snapshot file. Raises OSError."""
     report = Report(disk)
     try:
-        at, fits = check_digest(disk, path)
+        at, matches = check_digest(disk, path)
     except CorruptError as error:  # a compressed file that cannot be decompressed
-        report.damage(error, path, "copy the file again, or take another snapshot")
+        report.add_error(error, path, _USE_ANOTHER)
         return report
     if at < 0:
-        report.add(NOTE, path, -1, "no sha256 at the end", "a database copied from a directory has none")
-    elif not fits:
-        report.add(BAD, path, at, "not what its sha256 was made of", _RETAKE)
-    check_database(report, path, _RETAKE)
+        advice = "restore it with --skip-hash-check if it was copied from a data directory; such a copy has no checksum"
+        report.add(NOTE, path, -1, "file has no SHA-256 checksum", advice)
+    elif not matches:
+        report.add(BAD, path, at, "SHA-256 checksum mismatch", f"{_USE_ANOTHER}; {_SKIP_HASH_CHECK}")
+    check_database(report, path, _USE_ANOTHER)
     return report
 
 
 def verify_directory(disk: Disk, paths: Paths) -> Report:
     """Check a data directory. Raises BackupError if the path is not one, and OSError."""
     if not disk.exists(paths.snap) and not disk.exists(paths.wal):
-        raise BackupError(f"{paths.data_dir} is not the data directory of a member: no {paths.snap}, no {paths.wal}")
+        raise BackupError(
+            f"{paths.data_dir} is not the data directory of a member: neither {paths.snap} nor {paths.wal} exists"
+        )
     report = Report(disk)
-    known = _check_log(report, paths)
+    known = _check_wal(report, paths)
     start = _check_snaps(report, paths, known)
     contents = _check_replay(report, paths, start) if known is not None else None
     index = -1
     if disk.exists(paths.db):
-        index = check_database(report, paths.db, _FROM_OTHERS)
+        index = check_database(report, paths.db, _REPLACE_MEMBER)
     else:
-        report.add(BAD, paths.db, -1, "there is no database", _FROM_OTHERS)
+        report.add(BAD, paths.db, -1, "database file is missing", _REPLACE_MEMBER)
     received = _check_received(report, paths, start)
     if index > 0 and not received and known is not None and _is_old_wal(disk, paths, index):
         text = "the database was restored from a snapshot, but this WAL was not written by that restore"
         report.add(BAD, paths.wal, -1, text, REMEDY)
     if contents is not None and start is not None:
-        _check_together(report, paths, start, contents, index, received)
+        _check_indexes(report, paths, start, contents, index, received)
     return report
 
 
-def _check_log(report: Report, paths: Paths) -> set[tuple[int, int]] | None:
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+
+
+def _check_wal(report: Report, paths: Paths) -> set[tuple[int, int]] | None:
     """Read all WAL records. Return the committed snapshots as (term, index), or None if the WAL is unreadable."""
     files: list[File] = []
     known: set[tuple[int, int]] = set()
@@ -95,16 +106,18 @@ def _check_log(report: Report, paths: Paths) -> set[tuple[int, int]] | None:
         if kind == TORN:
             size = files[-1].size()
             report.add(
-                NOTE, reader.path, reader.offset, f"torn end: {size - reader.offset} bytes are no whole record",
-                "a crash leaves this, of what nobody was told was stored; the next start cuts it off",
+                NOTE, reader.path, reader.offset,
+                f"torn write at the end of the WAL: the last {size - reader.offset} bytes will be discarded",
+                "start the member as usual; this is normal after a crash, and these records were never acknowledged",
             )  # fmt: skip
         known = {(each.term, each.index) for each in snapshots if each.index <= commit}
-        report.fact("log", f"{len(files)} segments, {records} records, committed up to {commit}")
+        report.fact("log", f"{_count(len(files), 'WAL segment')}, {records} records, commit index {commit}")
     except FileNotFoundError:
-        report.add(BAD, paths.wal, -1, "there is no log", "without it a member would begin anew; " + _FROM_OTHERS)
+        advice = "pass --wal-dir if the member uses it; otherwise do not start the member, but " + _REPLACE_MEMBER
+        report.add(BAD, paths.wal, -1, "no WAL files found", advice)
         return None
     except (CorruptError, ValueError) as error:
-        report.damage(error, paths.wal, _FROM_OTHERS)
+        report.add_error(error, paths.wal, _REPLACE_MEMBER)
         return None
     finally:
         for file in files:
@@ -120,31 +133,33 @@ def _check_snaps(report: Report, paths: Paths, known: set[tuple[int, int]] | Non
     for name in reversed(names):
         path = f"{paths.snap}/{name}"
         if name.endswith(".broken"):
-            report.add(NOTE, path, -1, "put aside by an earlier start that could not read it", "it may be removed")
+            text = "unreadable snapshot file, renamed at an earlier startup"
+            report.add(NOTE, path, -1, text, "delete it or leave it; the member does not use it")
         elif name.startswith(("tmp", "db.tmp")):
-            report.add(NOTE, path, -1, "left behind by something that was cut short", "the next start removes it")
+            text = "temporary file of an interrupted snapshot download or defragmentation"
+            report.add(NOTE, path, -1, text, "start the member as usual, which deletes it")
         if not name.endswith(".snap"):
             continue
         count += 1
         try:
             snapshot = read_snap(report.disk, path)
             membership = decode_v2store(snapshot.data or b"")
-            if name != snap_name(snapshot.term, snapshot.index):
-                report.add(
-                    BAD, path, -1, f"holds the snapshot {snapshot.term}, {snapshot.index}", "rename or remove it"
-                )
+            if name != (expected := snap_name(snapshot.term, snapshot.index)):
+                text = f"file name does not match the snapshot in it (term {snapshot.term}, index {snapshot.index})"
+                report.add(BAD, path, -1, text, f"rename the file to {expected}, or delete it")
                 continue
         except ValueError as error:
-            older = "a start takes the next older one, and needs the log from there on"
-            report.add(BAD, path, -1, str(error), f"{older}; else {_FROM_OTHERS}")
+            older = "start the member, which falls back to the previous snapshot if the WAL reaches back to it"
+            report.add(BAD, path, -1, str(error), f"{older}; if that fails, {_REPLACE_MEMBER}")
             continue
         if not membership.members:
-            report.add(BAD, path, -1, "names no members", _FROM_OTHERS)
+            report.add(BAD, path, -1, "snapshot lists no members", _REPLACE_MEMBER)
         if known is not None and (snapshot.term, snapshot.index) not in known:
-            report.add(NOTE, path, -1, "the log does not know it", "a crash leaves this; a start passes it over")
+            advice = "start the member as usual, which ignores this file; this is normal after a crash"
+            report.add(NOTE, path, -1, "snapshot has no committed record in the WAL", advice)
         elif newest is None:
             newest = WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state)
-    report.fact("snapshots", f"{count} .snap files" + (f", the newest at {newest.index}" if newest else ""))
+    report.fact("snapshots", _count(count, ".snap file") + (f", newest usable index {newest.index}" if newest else ""))
     return newest or WalSnapshot()
 
 
@@ -157,13 +172,13 @@ def _check_replay(report: Report, paths: Paths, start: WalSnapshot | None) -> Wa
         member_id, cluster_id = read_metadata(contents.metadata, paths.wal)
         check_commit(contents, start.index, paths.wal)
     except CorruptError as error:
-        report.damage(error, paths.wal, _FROM_OTHERS)
+        report.add_error(error, paths.wal, _REPLACE_MEMBER)
         return None
     last, term = start.index, start.term
     if contents.entries:
         last, term = contents.entries[-1].index, contents.entries[-1].term
     report.fact("member", f"{member_id:x} of cluster {cluster_id:x}")
-    report.fact("entries", f"{len(contents.entries)} behind the snapshot, the last at {last} of term {term}")
+    report.fact("entries", f"{len(contents.entries)} after the snapshot, last index {last}, last term {term}")
     return contents
 
 
@@ -177,11 +192,12 @@ def _check_received(report: Report, paths: Paths, start: WalSnapshot | None) -> 
         path = f"{paths.snap}/{name}"
         wanted = start is not None and name == f"{start.index:016x}.snap.db"
         found = found or wanted
-        report.add(NOTE, path, -1, "a database received from a leader", "a start puts it in place if it is wanted")
-        advice = "remove it if the database is newer; else " + _FROM_OTHERS
+        text = "database received from the leader, not installed yet"
+        report.add(NOTE, path, -1, text, "start the member as usual, which installs it if it is needed")
+        advice = f"delete this file if {paths.db} is newer; otherwise " + _REPLACE_MEMBER
         index = check_database(report, path, advice)
         if wanted and start is not None and 0 <= index < start.index:
-            text = f"it has seen entries up to {index}, and belongs to the snapshot at {start.index}"
+            text = f"consistent index {index} is lower than the index {start.index} of its snapshot"
             report.add(BAD, path, -1, text, advice)
     return found
 
@@ -199,15 +215,15 @@ def _is_old_wal(disk: Disk, paths: Paths, index: int) -> bool:
         return False  # the other checks have reported it
 
 
-def _check_together(
+def _check_indexes(
     report: Report, paths: Paths, start: WalSnapshot, contents: WalContents, index: int, received: bool
 ) -> None:
     last = contents.entries[-1].index if contents.entries else start.index
     if index < 0:
         return
     if index < start.index and not received:
-        text = f"the database has seen entries up to {index}, the snapshot stands at {start.index}: some are lost"
-        report.add(BAD, paths.db, -1, text, _FROM_OTHERS)
+        text = f"database (consistent index {index}) is older than the snapshot (index {start.index}): entries are lost"
+        report.add(BAD, paths.db, -1, text, _REPLACE_MEMBER)
     if index > last:
-        text = f"the database has seen entries up to {index}, the log ends at {last}: acknowledged entries are lost"
-        report.add(BAD, paths.wal, -1, text, _FROM_OTHERS)
+        text = f"WAL ends at index {last}, but the database has applied index {index}: acknowledged entries are lost"
+        report.add(BAD, paths.wal, -1, text, _REPLACE_MEMBER)

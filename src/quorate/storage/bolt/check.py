@@ -163,7 +163,7 @@ class _Checker:
                 return
             expected = end
         if page.count(0, expected) != len(page) - expected:
-            self.problems.append(f"{name}: bytes after the last element")
+            self.problems.append(f"{name}: unexpected bytes after the last element")
         if overflow and expected <= overflow * self.meta.page_size:
             self.problems.append(f"{name}: {overflow} overflow pages are more than its data needs")
 
@@ -172,17 +172,15 @@ class _Checker:
         before = b""
         for index, key in enumerate(keys):
             if index and key <= before:
-                self.problems.append(
-                    f"page {visit.pgid}: {kind} element {index}: key {key.hex()} is not above the one before it"
-                )
+                self.problems.append(f"page {visit.pgid}: {kind} element {index}: key {key.hex()} is out of order")
             before = key
         if keys and keys[0] < visit.low:
             self.problems.append(
-                f"page {visit.pgid}: key {keys[0].hex()} is below the key {visit.low.hex()} of the branch above"
+                f"page {visit.pgid}: key {keys[0].hex()} is below the key {visit.low.hex()} in its parent page"
             )
         if keys and visit.high is not None and keys[-1] >= visit.high:
             self.problems.append(
-                f"page {visit.pgid}: key {keys[-1].hex()} is not below {visit.high.hex()}, next in the branch above"
+                f"page {visit.pgid}: key {keys[-1].hex()} is not below its parent's next key {visit.high.hex()}"
             )
 
     def _branch(self, page: bytes, keys: list[bytes], visit: _Visit, stack: tuple[int, ...]) -> None:

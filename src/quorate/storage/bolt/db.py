@@ -48,6 +48,7 @@ from quorate.storage.bolt.reach import Reach
 from quorate.storage.bolt.tx import Commit, Readers, ReadTx, WriteTx
 
 INITIAL_PAGES = 4
+BOTH_METAS_INVALID = "both meta pages are invalid"  # `ops.offline.files.explain` looks for this text
 _SOURCE = "storage/bolt"  # the caller field of log lines
 
 
@@ -260,7 +261,7 @@ def _choose_meta(file: File, path: str, log: Log) -> Meta:
     if isinstance(first, Meta) and isinstance(second, Meta):
         return first if first.txid >= second.txid else second
     if isinstance(first, str) and isinstance(second, str):
-        raise CorruptError(path, 0, f"both meta pages are invalid: {first}; {second}")
+        raise CorruptError(path, 0, f"{BOTH_METAS_INVALID}: {first}; {second}")
     if isinstance(first, Meta):
         log.warn(_SOURCE, "ignored an invalid meta page", path=path, page=1, error=str(second))
         return first
@@ -288,11 +289,13 @@ def _check_bounds(file: File, path: str, meta: Meta) -> None:
     at = (meta.txid % 2) * meta.page_size + PAGE_HEADER_SIZE
     size = file.size()
     if meta.high_water * meta.page_size > size:
-        raise CorruptError(path, size, f"the file is cut short: {meta.high_water} pages are in use")
+        raise CorruptError(
+            path, size, f"the file is truncated: expected {meta.high_water} pages of {meta.page_size} bytes"
+        )
     if not 2 <= meta.root < meta.high_water:
-        raise CorruptError(path, at, f"the root page {meta.root} is out of bounds: {meta.high_water} pages")
+        raise CorruptError(path, at, f"the root page {meta.root} is out of bounds: 2 to {meta.high_water - 1}")
     if meta.freelist != NO_FREELIST and not 2 <= meta.freelist < meta.high_water:
-        raise CorruptError(path, at, f"the freelist page {meta.freelist} is out of bounds: {meta.high_water} pages")
+        raise CorruptError(path, at, f"the freelist page {meta.freelist} is out of bounds: 2 to {meta.high_water - 1}")
 
 
 def _freelist_of(states: bytearray, pages: Pages, meta: Meta, log: Log) -> Freelist:
@@ -303,8 +306,8 @@ def _freelist_of(states: bytearray, pages: Pages, meta: Meta, log: Log) -> Freel
         for pgid in ids:
             if states[pgid] == USED:
                 at = meta.freelist * meta.page_size
-                raise pages.fault(at, f"the freelist names page {pgid}, which is in use")
+                raise pages.fault(at, f"the freelist contains page {pgid}, which is in use")
         if len(ids) != freelist.free_count:
             leaked = freelist.free_count - len(ids)
-            log.warn(_SOURCE, "found free pages that the freelist lacks", path=pages.path, pages=leaked)
+            log.warn(_SOURCE, "found free pages that are missing from the freelist", path=pages.path, pages=leaked)
     return freelist

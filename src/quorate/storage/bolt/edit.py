@@ -47,7 +47,7 @@ MAX_FILL: Final = 1.0
 DEFAULT_FILL: Final = 0.5
 
 _MIN_ENTRIES: Final = 2  # per page after a split
-_APPENDED_AT_ONCE: Final = 4096  # entries
+_APPEND_STEP: Final = 4096  # entries
 
 T = TypeVar("T")
 
@@ -165,7 +165,9 @@ class Editor:
     def release_run(self, pgid: int, count: int) -> None:
         """Free pages of the old state."""
         if not self.freelist.free(self.txid, pgid, count):
-            raise self.pages.fault(pgid * self.page_size, f"page {pgid} is used twice, or in use and free")
+            raise self.pages.fault(
+                pgid * self.page_size, f"page {pgid} is referenced twice, or is both in use and free"
+            )
 
     def release_tree(self, tree: Tree) -> None:
         """Free all pages of a bucket and of the buckets in it."""
@@ -320,7 +322,7 @@ class _Change:
             return self._merge(node, low, high)
         before = len(node.keys)
         while low < high:
-            end = min(low + _APPENDED_AT_ONCE, high)
+            end = min(low + _APPEND_STEP, high)
             self._append(node, low, end)
             low = end
             yield

@@ -25,7 +25,7 @@ FREE: Final = 1
 WAITING: Final = 2
 
 STRETCH_PAGES: Final = 4096
-RELEASED_AT_ONCE: Final = 50_000  # runs of pages, about
+RELEASE_RUNS_MAX: Final = 50_000  # runs of pages, about
 
 _USED_BYTE: Final = b"\x00"
 _FREE_BYTE: Final = b"\x01"
@@ -113,7 +113,7 @@ class Freelist:
             self._settle(txid, entry, max([reader for reader in readers if reader < txid], default=-1))
         self.freed = {}
         released = 0
-        while self.waiting and released < RELEASED_AT_ONCE and (not readers or self.waiting[0][0] <= oldest):
+        while self.waiting and released < RELEASE_RUNS_MAX and (not readers or self.waiting[0][0] <= oldest):
             runs = self.waiting.popleft()[1]
             for at in range(0, len(runs), 2):
                 self._make_free(runs[at], runs[at + 1])

@@ -120,11 +120,11 @@ def parse_meta(data: bytes) -> Meta | str:
     if magic != MAGIC:
         return "not a bbolt file: bad magic"
     if version != VERSION:
-        return f"bbolt format version {version} is unknown"
+        return f"unsupported bbolt format version {version}"
     if _U64.unpack_from(data, PAGE_HEADER_SIZE + META_SIZE - 8)[0] != fnv1a(body):
-        return "bad checksum of the meta page"
+        return "meta page checksum mismatch"
     if not MIN_PAGE_SIZE <= page_size <= MAX_PAGE_SIZE or page_size & (page_size - 1):
-        return f"page size {page_size} is not possible"
+        return f"invalid page size {page_size}"
     return Meta(page_size, root, sequence, freelist, high_water, txid)
 
 
@@ -153,14 +153,14 @@ class Pages:
         page: bytes = self.view[at : at + size].tobytes()
         low = page[0] | page[1] << 8 | page[2] << 16 | page[3] << 24
         if low != pgid or page[4] | page[5] | page[6] | page[7]:
-            raise self.fault(at, f"page {pgid} carries another id: {HEADER.unpack_from(page)[0]}")
+            raise self.fault(at, f"page {pgid} has the wrong ID in its header: {HEADER.unpack_from(page)[0]}")
         flags = page[8] | page[9] << 8
         if flags != LEAF and flags != BRANCH:
             raise self.fault(at + 8, f"page {pgid} is neither branch nor leaf: flags {flags:#x}")
         overflow = page[12] | page[13] << 8 | page[14] << 16 | page[15] << 24
         if overflow:
             if pgid + overflow >= self.high_water:
-                raise self.fault(at + 12, f"page {pgid} overflows the file: {overflow} pages more")
+                raise self.fault(at + 12, f"page {pgid} has {overflow} overflow pages, which exceed the file")
             size += overflow * size
             page = self.view[at : at + size].tobytes()
         if PAGE_HEADER_SIZE + ELEMENT_SIZE * (page[10] | page[11] << 8) > size:
@@ -170,7 +170,7 @@ class Pages:
     def check_inline(self, page: bytes, base: int) -> None:
         """Check the header of an inline page, which lies at byte `base` of the file."""
         if len(page) < PAGE_HEADER_SIZE:
-            raise self.fault(base, "an inline bucket is cut short")
+            raise self.fault(base, "an inline bucket is truncated")
         _, flags, count, _ = HEADER.unpack_from(page)
         if flags != LEAF:
             raise self.fault(base + 8, f"an inline bucket is not a leaf: flags {flags:#x}")
@@ -300,18 +300,18 @@ def read_freelist(pages: Pages, pgid: int) -> tuple[list[int], int]:
     if ident != pgid or flags != FREELIST:
         raise pages.fault(at, f"page {pgid} is not the freelist: id {ident}, flags {flags:#x}")
     if pgid + overflow >= pages.high_water:
-        raise pages.fault(at + 12, f"the freelist overflows the file: {overflow} pages more")
-    room = size * (overflow + 1) - PAGE_HEADER_SIZE
+        raise pages.fault(at + 12, f"the freelist has {overflow} overflow pages, which exceed the file")
+    capacity = size * (overflow + 1) - PAGE_HEADER_SIZE
     first = at + PAGE_HEADER_SIZE
     if count == 0xFFFF:
         count = _U64.unpack_from(pages.view, first)[0]
         first += 8
-        room -= 8
-    if count > room // 8:
-        raise pages.fault(at + 10, f"the freelist has more ids than room: {count}")
+        capacity -= 8
+    if count > capacity // 8:
+        raise pages.fault(at + 10, f"the freelist has {count} IDs, more than fit in its pages")
     ids = sorted(struct.unpack_from(f"<{count}Q", pages.view, first))
     if ids and (ids[0] < 2 or ids[-1] >= pages.high_water):
         raise pages.fault(first, f"the freelist has an id out of bounds: {ids[0]} or {ids[-1]}")
     if len(set(ids)) != len(ids):
-        raise pages.fault(first, "the freelist names a page twice")
+        raise pages.fault(first, "the freelist contains a page twice")
     return ids, overflow + 1

@@ -256,7 +256,7 @@ class Scan:
             flags = self._pages.leaf_flags(page)
         if keys:
             if keys[0] <= self._last:
-                raise self._pages.fault(self.base, f"key {keys[0].hex()} follows {self._last.hex()}")
+                raise self._pages.fault(self.base, f"keys are out of order: {keys[0].hex()} follows {self._last.hex()}")
             self._last = keys[-1]
         if self._start and keys:
             # Only the first leaf with pairs can hold keys below the start.

@@ -216,9 +216,9 @@ def test_pages_swapped() -> None:
     leaves = kinds(bytes(content))["leaf"]
     one, two = leaves[0] * PAGE, leaves[-1] * PAGE
     content[one : one + PAGE], content[two : two + PAGE] = content[two : two + PAGE], content[one : one + PAGE]
-    with pytest.raises(CorruptError, match="carries another id"):
+    with pytest.raises(CorruptError, match="has the wrong ID"):
         open_bytes(bytes(content))
-    assert any("carries another id" in line for line in open_bytes(bytes(content), read_only=True).check())
+    assert any("has the wrong ID" in line for line in open_bytes(bytes(content), read_only=True).check())
 
 
 def test_a_loop_in_the_tree_ends() -> None:

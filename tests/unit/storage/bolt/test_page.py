@@ -256,8 +256,8 @@ def test_a_freelist_that_lacks_a_page() -> None:
 @pytest.mark.parametrize(
     ("ids", "why"),
     [
-        ([3, 5, 6, 7, 8, 9], "names page 3, which is in use"),
-        ([4, 5, 6, 7, 8, 9], "names page 4, which is in use"),
+        ([3, 5, 6, 7, 8, 9], "contains page 3, which is in use"),
+        ([4, 5, 6, 7, 8, 9], "contains page 4, which is in use"),
         ([5, 5, 6, 7, 8, 9], "twice"),
         ([1, 5, 6, 7, 8, 9], "out of bounds"),
         ([5, 6, 7, 8, 9, 10], "out of bounds"),
@@ -273,16 +273,16 @@ def test_a_bad_freelist(ids: list[int], why: str) -> None:
 def test_a_freelist_with_more_ids_than_room() -> None:
     content = bytearray(with_freelist([5, 6, 7, 8, 9], 10))
     struct.pack_into("<H", content, 4 * 1024 + 10, 5000)
-    with pytest.raises(CorruptError, match="more ids than room"):
+    with pytest.raises(CorruptError, match="more than fit in its pages"):
         open_bytes(bytes(content))
     struct.pack_into("<HIQ", content, 4 * 1024 + 10, 0xFFFF, 0, 1 << 60)
-    with pytest.raises(CorruptError, match="more ids than room"):
+    with pytest.raises(CorruptError, match="more than fit in its pages"):
         open_bytes(bytes(content))
 
 
 BROKEN: dict[str, tuple[dict[int, tuple[int, bytes]], str]] = {
-    "key order": ({3: (LEAF, leaf([(0, b"b", b""), (0, b"a", b"")]))}, "not above the one before"),
-    "same key twice": ({3: (LEAF, leaf([(0, b"b", b""), (0, b"b", b"")]))}, "not above the one before"),
+    "key order": ({3: (LEAF, leaf([(0, b"b", b""), (0, b"a", b"")]))}, "is out of order"),
+    "same key twice": ({3: (LEAF, leaf([(0, b"b", b""), (0, b"b", b"")]))}, "is out of order"),
     "empty key": ({3: (LEAF, leaf([(0, b"", b"v")]))}, "a key of 0 bytes"),
     "unknown flag": ({3: (LEAF, leaf([(2, b"a", b"v")]))}, "unknown flags"),
     "branch order": (
@@ -337,7 +337,7 @@ def test_meta_out_of_bounds() -> None:
     for meta, why in (
         (Meta(1024, 9, 0, NO_FREELIST, 3, 5), "root page 9 is out of bounds"),
         (Meta(1024, 2, 0, 7, 3, 5), "freelist page 7 is out of bounds"),
-        (Meta(1024, 2, 0, NO_FREELIST, 1 << 60, 5), "cut short"),
+        (Meta(1024, 2, 0, NO_FREELIST, 1 << 60, 5), "is truncated"),
     ):
         with pytest.raises(CorruptError, match=why) as caught:
             open_bytes(meta.page(0, 5) + meta.page(1, 5) + bytes(1024))
