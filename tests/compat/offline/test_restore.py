@@ -134,7 +134,7 @@ def test_what_is_refused_leaves_nothing_behind(tmp_path: Path) -> None:
     assert "is too large: the maximum" in refused(path, target, bump_revision=1 << 63, mark_compacted=True)
 
 
-def test_a_snapshot_that_is_not_what_was_sent_is_reported(tmp_path: Path) -> None:
+def test_status_warns_about_a_checksum_mismatch(tmp_path: Path) -> None:
     path, _ = saved("ours")
     content = bytearray(path.read_bytes())
     content[-1] ^= 1
@@ -143,7 +143,7 @@ def test_a_snapshot_that_is_not_what_was_sent_is_reported(tmp_path: Path) -> Non
     notes = Notes()
     snapshot_status(DISK, str(damaged), notes)
     assert len(notes.warnings) == 1
-    assert "the file is damaged" in notes.warnings[0]
+    assert "SHA-256 checksum mismatch" in notes.warnings[0]
 
 
 def test_paths_are_cleaned(tmp_path: Path) -> None:

@@ -1,20 +1,21 @@
-"""Damage at random places, a start on it, and the verdict. `python -m tests.e2e.corruption.cases --cases 5000 --seed
-1`.
+"""Corrupts files at random offsets, starts a member on them, and classifies the result.
 
-A case takes a directory (or a snapshot file), damages one file of it, and lets a member start on it (or restores it and
-lets a member start on that). The verdicts:
+    python -m tests.e2e.corruption.cases --cases 5000 --seed 1
 
-    refused       an error names the file, and no member runs
-    clean         the member shows exactly what the undamaged one shows: the bytes did not matter, or the state before
-                  and the log brought everything back
-    shortened     the log's end is gone, as a crash before the sync leaves it; what is there is a true beginning.
-                  `said`: the member's log tells of it; else the end lies between two records, and nothing shows it
-    unprotected   what is shown differs, and only by bytes that no rule of etcd's format covers: the inside of a value,
-                  of a name, of a lease. `hashed`: HashKV differs from that of the undamaged one (and so from that of
-                  the other members); the rest shows in the HASH of `snapshot status`
+Each case corrupts one file of a data directory and starts a member on it, or corrupts a snapshot file, restores it and
+starts a member on the result. The acceptable verdicts are:
 
-Anything else is a failure: SILENT (another state, without one of these excuses), BROKEN (an exception that is no
-refusal) or MISSED (refused, and `etcdutl verify` finds nothing).
+    refused       the member does not start, and the error names the file
+    clean         the member has exactly the data of an intact one: the bytes were unused, or the previous state and
+                  the WAL restored everything
+    shortened     the end of the WAL is lost, as after a crash before fsync, and the rest is a correct prefix.
+                  `said`: the member logs it. Otherwise the cut is between two records and cannot be detected
+    unprotected   the data differs, but only in bytes that etcd's format does not protect: inside a value, a name or
+                  a lease. `hashed`: HashKV differs from that of the intact member, and so from the other members'.
+                  The other cases change the HASH of `snapshot status`
+
+Anything else is a failure: SILENT (the data differs for none of these reasons), BROKEN (an unexpected exception) or
+MISSED (the member refuses to start, but `etcdutl verify` finds nothing).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Directories to damage, what a member shows when it starts on one, and which bytes the format leaves unprotected."""
+"""Data directories to corrupt, the state of a member started on one, and the bytes that no check protects."""
 
 from __future__ import annotations
 

@@ -484,7 +484,7 @@ def test_nothing_goes_on_after_a_failed_write_or_sync(kind: str) -> None:
     with pytest.raises(OSError):
         save_and_sync(wal, entry(2))
     for call in (lambda: wal.save(None, [entry(3)]), wal.sync, lambda: wal.save_snapshot(START)):
-        with pytest.raises(OSError, match="has failed"):
+        with pytest.raises(OSError, match="a failed write or fsync"):
             call()
     wal.close()
     disk.crash(random.Random(1))
