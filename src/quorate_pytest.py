@@ -1,4 +1,4 @@
-"""Fixtures for pytest: an etcd member that is there when a test asks for it, and empty.
+"""pytest fixtures that provide a running, empty etcd member.
 
     def test_something(etcd_client):            # a quorate.client.BlockingClient
         etcd_client.put("k", "v")
@@ -6,9 +6,9 @@
     def test_my_program(etcd):                  # a quorate.testing.EmbeddedMember
         run_it("--etcd", etcd.endpoint)
 
-`etcd` and `etcd_client` share one member per session, cleared before each test; `etcd_cluster` is three members.
-pytest loads this module by its entry point in every project of the environment, so it imports nothing from `quorate`
-until a test uses a fixture. `-p no:quorate_pytest` disables it.
+`etcd` and `etcd_client` share one member per session, cleared before each test; `etcd_cluster` is three members. pytest
+loads this module by its entry point in every project of the environment, so it imports nothing from `quorate` until a
+test uses a fixture. `-p no:quorate_pytest` disables it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="session")
 def etcd_session() -> Iterator[EmbeddedMember]:
-    """The member of the session, with whatever earlier tests left in it."""
+    """The session's member, not cleared between tests."""
     from quorate.testing import EmbeddedMember
 
     with EmbeddedMember() as member:
@@ -34,21 +34,21 @@ def etcd_session() -> Iterator[EmbeddedMember]:
 
 @pytest.fixture
 def etcd(etcd_session: EmbeddedMember) -> EmbeddedMember:
-    """A running member without keys, leases, users and alarms."""
+    """The session's member, running and cleared of keys, leases, users, roles and alarms."""
     etcd_session.clear()
     return etcd_session
 
 
 @pytest.fixture
 def etcd_client(etcd: EmbeddedMember) -> Iterator[BlockingClient]:
-    """A blocking client of an empty member."""
+    """A blocking client of the `etcd` fixture."""
     with etcd.client() as client:
         yield client
 
 
 @pytest.fixture(scope="session")
 def etcd_cluster_session() -> Iterator[EmbeddedCluster]:
-    """The three members of the session, with whatever earlier tests left in them."""
+    """The session's three-member cluster, not cleared between tests."""
     from quorate.testing import EmbeddedCluster
 
     with EmbeddedCluster() as cluster:
@@ -57,6 +57,6 @@ def etcd_cluster_session() -> Iterator[EmbeddedCluster]:
 
 @pytest.fixture
 def etcd_cluster(etcd_cluster_session: EmbeddedCluster) -> EmbeddedCluster:
-    """Three running members of one empty cluster."""
+    """The session's three-member cluster, running and cleared."""
     etcd_cluster_session.clear()
     return etcd_cluster_session

@@ -1,11 +1,15 @@
-"""A client of etcd clusters, ours or real ones: `Client` for asyncio, `BlockingClient` for everything else.
+"""A client for Quorate and upstream etcd: `Client` for asyncio, `BlockingClient` for threads.
 
-Reading order: `aio` and `keys` (what can be done), `channel` (connections, failover, repetition), `link` and `direct`
-(sockets), `watch`, `lease`, `mirror`, `recipes` and `queueing`, `ops` (transactions), `methods`, `policy` and `retry`,
-`target`, `errors`, `snapshot`. `blocking` is made of `aio` and its companions by `twins`. `etcdctl` has `direct`, and
-`kv_codec` in the place of protobuf.
+Reading order:
+- API: `keys` and `aio` (the methods), `ops` (transaction builders), `ranges`, `errors`.
+- Long-lived objects: `watch`, `lease`, `mirror`, `recipes` with `queueing`, `caller` and `termination`, `snapshot`.
+- Calls: `method` and `methods` (the RPCs), `policy` (failover and retry rules), `channel` (connections and logins),
+  `retry` (idempotent operations), `tracing`.
+- Transport: `target` (endpoints and TLS), `link` (an asyncio connection).
+- The blocking client: `blocking`, built by `sync_wrapper`, run by `runner`.
+- For etcdctl: `direct` (a connection without asyncio), `kv_codec` (messages without protobuf).
 
-Names are loaded when they are first used, for etcdctl starts from here and needs neither asyncio nor the recipes.
+Public names are imported on first use, because etcdctl imports this package and must not pay for asyncio.
 """
 
 from __future__ import annotations
@@ -82,7 +86,8 @@ __all__ = [
 ]
 
 
-_MODULES = ("errors", "target", "watch", "recipes", "aio", "blocking")  # which have all of them, the quickest first
+# together they hold every public name; cheapest first
+_MODULES = ("errors", "target", "watch", "recipes", "aio", "blocking")
 
 
 def __getattr__(name: str) -> object:

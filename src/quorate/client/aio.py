@@ -1,7 +1,7 @@
-"""The asyncio client. One instance speaks to one cluster; use it from one event loop.
+"""The asyncio client. One instance serves one cluster and belongs to one event loop.
 
-Answers are the protobuf messages of etcd's API. Calls raise EtcdError; a write whose outcome is unknown says so in
-`maybe_applied` and is never repeated by itself, reads are.
+Responses are the protobuf messages of etcd's API, and failed calls raise EtcdError. Reads are retried automatically. A
+write whose outcome is unknown is never retried; its error has `maybe_applied` set.
 """
 
 from __future__ import annotations
@@ -30,10 +30,11 @@ _KINDS = {"read": _READ, "write": auth_pb2.Permission.WRITE, "readwrite": auth_p
 
 
 def _ahead_ns(now_ns: int, sent_ns: int) -> int:
-    """Return how far a member's clock is ahead of ours, by the time in an answer that has just come.
+    """Return how far a member's clock is ahead of the local one, given the time in a response that has just arrived.
 
-    It is right if that lies between question and answer. Else only the way back counts: what takes long, a login say,
-    comes before. 0 for `now_ns`: the member does not tell.
+    A time between request and response counts as no skew. Otherwise it is compared with the arrival time, because any
+    long delay, such as a login, happens before the member reads its clock. `now_ns` is 0 if the member does not report
+    its time.
     """
     received_ns = time.time_ns()
     return 0 if not now_ns or sent_ns <= now_ns <= received_ns else now_ns - received_ns
@@ -42,13 +43,22 @@ def _ahead_ns(now_ns: int, sent_ns: int) -> int:
 class Client(KeyClient):
     """A client of an etcd cluster.
 
-    `endpoints`: host:port or URLs, comma-separated or a list. `tls`: TlsOptions when the members want TLS. `user`,
-    `password`: log in, and again when the token has run out. `token`: one that was signed for us, instead of a user.
-    `timeout_s`: the limit of each call that names none. `keepalive_s`: an idle connection is tried after so long, and
-    given up `keepalive_timeout_s` later. `max_receive_bytes`: the largest message that is taken.
+    The client connects on its first call, and fails over to another endpoint when the connection fails. Use it as a
+    context manager, or call `close`. Raises `ValueError` for an invalid endpoint, and `OSError` for an unusable TLS
+    file.
+
+    - `endpoints`: `host:port` or URLs, as a list or a comma-separated string.
+    - `tls`: the TLS configuration, if the members require TLS.
+    - `user`, `password`: credentials. The client logs in on its first call, and again when its token expires.
+    - `token`: an auth token that was issued elsewhere, such as a JWT. Use it instead of `user`.
+    - `timeout_s`: the default timeout of a call.
+    - `connect_timeout_s`: the timeout of one connection attempt to one endpoint.
+    - `keepalive_s`: how long a connection may be idle before the client sends a keepalive ping.
+    - `keepalive_timeout_s`: how long the client waits for a response to that ping before it closes the connection.
+    - `max_receive_bytes`: the largest response that the client accepts.
     """
 
-    # So many parameters, for they are a user's options, most of which nobody gives.
+    # The parameters are the user's options, and all have defaults.
     def __init__(
         self,
         endpoints: str | Sequence[str] = "127.0.0.1:2379",
@@ -73,80 +83,92 @@ class Client(KeyClient):
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections."""
+        """Close all connections, after releasing locks, leaderships and the leases of open `with` blocks.
+
+        Calls that are still in flight fail. Later calls raise `ClosedError`.
+        """
         await self.channel.close()
 
     def mirror(self, prefix: Data = b"", *, on_change: Callable[[Changes], object] | None = None) -> Mirror:
-        """Return a dictionary that is kept equal to the keys of a prefix for the length of its `with` block.
+        """Return a `Mirror`: a read-only dictionary that follows the keys under `prefix` during its `with` block.
 
-        `on_change` is called with what has changed, None for a deleted key, once the dictionary has it.
+        `on_change` is called after the initial read and after each update, with a dictionary of the keys that changed.
+        Deleted keys map to `None`.
         """
         return Mirror(self, prefix, on_change)
 
     # Leases and recipes
 
     async def lease(self, ttl_s: int, *, lease_id: int = 0, timeout_s: float | None = None) -> Lease:
-        """Grant a lease and keep it alive until it is revoked or closed."""
+        """Grant a lease and renew it in the background until it is revoked or closed.
+
+        `lease_id` 0 picks a random ID. Closing the client revokes the lease only if it is used in a `with` block;
+        otherwise the lease stays until its TTL expires.
+        """
         lease = await grant(self.channel, ttl_s, lease_id, timeout_s)
-        self.channel.leaving.discard(lease.leave)  # unless a `with` block begins, it outlives the client
+        self.channel.leaving.discard(lease.leave)  # it outlives the client unless it is used in a `with` block
         return lease
 
     async def lease_grant(
         self, ttl_s: int, *, lease_id: int = 0, timeout_s: float | None = None
     ) -> pb.LeaseGrantResponse:
-        """Grant a lease that nobody keeps alive."""
+        """Grant a lease without renewing it. With `lease_id` 0, the server picks the ID."""
         return await self.channel.unary(methods.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl_s, ID=lease_id), timeout_s)
 
     async def lease_revoke(self, lease_id: int, *, timeout_s: float | None = None) -> pb.LeaseRevokeResponse:
-        """End a lease and delete its keys."""
+        """Revoke a lease and delete its keys. Raises `LeaseLostError` if the lease does not exist."""
         return await self.channel.unary(methods.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id), timeout_s)
 
     async def lease_time_to_live(
         self, lease_id: int, *, keys: bool = False, timeout_s: float | None = None
     ) -> pb.LeaseTimeToLiveResponse:
-        """Return what is left of a lease; TTL is -1 when it is gone."""
+        """Return the remaining TTL of a lease, and with `keys` its attached keys. `TTL` is -1 if it does not exist."""
         request = pb.LeaseTimeToLiveRequest(ID=lease_id, keys=keys)
         return await self.channel.unary(methods.LEASE_TIME_TO_LIVE, request, timeout_s)
 
     async def leases(self, *, timeout_s: float | None = None) -> list[int]:
-        """Return the ids of all leases."""
+        """Return the IDs of all leases."""
         answer = await self.channel.unary(methods.LEASE_LEASES, pb.LeaseLeasesRequest(), timeout_s)
         return [each.ID for each in answer.leases]
 
     def lock(self, name: Data, *, ttl_s: int = 60, timeout_s: float | None = None) -> Lock:
-        """Return a lock; whoever dies while holding it loses it after `ttl_s` seconds.
+        """Return a `Lock` that is not acquired yet.
 
-        `timeout_s`: how long to wait for it, if `acquire` does not say.
+        If the holder crashes, the lock is released after at most `ttl_s` seconds. `timeout_s` is the default limit on
+        waiting for the lock; `None` waits indefinitely.
         """
         return Lock(self, name, ttl_s, timeout_s)
 
     def election(self, name: Data, *, ttl_s: int = 60, timeout_s: float | None = None) -> Election:
-        """Return an election to campaign in or to look at."""
+        """Return an `Election`, to campaign in or to observe. `ttl_s` and `timeout_s` are as for `lock`."""
         return Election(self, name, ttl_s, timeout_s, b"")
 
     def lead(self, name: Data, value: Data = b"", *, ttl_s: int = 60, timeout_s: float | None = None) -> Election:
-        """Return an election whose `with` block runs while we lead it; others see `value`."""
+        """Return an `Election` whose `with` block runs while this client is the leader. Observers see `value`."""
         return Election(self, name, ttl_s, timeout_s, value)
 
     def barrier(self, name: Data) -> Barrier:
-        """Return a barrier: one client holds it, others wait until it is released."""
+        """Return a `Barrier` on the key `name`."""
         return Barrier(self, name)
 
     def transactions(self, *, attempts: int = 1000, timeout_s: float | None = None) -> Transactions:
-        """Return attempts at an optimistic transaction, to loop over. Each commit may take `timeout_s`."""
+        """Return `Transactions`, a loop that retries an optimistic transaction up to `attempts` times.
+
+        `timeout_s` applies to each commit.
+        """
         return Transactions(self, attempts, timeout_s)
 
     # Members
 
     async def members(self, *, linearizable: bool = True, timeout_s: float | None = None) -> list[pb.Member]:
-        """Return all members. Not `linearizable`: as the member that we are connected to knows them."""
+        """Return all members. With `linearizable=False`, return the connected member's view, which needs no quorum."""
         answer = await self.channel.unary(
             methods.MEMBER_LIST, pb.MemberListRequest(linearizable=linearizable), timeout_s
         )
         return list(answer.members)
 
     async def sync(self, *, timeout_s: float | None = None) -> None:
-        """Use the client URLs of the member list as endpoints from now on."""
+        """Replace the client's endpoints with the client URLs of the cluster's voting members."""
         urls = [
             url
             for member in await self.members(timeout_s=timeout_s)
@@ -159,82 +181,96 @@ class Client(KeyClient):
     async def member_add(
         self, peer_urls: Sequence[str], *, learner: bool = False, timeout_s: float | None = None
     ) -> pb.MemberAddResponse:
-        """Add a member with these peer URLs, a learner if it is not to vote yet."""
+        """Add a member with the given peer URLs. With `learner`, it does not vote until it is promoted."""
         request = pb.MemberAddRequest(peerURLs=peer_urls, isLearner=learner)
         return await self.channel.unary(methods.MEMBER_ADD, request, timeout_s)
 
     async def member_remove(self, member_id: int, *, timeout_s: float | None = None) -> pb.MemberRemoveResponse:
-        """Remove a member for good."""
+        """Remove a member permanently. Its ID cannot rejoin the cluster."""
         return await self.channel.unary(methods.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=member_id), timeout_s)
 
     async def member_update(
         self, member_id: int, peer_urls: Sequence[str], *, timeout_s: float | None = None
     ) -> pb.MemberUpdateResponse:
-        """Give a member other peer URLs."""
+        """Replace the peer URLs of a member."""
         request = pb.MemberUpdateRequest(ID=member_id, peerURLs=peer_urls)
         return await self.channel.unary(methods.MEMBER_UPDATE, request, timeout_s)
 
     async def member_promote(self, member_id: int, *, timeout_s: float | None = None) -> pb.MemberPromoteResponse:
-        """Make a learner a voter."""
+        """Promote a learner to a voter. Fails if the learner has not caught up with the leader."""
         return await self.channel.unary(methods.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=member_id), timeout_s)
 
     # Maintenance
 
     async def status(self, endpoint: str | None = None, *, timeout_s: float | None = None) -> pb.StatusResponse:
-        """Return a member's state: the one behind `endpoint`, or the one we are connected to."""
+        """Return the status of the member at `endpoint`, or of the connected member.
+
+        It includes the version, the database size, the leader's ID and the Raft position.
+        """
         return await self.channel.unary(methods.STATUS, pb.StatusRequest(), timeout_s, endpoint)
 
     async def alarms(self, *, timeout_s: float | None = None) -> list[pb.AlarmMember]:
-        """Return the alarms that are raised."""
+        """Return the active alarms (`NOSPACE`, `CORRUPT`) of all members."""
         request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
         return list((await self.channel.unary(methods.ALARM_LIST, request, timeout_s)).alarms)
 
     async def alarm_disarm(self, alarm: pb.AlarmMember, *, timeout_s: float | None = None) -> pb.AlarmResponse:
-        """Take an alarm back."""
+        """Clear one of the alarms that `alarms` returned."""
         request = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm)
         return await self.channel.unary(methods.ALARM, request, timeout_s)
 
     async def defragment(self, endpoint: str | None = None, *, timeout_s: float | None = 60.0) -> pb.DefragmentResponse:
-        """Defragment one member's database."""
+        """Defragment the database of the member at `endpoint`, or of the connected member, to free disk space."""
         request = pb.DefragmentRequest()
         return await self.channel.unary(methods.DEFRAGMENT, request, timeout_s, endpoint)
 
     async def hash_kv(
         self, endpoint: str | None = None, *, revision: int = 0, timeout_s: float | None = None
     ) -> pb.HashKVResponse:
-        """Return the hash of a member's history up to a revision."""
+        """Return a hash of the key history up to `revision` (0: the latest), to compare members.
+
+        The member at `endpoint` computes it, or the connected member.
+        """
         return await self.channel.unary(methods.HASH_KV, pb.HashKVRequest(revision=revision), timeout_s, endpoint)
 
     async def move_leader(
         self, member_id: int, *, endpoint: str | None = None, timeout_s: float | None = None
     ) -> pb.MoveLeaderResponse:
-        """Hand leadership to a member; the leader itself must be asked."""
+        """Transfer leadership to the member `member_id`. `endpoint`, or the connected member, must be the leader."""
         return await self.channel.unary(
             methods.MOVE_LEADER, pb.MoveLeaderRequest(targetID=member_id), timeout_s, endpoint
         )
 
     async def snapshot(self, path: str | PathLike[str], *, timeout_s: float | None = None) -> int:
-        """Save a member's database to a file, whole or not at all; return its bytes. Raises SnapshotError, OSError.
+        """Save a snapshot of the connected member's database to a file, and return its size in bytes.
 
-        Without `timeout_s` it may take as long as it needs, once a member is found.
+        The file appears only once it is complete and its checksum is verified. If the connection breaks, the download
+        restarts on the next endpoint. Without `timeout_s`, only connecting has a time limit. Raises `SnapshotError`,
+        `OSError` or `TimeoutError`.
         """
         async with asyncio.timeout(timeout_s):
             connect_s = self.channel.timeout_s if timeout_s is None else timeout_s
             return await save_snapshot(self.channel, fspath(path), connect_s)
 
-    # What members of ours know beyond that: real etcd answers with EtcdError, code UNIMPLEMENTED
+    # Quorate's own RPCs. Upstream etcd fails them with code UNIMPLEMENTED.
 
     async def space(
         self, prefix: Data = b"", *, depth: int = 1, timeout_s: float | None = None
     ) -> insight_pb2.SpaceResponse:
-        """Return number and bytes of the keys below a prefix (empty, or up to a slash) and below its next levels."""
+        """Return the number and size of the keys under `prefix`, broken down by `depth` further path levels.
+
+        `prefix` must be empty or end with a slash. Quorate only: upstream etcd fails with code `UNIMPLEMENTED`.
+        """
         request = insight_pb2.SpaceRequest(prefix=as_bytes(prefix), depth=depth)
         return await self.channel.unary(methods.SPACE, request, timeout_s)
 
     async def revision_at(
         self, time_s: float, endpoint: str | None = None, *, timeout_s: float | None = None
     ) -> insight_pb2.RevisionAtResponse:
-        """Return which revision was current at a time, in seconds since 1970, as far as a member has noted it."""
+        """Return the revision that was current at the Unix time `time_s`, according to one member's records.
+
+        The client corrects for skew between its clock and the member's. Quorate only.
+        """
         request = insight_pb2.RevisionAtRequest(unix_nanos=int(time_s * 1e9))
         sent_ns = time.time_ns()
         answer = await self.channel.unary(methods.REVISION_AT, request, timeout_s, endpoint)
@@ -247,7 +283,10 @@ class Client(KeyClient):
     async def times_of(
         self, revisions: Sequence[int], endpoint: str | None = None, *, timeout_s: float | None = None
     ) -> insight_pb2.TimesOfResponse:
-        """Return when revisions were written, up to proto.TIMES_OF_MAX, in nanoseconds since 1970; 0: nobody knows."""
+        """Return when each revision was written, in Unix nanoseconds, or 0 if the member has no record of it.
+
+        Takes at most `quorate.proto.TIMES_OF_MAX` revisions. Quorate only.
+        """
         request = insight_pb2.TimesOfRequest(revisions=revisions)
         sent_ns = time.time_ns()
         answer = await self.channel.unary(methods.TIMES_OF, request, timeout_s, endpoint)
@@ -258,27 +297,27 @@ class Client(KeyClient):
     # Users and roles
 
     async def auth_enable(self, *, timeout_s: float | None = None) -> pb.AuthEnableResponse:
-        """Ask for credentials from now on."""
+        """Enable authentication. A user `root` with the role `root` must exist."""
         return await self.channel.unary(methods.AUTH_ENABLE, pb.AuthEnableRequest(), timeout_s)
 
     async def auth_disable(self, *, timeout_s: float | None = None) -> pb.AuthDisableResponse:
-        """Let everybody do everything."""
+        """Disable authentication, so that every client has full access."""
         return await self.channel.unary(methods.AUTH_DISABLE, pb.AuthDisableRequest(), timeout_s)
 
     async def auth_status(self, *, timeout_s: float | None = None) -> pb.AuthStatusResponse:
-        """Return whether credentials are asked for."""
+        """Return whether authentication is enabled, and the auth revision."""
         return await self.channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest(), timeout_s)
 
     async def user_add(
         self, name: str, password: str = "", *, no_password: bool = False, timeout_s: float | None = None
     ) -> pb.AuthUserAddResponse:
-        """Add a user; without a password it can come by certificate only."""
+        """Add a user. With `no_password`, the user cannot log in with a password and needs a client certificate."""
         options = auth_pb2.UserAddOptions(no_password=no_password)
         request = pb.AuthUserAddRequest(name=name, password=password, options=options)
         return await self.channel.unary(methods.USER_ADD, request, timeout_s)
 
     async def user_get(self, name: str, *, timeout_s: float | None = None) -> list[str]:
-        """Return a user's roles."""
+        """Return the names of a user's roles."""
         return list((await self.channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=name), timeout_s)).roles)
 
     async def users(self, *, timeout_s: float | None = None) -> list[str]:
@@ -292,21 +331,21 @@ class Client(KeyClient):
     async def user_change_password(
         self, name: str, password: str, *, timeout_s: float | None = None
     ) -> pb.AuthUserChangePasswordResponse:
-        """Give a user another password."""
+        """Change a user's password."""
         request = pb.AuthUserChangePasswordRequest(name=name, password=password)
         return await self.channel.unary(methods.USER_CHANGE_PASSWORD, request, timeout_s)
 
     async def user_grant_role(
         self, name: str, role: str, *, timeout_s: float | None = None
     ) -> pb.AuthUserGrantRoleResponse:
-        """Give a user a role."""
+        """Grant a role to a user."""
         request = pb.AuthUserGrantRoleRequest(user=name, role=role)
         return await self.channel.unary(methods.USER_GRANT_ROLE, request, timeout_s)
 
     async def user_revoke_role(
         self, name: str, role: str, *, timeout_s: float | None = None
     ) -> pb.AuthUserRevokeRoleResponse:
-        """Take a role from a user."""
+        """Revoke a role from a user."""
         request = pb.AuthUserRevokeRoleRequest(name=name, role=role)
         return await self.channel.unary(methods.USER_REVOKE_ROLE, request, timeout_s)
 
@@ -323,7 +362,7 @@ class Client(KeyClient):
         return list((await self.channel.unary(methods.ROLE_LIST, pb.AuthRoleListRequest(), timeout_s)).roles)
 
     async def role_delete(self, name: str, *, timeout_s: float | None = None) -> pb.AuthRoleDeleteResponse:
-        """Delete a role, and take it from all users."""
+        """Delete a role, and revoke it from all users."""
         return await self.channel.unary(methods.ROLE_DELETE, pb.AuthRoleDeleteRequest(role=name), timeout_s)
 
     async def role_grant(
@@ -336,7 +375,7 @@ class Client(KeyClient):
         prefix: bool = False,
         timeout_s: float | None = None,
     ) -> pb.AuthRoleGrantPermissionResponse:
-        """Let a role "read", "write" or "readwrite" a key, a range or a prefix."""
+        """Grant a role `"read"`, `"write"` or `"readwrite"` permission on a key, a range or a prefix."""
         start, range_end = span(key, end, prefix)
         permission = auth_pb2.Permission(permType=_KINDS[kind], key=start, range_end=range_end)
         request = pb.AuthRoleGrantPermissionRequest(name=name, perm=permission)
@@ -345,7 +384,7 @@ class Client(KeyClient):
     async def role_revoke(
         self, name: str, key: Data, end: Data | None = None, *, prefix: bool = False, timeout_s: float | None = None
     ) -> pb.AuthRoleRevokePermissionResponse:
-        """Take the permission on exactly this key or range from a role."""
+        """Revoke a role's permission on a key, a range or a prefix. It must match a granted permission exactly."""
         start, range_end = span(key, end, prefix)
         request = pb.AuthRoleRevokePermissionRequest(role=name, key=start, range_end=range_end)
         return await self.channel.unary(methods.ROLE_REVOKE_PERMISSION, request, timeout_s)

@@ -1,6 +1,6 @@
-"""The blocking client: the asyncio client's methods, run on a private event loop in a thread of its own.
+"""The blocking client: the asyncio client's methods, run on a private event loop in a background thread.
 
-What a method does and takes is said where the asyncio one is. A client may be used from several threads.
+The methods take their signatures and docstrings from the asyncio classes. One client may be shared by several threads.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ from quorate.client.lease import Lease
 from quorate.client.mirror import Mirror
 from quorate.client.recipes import Barrier, Election, Lock, Mutex, Transaction, Transactions
 from quorate.client.runner import Runner
-from quorate.client.sync_wrapper import Block, Twin, ends, gives, reads, same, waits
+from quorate.client.sync_wrapper import SyncContext, SyncWrapper, blocking, direct, forwarded, shielded, wrapped
 from quorate.client.target import TlsOptions
 from quorate.client.termination import TERMINATION, unwind
 from quorate.client.watch import WatchBatch, Watcher
 
 
-class BlockingWatcher(Block[Watcher]):
-    """An iterator of WatchBatch. It ends when it is closed, or when nobody has it any more."""
+class BlockingWatcher(SyncContext[Watcher]):
+    """An iterator of `WatchBatch`. The watch stops when it is closed or garbage-collected."""
 
-    ready = waits(Watcher.ready)
-    next = waits(Watcher.next, undo=Watcher._take_back)
-    request_progress = waits(Watcher.request_progress)
-    close = ends(Watcher.close)
-    revision: int = reads(Watcher.revision)
+    ready = blocking(Watcher.ready)
+    next = blocking(Watcher.next, undo=Watcher._redeliver)
+    request_progress = blocking(Watcher.request_progress)
+    close = shielded(Watcher.close)
+    revision: int = forwarded(Watcher.revision)
 
     def __iter__(self) -> Self:
         return self
@@ -39,44 +39,44 @@ class BlockingWatcher(Block[Watcher]):
         return batch
 
 
-class BlockingLease(Block[Lease]):
-    """A granted lease. As a context manager it is revoked at the end."""
+class BlockingLease(SyncContext[Lease]):
+    """A lease that is renewed in the background. As a context manager, it is revoked on exit."""
 
-    wait_lost = waits(Lease.wait_lost)
-    revoke = ends(Lease.revoke)
-    leave = ends(Lease.leave)
-    close = ends(Lease.close)
-    id: int = reads(Lease.id)
-    ttl_s: int = reads(Lease.ttl_s)
-    left_s: float = reads(Lease.left_s)
-    lost: bool = reads(Lease.lost)
+    wait_lost = blocking(Lease.wait_lost)
+    revoke = shielded(Lease.revoke)
+    leave = shielded(Lease.leave)
+    close = shielded(Lease.close)
+    id: int = forwarded(Lease.id)
+    ttl_s: int = forwarded(Lease.ttl_s)
+    left_s: float = forwarded(Lease.left_s)
+    lost: bool = forwarded(Lease.lost)
 
 
-class BlockingMirror(Block[Mirror], Mapping[bytes, bytes]):
-    """The keys of a prefix and their values, always current. Reading it raises EtcdError when it cannot be kept so.
+class BlockingMirror(SyncContext[Mirror], Mapping[bytes, bytes]):
+    """A read-only dictionary that follows the keys under a prefix: `with client.mirror("config/") as live:`.
 
-    `with client.mirror("config/") as live:`; keys may be given as text.
+    Keys may be given as `str`. Reading raises `EtcdError` once the mirror can no longer be updated.
     """
 
-    snapshot = same(Mirror.snapshot)
-    wait_for = waits(Mirror.wait_for)
-    revision: int = reads(Mirror.revision)
+    snapshot = direct(Mirror.snapshot)
+    wait_for = blocking(Mirror.wait_for)
+    revision: int = forwarded(Mirror.revision)
 
-    get = same(Mirror.get)  # type: ignore[assignment]
-    __getitem__ = same(Mirror.__getitem__)
-    __iter__ = same(Mirror.__iter__)
-    __len__ = same(Mirror.__len__)
+    get = direct(Mirror.get)  # type: ignore[assignment]
+    __getitem__ = direct(Mirror.__getitem__)
+    __iter__ = direct(Mirror.__iter__)
+    __len__ = direct(Mirror.__len__)
 
 
-class BlockingMutex(Block[Any]):
-    """Something that one thread at a time can take: a place in the queue under a name. SIGTERM ends its blocks."""
+class BlockingMutex(SyncContext[Any]):
+    """Base of locks and elections, which one thread at a time can hold. SIGTERM unwinds their `with` blocks."""
 
     _inner: Lock | Election
-    wait_lost = waits(Mutex.wait_lost)
-    key: bytes = reads(Mutex.key)
-    revision: int = reads(Mutex.revision)
-    held: bool = reads(Mutex.held)
-    lost: bool = reads(Mutex.lost)
+    wait_lost = blocking(Mutex.wait_lost)
+    key: bytes = forwarded(Mutex.key)
+    revision: int = forwarded(Mutex.revision)
+    held: bool = forwarded(Mutex.held)
+    lost: bool = forwarded(Mutex.lost)
 
     def __enter__(self) -> Self:
         TERMINATION.enter(unwind)
@@ -94,50 +94,50 @@ class BlockingMutex(Block[Any]):
 
 
 class BlockingLock(BlockingMutex):
-    """A mutual exclusion among all clients of the cluster.
+    """A distributed lock: `with client.lock("jobs") as lock:`.
 
-    `with client.lock("jobs") as lock:`. A body that comes to its end has held the lock all the time; else
-    LeaseLostError is raised. Hand `revision` to what the lock protects, as a fencing token.
+    If the block exits normally, it held the lock throughout; otherwise `LeaseLostError` is raised on exit. Pass
+    `revision` to the protected resource as a fencing token.
     """
 
-    acquire = waits(Lock.acquire, undo=lambda lock, _: lock._leave())
-    release = ends(Lock.release)
+    acquire = blocking(Lock.acquire, undo=lambda lock, _: lock._leave())
+    release = shielded(Lock.release)
 
 
 class BlockingElection(BlockingMutex):
-    """A choice of one leader among all candidates of a name."""
+    """A leader election among all candidates that use the same name."""
 
-    campaign = waits(Election.campaign, undo=lambda election, _: election._leave())
-    proclaim = waits(Election.proclaim)
-    resign = ends(Election.resign)
-    leader = waits(Election.leader)
-    wait_leader = waits(Election.wait_leader)
-
-
-class BlockingBarrier(Twin[Barrier]):
-    """Something to wait behind: `hold` it, others `wait` until it is released."""
-
-    hold = waits(Barrier.hold)
-    release = ends(Barrier.release)
-    wait = waits(Barrier.wait)
+    campaign = blocking(Election.campaign, undo=lambda election, _: election._leave())
+    proclaim = blocking(Election.proclaim)
+    resign = shielded(Election.resign)
+    leader = blocking(Election.leader)
+    wait_leader = blocking(Election.wait_leader)
 
 
-class BlockingTransaction(Twin[Transaction]):
-    """One attempt at an optimistic transaction: reads are remembered, writes are kept until the end."""
+class BlockingBarrier(SyncWrapper[Barrier]):
+    """A barrier: one client calls `hold`, and others `wait` until it is released."""
 
-    get = waits(Transaction.get)
-    put = same(Transaction.put)
-    delete = same(Transaction.delete)
-    commit = waits(Transaction.commit)
+    hold = blocking(Barrier.hold)
+    release = shielded(Barrier.release)
+    wait = blocking(Barrier.wait)
 
 
-class BlockingTransactions(Twin[Transactions]):
-    """Attempts at an optimistic transaction until one is committed.
+class BlockingTransaction(SyncWrapper[Transaction]):
+    """One attempt at an optimistic transaction. It records reads, and buffers writes until the commit."""
+
+    get = blocking(Transaction.get)
+    put = direct(Transaction.put)
+    delete = direct(Transaction.delete)
+    commit = blocking(Transaction.commit)
+
+
+class BlockingTransactions(SyncWrapper[Transactions]):
+    """A loop that retries an optimistic transaction until it commits.
 
         for attempt in client.transactions():
             attempt.put("n", str(int(attempt.get("n") or 0) + 1))
 
-    The body runs again when another client changed what it has read. Leaving the loop early commits nothing.
+    The body runs again if another client changed a key that it read. Leaving the loop early commits nothing.
     """
 
     def __iter__(self) -> Self:
@@ -150,25 +150,34 @@ class BlockingTransactions(Twin[Transactions]):
             raise StopIteration from None
 
 
-class BlockingKeyClient(Twin[KeyClient]):
-    """What a client can do with keys."""
+class BlockingKeyClient(SyncWrapper[KeyClient]):
+    """The key-value and watch methods of the blocking client."""
 
-    get = waits(KeyClient.get)
-    range = waits(KeyClient.range)
-    put = waits(KeyClient.put)
-    delete = waits(KeyClient.delete)
-    txn = waits(KeyClient.txn)
-    compact = waits(KeyClient.compact)
-    watch = gives(BlockingWatcher, KeyClient.watch)
+    get = blocking(KeyClient.get)
+    range = blocking(KeyClient.range)
+    put = blocking(KeyClient.put)
+    delete = blocking(KeyClient.delete)
+    txn = blocking(KeyClient.txn)
+    compact = blocking(KeyClient.compact)
+    watch = wrapped(BlockingWatcher, KeyClient.watch)
 
 
 class BlockingClient(BlockingKeyClient):
     """A client of an etcd cluster.
 
-    `endpoints`: host:port or URLs, comma-separated or a list. `tls`: TlsOptions when the members want TLS. `user`,
-    `password`: log in, and again when the token has run out. `token`: one that was signed for us, instead of a user.
-    `timeout_s`: the limit of each call that names none. `keepalive_s`: an idle connection is tried after so long, and
-    given up `keepalive_timeout_s` later. `max_receive_bytes`: the largest message that is taken.
+    The client connects on its first call, and fails over to another endpoint when the connection fails. Use it as a
+    context manager, or call `close`. Raises `ValueError` for an invalid endpoint, and `OSError` for an unusable TLS
+    file.
+
+    - `endpoints`: `host:port` or URLs, as a list or a comma-separated string.
+    - `tls`: the TLS configuration, if the members require TLS.
+    - `user`, `password`: credentials. The client logs in on its first call, and again when its token expires.
+    - `token`: an auth token that was issued elsewhere, such as a JWT. Use it instead of `user`.
+    - `timeout_s`: the default timeout of a call.
+    - `connect_timeout_s`: the timeout of one connection attempt to one endpoint.
+    - `keepalive_s`: how long a connection may be idle before the client sends a keepalive ping.
+    - `keepalive_timeout_s`: how long the client waits for a response to that ping before it closes the connection.
+    - `max_receive_bytes`: the largest response that the client accepts.
     """
 
     _inner: Client
@@ -209,56 +218,56 @@ class BlockingClient(BlockingKeyClient):
         self.close()
 
     def close(self) -> None:
-        """Close all connections and end the private loop; calls of other threads end, too."""
+        """Close all connections and stop the background thread. Calls in other threads fail."""
         self._runner.stop()
 
     def lease(self, ttl_s: int, *, lease_id: int = 0, timeout_s: float | None = None) -> BlockingLease:
-        """Grant a lease and keep it alive until it is revoked or closed."""
+        """Grant a lease and renew it in the background until it is revoked or closed."""
 
         async def grant() -> BlockingLease:
             return BlockingLease(self._runner, await self._inner.lease(ttl_s, lease_id=lease_id, timeout_s=timeout_s))
 
         return self._runner.run(grant(), lambda granted: granted._inner.leave())
 
-    mirror = gives(BlockingMirror, Client.mirror)
-    lease_grant = waits(Client.lease_grant)
-    lease_revoke = waits(Client.lease_revoke)
-    lease_time_to_live = waits(Client.lease_time_to_live)
-    leases = waits(Client.leases)
-    lock = gives(BlockingLock, Client.lock)
-    election = gives(BlockingElection, Client.election)
-    lead = gives(BlockingElection, Client.lead)
-    barrier = gives(BlockingBarrier, Client.barrier)
-    transactions = gives(BlockingTransactions, Client.transactions)
-    members = waits(Client.members)
-    sync = waits(Client.sync)
-    member_add = waits(Client.member_add)
-    member_remove = waits(Client.member_remove)
-    member_update = waits(Client.member_update)
-    member_promote = waits(Client.member_promote)
-    status = waits(Client.status)
-    alarms = waits(Client.alarms)
-    alarm_disarm = waits(Client.alarm_disarm)
-    defragment = waits(Client.defragment)
-    hash_kv = waits(Client.hash_kv)
-    move_leader = waits(Client.move_leader)
-    snapshot = waits(Client.snapshot)
-    space = waits(Client.space)
-    revision_at = waits(Client.revision_at)
-    times_of = waits(Client.times_of)
-    auth_enable = waits(Client.auth_enable)
-    auth_disable = waits(Client.auth_disable)
-    auth_status = waits(Client.auth_status)
-    user_add = waits(Client.user_add)
-    user_get = waits(Client.user_get)
-    users = waits(Client.users)
-    user_delete = waits(Client.user_delete)
-    user_change_password = waits(Client.user_change_password)
-    user_grant_role = waits(Client.user_grant_role)
-    user_revoke_role = waits(Client.user_revoke_role)
-    role_add = waits(Client.role_add)
-    role_get = waits(Client.role_get)
-    roles = waits(Client.roles)
-    role_delete = waits(Client.role_delete)
-    role_grant = waits(Client.role_grant)
-    role_revoke = waits(Client.role_revoke)
+    mirror = wrapped(BlockingMirror, Client.mirror)
+    lease_grant = blocking(Client.lease_grant)
+    lease_revoke = blocking(Client.lease_revoke)
+    lease_time_to_live = blocking(Client.lease_time_to_live)
+    leases = blocking(Client.leases)
+    lock = wrapped(BlockingLock, Client.lock)
+    election = wrapped(BlockingElection, Client.election)
+    lead = wrapped(BlockingElection, Client.lead)
+    barrier = wrapped(BlockingBarrier, Client.barrier)
+    transactions = wrapped(BlockingTransactions, Client.transactions)
+    members = blocking(Client.members)
+    sync = blocking(Client.sync)
+    member_add = blocking(Client.member_add)
+    member_remove = blocking(Client.member_remove)
+    member_update = blocking(Client.member_update)
+    member_promote = blocking(Client.member_promote)
+    status = blocking(Client.status)
+    alarms = blocking(Client.alarms)
+    alarm_disarm = blocking(Client.alarm_disarm)
+    defragment = blocking(Client.defragment)
+    hash_kv = blocking(Client.hash_kv)
+    move_leader = blocking(Client.move_leader)
+    snapshot = blocking(Client.snapshot)
+    space = blocking(Client.space)
+    revision_at = blocking(Client.revision_at)
+    times_of = blocking(Client.times_of)
+    auth_enable = blocking(Client.auth_enable)
+    auth_disable = blocking(Client.auth_disable)
+    auth_status = blocking(Client.auth_status)
+    user_add = blocking(Client.user_add)
+    user_get = blocking(Client.user_get)
+    users = blocking(Client.users)
+    user_delete = blocking(Client.user_delete)
+    user_change_password = blocking(Client.user_change_password)
+    user_grant_role = blocking(Client.user_grant_role)
+    user_revoke_role = blocking(Client.user_revoke_role)
+    role_add = blocking(Client.role_add)
+    role_get = blocking(Client.role_get)
+    roles = blocking(Client.roles)
+    role_delete = blocking(Client.role_delete)
+    role_grant = blocking(Client.role_grant)
+    role_revoke = blocking(Client.role_revoke)

@@ -1,4 +1,4 @@
-"""Who makes a call: the task that runs it, or the thread that waits for it while the blocking client's loop does it."""
+"""Identifies the caller: the current task, or the thread on whose behalf the blocking client's loop runs the call."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ WAITING: Final[ContextVar[threading.Thread | None]] = ContextVar("quorate-caller
 
 
 def current_caller() -> Caller:
-    """Return who makes the call that runs now."""
+    """Return the task or thread that made the current call."""
     waiting = WAITING.get()
     if waiting is not None:
         return waiting

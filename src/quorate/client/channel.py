@@ -1,21 +1,22 @@
-"""All of a client's calls: one connection at a time, moved to the next endpoint when it fails, and safe repetition.
+"""The connections of one asyncio client: dialing, failover, retries and logins. The rules are in `policy`.
 
-    unary(method, request)   -> answer, or EtcdError; repeats by the rules of `policy`
-    stream(method)           -> an open Stream; whoever uses it opens another one when it breaks
+    unary(method, request)   -> the response, or EtcdError; retries when that is safe
+    stream(method)           -> an open Stream; the caller opens a new one if it breaks
 
-A connection is chosen when it is first needed and kept while it works. The endpoints are tried in turn, starting behind
-the one that failed; a silent one has company after a moment, and the first greeting wins. An endpoint that answers none
-of our calls in time is left, too: its process may hang while its connections stand. So is one that answers only what it
-can without the others, when a call that needs them fails. Streams that last, say watches, leave half of a connection's
-places to calls: when there are more, all that is new goes to a new connection.
+The channel connects on first use and keeps the connection while it works. It dials the endpoints in order, starting
+after the one that failed. If an endpoint stays silent, the next one is dialed in parallel, and the first server preface
+wins. The channel also fails over when a call fails and the member has responded to nothing since the call was sent,
+because a hung process keeps its connections open. For a call that needs quorum, only responses that needed quorum
+count, so a partitioned member is detected too. Long-lived streams, such as watches, may use half of a connection's
+stream limit; beyond that, new streams and calls go to a new connection.
 
-Tokens: the first call of a client with a user logs in; a call refused for its token logs in again, once, and is
-repeated, because the server has done nothing for it. Real etcd does not refuse the token of a cluster that has been
-restored from a backup since, but keeps the call waiting: so streams on a new connection have a new token, and so has
-what comes after a call that was never answered there. All who wait for a token wait for one login.
+Tokens: a client with a user logs in on its first call, and concurrent calls share that login. A call that is rejected
+because of its token logs in again and is retried, which is safe because the server did not execute it. After a restore
+from backup, upstream etcd does not reject an old token but lets the call hang. So the channel gets a new token for
+streams on a new connection, and after a call on a new connection has timed out.
 
-Two kinds of tasks live here besides the calls: services run until the client is closed, errands clean up behind a call
-that was given up, and `close` gives them a moment.
+The channel also owns two kinds of tasks. Background tasks run until the client is closed. Cleanup tasks undo the
+effects of a canceled call, and `close` waits for them.
 """
 
 from __future__ import annotations
@@ -56,9 +57,11 @@ Answer = TypeVar("Answer")
 GIVES_UP = (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
 NO_FIELDS: list[Field] = []
 REQUIRE_LEADER: list[Field] = [(b"hasleader", b"true")]
-PING_SOON_NS = 5_000_000_000  # as often as servers permit
-PING_LIMIT_NS = 3_000_000_000
-OFF_S = 1.0  # how long authentication counts as off: without a token, we would then be whom our certificate names
+DRAINING_PING_NS = 5_000_000_000  # the shortest ping interval that servers allow by default
+DRAINING_PING_TIMEOUT_NS = 3_000_000_000
+# How long "authentication is disabled" is cached. Once it is enabled, a call without a token would run as the user that
+# the client certificate names.
+AUTH_DISABLED_CACHE_S = 1.0
 
 
 class Channel:
@@ -79,7 +82,7 @@ class Channel:
         if not self.targets:
             raise ValueError("etcdclient: no available endpoints")
         if tls is not None:
-            tls.context()  # files that cannot be used are said at once
+            tls.context()  # report unusable files now, not at the first call
         self.timeout_s = timeout_s
         self._tls = tls
         self._user = user
@@ -88,51 +91,53 @@ class Channel:
         self._login_s = 0.0
         self._connect_timeout_s = connect_timeout_s
         self._limits = limits
-        self._last_limits = client_limits(
-            min(limits.keepalive_ns, PING_SOON_NS), min(limits.keepalive_timeout_ns, PING_LIMIT_NS)
+        self._draining_limits = client_limits(
+            min(limits.keepalive_ns, DRAINING_PING_NS), min(limits.keepalive_timeout_ns, DRAINING_PING_TIMEOUT_NS)
         )
         self._at = random.randrange(len(self.targets))
-        self._trouble: OSError | None = None
-        self.closing = False  # nothing new is to begin that needs an end
+        self._dial_error: OSError | None = None
+        self.closing = False  # no new work that needs cleanup may start
         self._closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._begin()
+        self._reset()
 
-    def _begin(self) -> None:
-        """Know nothing of any connection or task."""
+    def _reset(self) -> None:
+        """Forget all connections and tasks."""
         self._link: Link | None = None
         self._token_from: Link | None = None
         self._links: set[Link] = set()
         self._dialling: asyncio.Task[EtcdError | None] | None = None
-        self._wanted = 0  # how many calls wait for a connection
-        self._services: set[asyncio.Task[Any]] = set()
-        self._errands: set[asyncio.Task[Any]] = set()
-        self.leaving: set[Callable[[], Coroutine[Any, Any, None]]] = set()
-        """What is to be given back when the client is closed: leases of `with` blocks, places in queues."""
+        self._waiters = 0  # number of calls waiting for a connection
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._cleanups: set[asyncio.Task[Any]] = set()
+        self.on_close: set[Callable[[], Coroutine[Any, Any, None]]] = set()
+        """What `close` must release: the leases of `with` blocks, locks and elections."""
         self._login: asyncio.Task[EtcdError | Unprocessed | None] | None = None
 
     def _enter(self) -> None:
-        """Belong to the running loop; what an earlier asyncio.run has left is of no use."""
+        """Bind to the running loop, and discard whatever an earlier `asyncio.run` left behind."""
         loop = asyncio.get_running_loop()
         if loop is self._loop:
             return
         if self._loop is not None:
             if self._loop.is_running():
-                raise RuntimeError("a Client belongs to one event loop; use another one here, or a BlockingClient")
+                raise RuntimeError(
+                    "this Client is in use on another event loop; create one per loop, or use BlockingClient"
+                )
             for link in self._links:
                 link.abandon()
-            self._begin()
+            self._reset()
         self._loop = loop
 
     # Tasks
 
-    def service(self, work: Coroutine[Any, Any, Answer]) -> asyncio.Task[Answer]:
-        """Begin something that ends with the client at the latest."""
-        return _begin_task(work, self._services)
+    def start_task(self, work: Coroutine[Any, Any, Answer]) -> asyncio.Task[Answer]:
+        """Start a background task, which `close` cancels."""
+        return _start_task(work, self._tasks)
 
-    def errand(self, work: Coroutine[Any, Any, Answer]) -> asyncio.Task[Answer]:
-        """Begin something that `close` will wait for, for a moment. Its errors are of no interest."""
-        task = _begin_task(work, self._errands)
+    def start_cleanup(self, work: Coroutine[Any, Any, Answer]) -> asyncio.Task[Answer]:
+        """Start a cleanup task, which `close` waits for briefly. Its errors are ignored."""
+        task = _start_task(work, self._cleanups)
         task.add_done_callback(lambda done: done.cancelled() or done.exception())
         return task
 
@@ -144,7 +149,7 @@ class Channel:
         return self.targets[self._at].name
 
     def set_endpoints(self, endpoints: Sequence[str]) -> None:
-        """Use these endpoints from now on; the present connection stays while it works."""
+        """Replace the endpoints. The current connection stays in use while it works."""
         targets = parse_targets(endpoints, self._tls is not None)
         if not targets:
             raise ValueError("etcdclient: no available endpoints")
@@ -153,18 +158,18 @@ class Channel:
 
     @property
     def has_credentials(self) -> bool:
-        """Whether a password or a token goes with calls."""
+        """Whether the client has a user or a token."""
         return bool(self._user or self._token)
 
     def leave(self, link: Link) -> None:
-        """Take another endpoint for what comes next; calls that are open on the link go on.
+        """Fail over from `link`: new calls use the next endpoint, and calls in flight on the link continue.
 
-        Other connections to the same endpoint that are silent, too, are left with it.
+        Other connections to the same endpoint are given up too if they are silent.
         """
         silent_s = asyncio.get_running_loop().time() - STAGGER_S
         for each in {link, *self._links}:
             if each is link or (each.target == link.target and each.heard_s < silent_s):
-                each.http.limits = self._last_limits  # it closes soon if nobody is there
+                each.http.limits = self._draining_limits  # ping sooner, so that a dead connection closes quickly
                 if each is self._link:
                     self._link = None
                     self._at = (self._at + 1) % len(self.targets)
@@ -182,61 +187,62 @@ class Channel:
         return link
 
     def _went_away(self, keepalive_ns: int, _: int, reason: bytes) -> None:
-        """Ping half as often as at `keepalive_ns` from now on where that was too often for a server."""
+        """Double the ping interval `keepalive_ns` if a server closed the connection because of too many pings."""
         if reason == b"too_many_pings":
-            for limits in (self._limits, self._last_limits):
+            for limits in (self._limits, self._draining_limits):
                 limits.keepalive_ns = max(limits.keepalive_ns, 2 * keepalive_ns)
 
-    def present(self, lasts: bool = False) -> Link | None:
-        """Return the connection that is in use, if it works, and has room for a stream when that is to last."""
+    def present(self, long_lived: bool = False) -> Link | None:
+        """Return the current connection if it is usable and, with `long_lived`, can take another long-lived stream."""
         link = self._link
-        return link if link is not None and link.usable and not (lasts and link.near_stream_limit) else None
+        return link if link is not None and link.usable and not (long_lived and link.near_stream_limit) else None
 
-    async def link(self, lasts: bool = False) -> Link:
-        """Return a usable connection, trying endpoint after endpoint for as long as it takes.
+    async def link(self, long_lived: bool = False) -> Link:
+        """Return a usable connection, dialing the endpoints for as long as it takes.
 
-        A stream that `lasts` gets a new one where others have half of the places, and so does what comes after it.
-        Raises EtcdError when the client is closed, or when no endpoint has a certificate that we trust.
+        Pass `long_lived` for a long-lived stream. If such streams already use half of the stream limit, a
+        new connection replaces the current one. Raises EtcdError if the client is closed, or if no endpoint has a
+        trusted certificate.
         """
         self._enter()
         while True:
-            link = self.present(lasts)
+            link = self.present(long_lived)
             if link is not None:
                 return link
             if self._closed:
                 raise ClosedError
             if self._dialling is None or self._dialling.done():
-                self._dialling = self.service(self._dial())
+                self._dialling = self.start_task(self._dial())
             dialling = self._dialling
-            # The attempt goes on when this call is given up: the next one finds what has come of it.
-            self._wanted += 1
+            # Dialing continues if this call is canceled, and the next call uses the result.
+            self._waiters += 1
             try:
                 await asyncio.wait({dialling})
             finally:
-                self._wanted -= 1
+                self._waiters -= 1
             error = None if dialling.cancelled() else dialling.result()
             if error is not None:
                 raise error
 
     async def _dial(self) -> EtcdError | None:
-        """Connect to an endpoint for those who wait. Return an error that time will not mend."""
+        """Dial until there is a connection or no call waits for one. Return an error that retrying cannot fix."""
         if self._link is not None and not self._link.usable:
             self._link = None
             self._at = (self._at + 1) % len(self.targets)
         attempt = 0
-        while self._wanted:
+        while self._waiters:
             targets = self.targets[self._at :] + self.targets[: self._at]
             link, failures = await race([partial(self._connect, target) for target in targets])
             if link is not None:
-                self._trouble = None
+                self._dial_error = None
                 if self._link is not None:
                     if self._link is self._token_from and self._link.usable:
-                        self._token_from = link  # the cluster is the same, and many streams need no more logins
-                    self._link.http.retire()  # its streams go on there
+                        self._token_from = link  # same cluster; this avoids one login per extra connection
+                    self._link.http.retire()  # its open streams continue
                 self._link = link
                 self._at = self.targets.index(link.target) if link.target in self.targets else 0
                 return None
-            self._trouble = failures[-1]
+            self._dial_error = failures[-1]
             if all(isinstance(failure, ssl.SSLCertVerificationError) for failure in failures):
                 return EtcdError(errors.UNAVAILABLE, f"authentication handshake failed: {self._trouble}")
             await _pause(attempt)
@@ -248,13 +254,16 @@ class Channel:
     async def unary(
         self, method: Method[Answer], request: Message, timeout_s: float | None = None, endpoint: str | None = None
     ) -> Answer:
-        """Make one call and return its answer; raises EtcdError. `endpoint` asks that member alone, on its own link."""
+        """Make a call and return its response. Raises EtcdError.
+
+        With `endpoint`, the call goes to that member only, on a connection of its own.
+        """
         loop = asyncio.get_running_loop()
         sent_s = loop.time()
         until_s = sent_s + (self.timeout_s if timeout_s is None else timeout_s)
         self._enter()
         data = request.SerializeToString()
-        alone: bool = method.read and getattr(request, "serializable", True)  # a member without the others may answer
+        local: bool = method.read and getattr(request, "serializable", True)  # a member can serve it without quorum
         attempt = logins = 0
         own: Link | None = None
         try:
@@ -273,13 +282,13 @@ class Channel:
                             headers = await self._headers(link)
                     except TimeoutError:
                         if link is not None:
-                            self.leave(link)  # it did not even answer the login
-                        # What was sent before has done nothing, or is a read: else it would not be sent again.
+                            self.leave(link)  # it did not respond to the login
+                        # Not `maybe_applied`: an earlier attempt is retried only if it was a read or had no effect.
                         raise self.unreachable() from None
                     sent_s = loop.time()
                     left_s = max(until_s - sent_s, 0.001)
                     answer = await one_answer(link, method.path, headers, data, left_s, method.pieces)
-                    if not alone:
+                    if not local:
                         link.answered_s[False] = loop.time()
                     return method.decode(answer)
                 except Unprocessed as refused:
@@ -297,7 +306,7 @@ class Channel:
                     if attempt > 1:
                         await _pause(attempt - 2)
                 else:
-                    if link is not None and error.code in GIVES_UP and link.answered_s[alone] < sent_s:
+                    if link is not None and error.code in GIVES_UP and link.answered_s[local] < sent_s:
                         self._unanswered(error, link, headers)
                     raise public(error, not method.read)
                 if loop.time() >= until_s:
@@ -307,14 +316,14 @@ class Channel:
                 own.close()
 
     def _unanswered(self, error: RpcError, link: Link, headers: list[Field]) -> None:
-        """Leave a link that has answered nothing since a call was sent, perhaps because of the token."""
+        """Fail over from a link that has been silent since a call was sent. The token may be the cause."""
         self.leave(link)
         if self._user and error.code == errors.DEADLINE_EXCEEDED and link is not self._token_from:
             self.forget_token(headers)
 
     def unreachable(self) -> EtcdError:
-        """Return the error of a call for which no member was found in time."""
-        return deadline_error(self._trouble)
+        """Return the error for a call that timed out before it reached a member."""
+        return deadline_error(self._dial_error)
 
     async def _reach(self, endpoint: str) -> Link:
         target = parse_targets([endpoint], self._tls is not None)[0]
@@ -323,12 +332,12 @@ class Channel:
             try:
                 return await self._connect(target)
             except OSError as error:
-                self._trouble = error
+                self._dial_error = error
                 await _pause(attempt)
                 attempt += 1
 
     async def stream(self, method: Method[Answer], fields: list[Field] = NO_FIELDS) -> tuple[Link, Stream]:
-        """Open a stream on the present connection, or on a new one, for as long as it takes."""
+        """Open a long-lived stream, waiting for a connection for as long as it takes."""
         attempt = 0
         while True:
             link = await self.link(True)
@@ -339,7 +348,7 @@ class Channel:
                 await _pause(attempt)
                 attempt += 1
             else:
-                if not link.near_stream_limit:  # by others who have waited for the same login
+                if not link.near_stream_limit:  # other streams that waited for the same login may have filled it
                     return link, Stream(link, method.path, headers + fields)
 
     def strayed(self, error: RpcError, link: Link) -> bool:
@@ -349,13 +358,14 @@ class Channel:
     # Credentials
 
     def stale(self, error: RpcError) -> bool:
-        """Tell whether a new login may help: the server has then done nothing for the call."""
+        """Tell whether a new login may fix this error. If so, the server did not execute the call."""
         return bool(self._user) and stale_credentials(error)
 
     def refused(self, reason: str, link: Link, stream: Stream | None) -> bool:
-        """Tell the same of a watch that the server has canceled.
+        """Tell whether a new login may fix a watch that the server canceled with `reason`.
 
-        Whoever has no token is simply not permitted; 3.5.1 says so, too, when it has forgotten a token.
+        A watch without a token gets "permission denied". etcd 3.5.1 also reports that for a token that it has
+        forgotten.
         """
         if not self._user or stream is None:
             return False
@@ -364,18 +374,18 @@ class Channel:
         return stale_reason(reason) or (not is_known and "permission denied" in reason)
 
     def forget_token(self, headers: list[Field]) -> None:
-        """Log in again before the next call, unless another call has done so since `headers` were made."""
+        """Log in again before the next call, unless the token has changed since `headers` were built."""
         if _token_fields(self._token) == headers[: len(_token_fields(self._token))]:
             self._token = None
 
-    async def _headers(self, link: Link, lasts: bool = False) -> list[Field]:
-        """Return the metadata of a call; logs in for it, which goes on when the call is given up.
+    async def _headers(self, link: Link, long_lived: bool = False) -> list[Field]:
+        """Return the metadata of a call, logging in if necessary. The login continues if the call is canceled.
 
-        Raises EtcdError, and Unprocessed when nobody can check the password now.
+        Raises EtcdError, or Unprocessed if the member cannot check the password now.
         """
-        if self._user and self._needs_login(link, lasts):
+        if self._user and self._needs_login(link, long_lived):
             if self._login is None or self._login.done():
-                self._login = self.service(self._log_in(link))
+                self._login = self.start_task(self._log_in(link))
             login = self._login
             await asyncio.wait({login})
             error = ClosedError() if login.cancelled() else login.result()
@@ -383,13 +393,13 @@ class Channel:
                 raise error
         return _token_fields(self._token)
 
-    def _needs_login(self, link: Link, lasts: bool) -> bool:
+    def _needs_login(self, link: Link, long_lived: bool) -> bool:
         if not self._token:
-            return self._token is None or time.monotonic() > self._login_s + OFF_S
-        return lasts and link is not self._token_from
+            return self._token is None or time.monotonic() > self._login_s + AUTH_DISABLED_CACHE_S
+        return long_lived and link is not self._token_from
 
     async def _log_in(self, link: Link) -> EtcdError | Unprocessed | None:
-        """Get a token; return why there is none."""
+        """Get a token. On failure, return the error instead of raising it."""
         request = pb.AuthenticateRequest(name=self._user, password=self._password).SerializeToString()
         token = b""
         try:
@@ -406,18 +416,18 @@ class Channel:
         return None
 
     async def close(self) -> None:
-        """Close all connections; open calls end with Unavailable, and what waits with ClosedError."""
+        """Close all connections. Calls in flight fail with Unavailable, and waiting calls with ClosedError."""
         self._enter()
         self.closing = True
-        for leave in list(self.leaving):
-            self.errand(leave())
-        # A server that could be reached gets as long as for any call.
-        until_s = asyncio.get_running_loop().time() + (self.timeout_s if self._trouble is None else GRACE_S)
-        while self._errands and (left_s := until_s - asyncio.get_running_loop().time()) > 0:
-            await asyncio.wait(self._errands, timeout=left_s)
+        for leave in list(self.on_close):
+            self.start_cleanup(leave())
+        # If the cluster was reachable, cleanup gets the timeout of a normal call.
+        until_s = asyncio.get_running_loop().time() + (self.timeout_s if self._dial_error is None else GRACE_S)
+        while self._cleanups and (left_s := until_s - asyncio.get_running_loop().time()) > 0:
+            await asyncio.wait(self._cleanups, timeout=left_s)
         self._closed = True
         self._link = None
-        tasks = (self._services | self._errands) - {asyncio.current_task()}
+        tasks = (self._tasks | self._cleanups) - {asyncio.current_task()}
         links = list(self._links)
         for task in tasks:
             task.cancel()
@@ -432,7 +442,7 @@ class Channel:
         await asyncio.sleep(0)
 
 
-def _begin_task(work: Coroutine[Any, Any, Answer], known: set[asyncio.Task[Any]]) -> asyncio.Task[Answer]:
+def _start_task(work: Coroutine[Any, Any, Answer], known: set[asyncio.Task[Any]]) -> asyncio.Task[Answer]:
     task = asyncio.get_running_loop().create_task(work)
     known.add(task)
     task.add_done_callback(known.discard)

@@ -1,10 +1,11 @@
-"""A connection on a plain blocking socket, for programs that do one thing and end: etcdctl.
+"""A connection on a blocking socket, for short-lived programs such as etcdctl.
 
-Loading asyncio costs more than a whole `etcdctl get`, and `socket` makes enums of its constants first. So this drives
-the sans-IO `ClientConnection` by hand: `pump` writes what is queued, waits for the socket, and lets the connection call
-back. Several calls may be open at once (a watch and a lease's keepalive); whoever waits for one of them serves all.
+Importing asyncio takes longer than a whole `etcdctl get`, and even `socket` is slow because it builds enums. So this
+module drives the sans-IO `ClientConnection` itself: `pump` writes queued output, waits for the socket, and feeds the
+connection, which runs the callbacks. Several calls may be open at once, such as a watch and a lease keepalive. Waiting
+for one of them serves all.
 
-Nothing is repeated here: `DirectCall.unprocessed` tells the caller whether it may.
+This module does not retry. `DirectCall.unprocessed` tells the caller whether a retry is safe.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ TICK_S = 0.5
 
 
 class DirectCall:
-    """One call: its messages as they come, then its outcome."""
+    """One call: the messages received so far, and its final status."""
 
     def __init__(self, conn: DirectConnection, path: bytes, headers: list[Field], timeout_ns: int) -> None:
         self.conn = conn
@@ -50,7 +51,7 @@ class DirectCall:
 
     @property
     def unprocessed(self) -> bool:
-        """Whether the server certainly did nothing with the call."""
+        """Whether the server is known not to have processed the call."""
         return self.call.unprocessed
 
     def send(self, message: Message, last: bool = False) -> None:
@@ -78,9 +79,9 @@ class DirectConnection:
     """One connection to one endpoint."""
 
     def __init__(self, target: Target, tls: TlsOptions | None, limits: Limits, timeout_s: float) -> None:
-        """Connect, and wait for the server's greeting: before it, nothing was sent that could count.
+        """Connect and wait for the server preface, so that a failure here never leaves a call's outcome unknown.
 
-        Raises OSError (ssl.SSLError is one).
+        Raises OSError, which includes ssl.SSLError.
         """
         self.target = target
         self.http = ClientConnection(
@@ -90,24 +91,24 @@ class DirectConnection:
         self._poll = select.poll()
         self._poll.register(self.sock, select.POLLIN)
         self._greeted = False
-        self._trouble: OSError | None = None  # what reading has ended with
+        self._read_error: OSError | None = None  # the error that ended reading
         self.http.ready = self._ready
         until_s = time.monotonic() + timeout_s
         while not self._greeted:
             self.pump(until_s)
             if self.http.closed or time.monotonic() >= until_s:
                 self.sock.close()
-                raise GreetingError(self._trouble if self.http.closed else TimeoutError("i/o timeout"))
+                raise GreetingError(self._read_error if self.http.closed else TimeoutError("i/o timeout"))
 
     def _ready(self) -> None:
         self._greeted = True
 
     def start(self, method: Method[Answer], headers: list[Field], timeout_ns: int = 0) -> DirectCall:
-        """Begin a call; a timeout of 0 means none."""
+        """Start a call. A timeout of 0 means none."""
         return DirectCall(self, method.path, headers, timeout_ns)
 
     def pump(self, until_s: float | None, step_s: float = TICK_S) -> None:
-        """Write, then wait for bytes for at most `step_s` seconds (and not beyond `until_s`) and take them."""
+        """Write queued output, then read once, waiting at most `step_s` seconds and not beyond `until_s`."""
         self._flush()
         if self.http.closed:
             self.http.lost()
@@ -118,9 +119,9 @@ class DirectConnection:
             try:
                 data = self.sock.recv(READ_BYTES)
             except TimeoutError:
-                return  # a TLS record that is not whole yet
+                return  # an incomplete TLS record
             except OSError as error:
-                self._trouble = error
+                self._read_error = error
                 data = b""
             if data:
                 self.http.receive(data)
@@ -150,19 +151,19 @@ def _open(target: Target, tls: TlsOptions | None, timeout_s: float) -> _socket.s
         return sock
     import socket
 
-    whole = socket.socket(fileno=sock.detach())
-    whole.settimeout(timeout_s)
+    full = socket.socket(fileno=sock.detach())
+    full.settimeout(timeout_s)
     options = tls if tls is not None else TlsOptions()
-    return options.context().wrap_socket(whole, server_hostname=options.server_name or target.tls_name)
+    return options.context().wrap_socket(full, server_hostname=options.server_name or target.tls_name)
 
 
 def _plain(host: str) -> str | bytes:
-    """Return a name, as bytes if it can be: those need no tables for other letters, which take long to load."""
+    """Return an ASCII host name as bytes, which avoids importing the slow IDNA codec."""
     return host.encode() if host.isascii() else host
 
 
 def _connected(target: Target, timeout_s: float) -> _socket.socket:
-    """Return a socket that leads to the first address of the target that can be reached."""
+    """Return a socket connected to the first reachable address of the target."""
     if (proxy := target.proxy()) is not None:
         tunnel = proxy.connect((target.host, target.dialled_port()), timeout_s)
         tunnel.setsockopt(_socket.IPPROTO_TCP, _socket.TCP_NODELAY, 1)

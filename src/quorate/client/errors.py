@@ -1,13 +1,13 @@
-"""The client library's errors: one small tree. `code` is a gRPC status code (quorate.errors), `text` etcd's words.
+"""The client's exceptions. `code` is a gRPC status code (see quorate.errors), and `text` is etcd's message.
 
 EtcdError
-    ClosedError             the client was closed; a RuntimeError, too
-    CompactedError          a revision that was asked for is gone
-    DeadlineError           the time was over; a TimeoutError, too
+    ClosedError             the client is closed; also a RuntimeError
+    CompactedError          the requested revision has been compacted
+    DeadlineError           the call timed out; also a TimeoutError
     LeaseLostError          a lease has expired or was revoked
-    NoLeaderError           an election has no leader at the moment
-    PermissionDeniedError   the user may not do this, or nobody logged in
-    SnapshotError           a snapshot did not arrive whole
+    NoLeaderError           an election has no leader
+    PermissionDeniedError   authentication or authorization failed
+    SnapshotError           a snapshot is incomplete or corrupt
 """
 
 from __future__ import annotations
@@ -18,10 +18,13 @@ from quorate.errors import RpcError
 
 
 class EtcdError(Exception):
-    """A failed call.
+    """A failed call, and the base class of the client's errors.
 
-    `maybe_applied` tells whether a write may nevertheless have been executed: the connection was lost, or the time ran
-    out, after the request had left. Such a call is never repeated by the library; read before you repeat it.
+    - `code`: the gRPC status code, one of the constants in `quorate.errors`.
+    - `text`: the error message. For an error from the server, it is etcd's exact text.
+    - `maybe_applied`: true if a write may have been applied despite the error, for example because the connection broke
+      or the call timed out after the request was sent. The client does not retry such a write. Read the current state
+      before you retry it.
     """
 
     def __init__(self, code: int, text: str, maybe_applied: bool = False) -> None:
@@ -32,17 +35,17 @@ class EtcdError(Exception):
 
 
 class ClosedError(EtcdError, RuntimeError):
-    """The client is closed, or was closed while the call waited."""
+    """The client is closed, or was closed while the call was waiting."""
 
     def __init__(self, maybe_applied: bool = False) -> None:
         super().__init__(errors.CANCELED, "grpc: the client connection is closing", maybe_applied)
 
 
 class CompactedError(EtcdError):
-    """A get or watch wants revisions that the cluster has compacted.
+    """A read or a watch asked for a revision that has been compacted.
 
-    `compact_revision` is the first revision that is left, 0 where the server does not say it (for a get). After it in
-    a watch: read the range anew, then watch from behind that revision.
+    `compact_revision` is the oldest revision that is still available, or 0 if the server does not report it, as for
+    reads. To recover a watch, read the range again and watch from the revision after that read.
     """
 
     def __init__(self, compact_revision: int) -> None:
@@ -51,51 +54,51 @@ class CompactedError(EtcdError):
 
 
 class DeadlineError(EtcdError, TimeoutError):
-    """The time for a call was over before its answer came."""
+    """The call timed out."""
 
     def __init__(self, text: str, maybe_applied: bool) -> None:
         super().__init__(errors.DEADLINE_EXCEEDED, text, maybe_applied)
 
 
 class LeaseLostError(EtcdError):
-    """A lease that is to hold a key, a lock or a leadership has expired or was revoked."""
+    """A lease does not exist, has expired or was revoked. A lock or leadership that depended on it is lost."""
 
     def __init__(self) -> None:
         super().__init__(errors.NOT_FOUND, errors.LEASE_NOT_FOUND.text)
 
 
 class NoLeaderError(EtcdError):
-    """An election has no leader at the moment."""
+    """An `Election` currently has no leader. This is not about the cluster's Raft leader."""
 
     def __init__(self) -> None:
         super().__init__(errors.NOT_FOUND, "election: no leader")
 
 
 class PermissionDeniedError(EtcdError):
-    """The user may not do this, the password is wrong, or nobody logged in where one must."""
+    """The user lacks a permission, the password is wrong, or the cluster requires a login."""
 
 
 class SnapshotError(EtcdError):
-    """A snapshot did not arrive whole; no file was left."""
+    """A snapshot was incomplete or failed its checksum. No file was written."""
 
     def __init__(self, text: str) -> None:
         super().__init__(errors.DATA_LOSS, text)
 
 
-def deadline_error(trouble: OSError | None = None) -> EtcdError:
-    """Return the error of a call whose time was over before it left; `trouble` is why the last connection failed."""
+def deadline_error(dial_error: OSError | None = None) -> EtcdError:
+    """Return the error for a call that timed out before it was sent. `dial_error` is the last connection error."""
     text = "context deadline exceeded"
-    if trouble is not None:
+    if dial_error is not None:
         from quorate.base.tls_errors import in_go_words
 
-        text += f": last connection error: {in_go_words(trouble)}"
+        text += f": last connection error: {in_go_words(dial_error)}"
     return DeadlineError(text, False)
 
 
 class GreetingError(OSError):
-    """The server was reached, and ended the connection before its greeting.
+    """The server accepted the connection but closed it before its HTTP/2 preface.
 
-    With TLS 1.3 that is how it refuses a client's certificate: the handshake is over for the client by then.
+    With TLS 1.3, this is how a rejected client certificate shows, because the client's handshake is already complete.
     """
 
     def __init__(self, reason: BaseException | None) -> None:
@@ -105,7 +108,7 @@ class GreetingError(OSError):
 
 
 class Unprocessed(Exception):  # noqa: N818
-    """The server certainly did nothing: the call may be made again elsewhere."""
+    """The server is known not to have processed the call, so it can be retried on another endpoint."""
 
     def __init__(self, error: RpcError) -> None:
         super().__init__(error.text)
@@ -113,19 +116,19 @@ class Unprocessed(Exception):  # noqa: N818
 
 
 MAYBE_CODES: Final = (errors.UNAVAILABLE, errors.CANCELED, errors.DEADLINE_EXCEEDED, errors.INTERNAL)
-"""What a server or the transport answers although the write may have been or may still be done."""
+"""Status codes after which a write may have been applied, or may still be."""
 
-_SERVER_WORDS: Final = ("etcdserver:", "auth:")
+_SERVER_PREFIXES: Final = ("etcdserver:", "auth:")
 _LOGIN_TEXTS: Final = (errors.AUTH_FAILED.text, errors.USER_EMPTY.text, "auth: user name is empty")
 
 
 def _maybe(error: RpcError) -> bool:
-    # Unknown is what a proxy in between, or an unforeseen end, looks like; etcd's own refusals can carry it, too.
-    return error.code in MAYBE_CODES or (error.code == errors.UNKNOWN and not error.text.startswith(_SERVER_WORDS))
+    # Proxies and unexpected failures produce Unknown. So do some of etcd's own rejections, which have no effect.
+    return error.code in MAYBE_CODES or (error.code == errors.UNKNOWN and not error.text.startswith(_SERVER_PREFIXES))
 
 
 def public(error: RpcError, write: bool) -> EtcdError:
-    """Return the public form of a transport's or server's error."""
+    """Convert an error of the transport or the server to the matching EtcdError."""
     maybe = write and _maybe(error)
     if error.text == errors.COMPACTED.text:
         return CompactedError(0)

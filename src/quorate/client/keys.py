@@ -1,4 +1,4 @@
-"""Keys by asyncio: reads, writes, transactions and watches. `mirror` and `recipes` are made of these."""
+"""The key-value and watch methods of the asyncio client. `mirror` and `recipes` are built on them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from quorate.proto import rpc_pb2 as pb
 
 
 class KeyClient:
-    """What a client can do with keys."""
+    """The key-value and watch methods of the client."""
 
     def __init__(self, channel: Channel) -> None:
         self.channel = channel
@@ -24,7 +24,10 @@ class KeyClient:
     async def get(
         self, key: Data, *, revision: int = 0, serializable: bool = False, timeout_s: float | None = None
     ) -> kv_pb2.KeyValue | None:
-        """Return one key with its value and revisions; None when it is not there."""
+        """Return a key's `KeyValue`, or `None` if the key does not exist.
+
+        `revision` and `serializable` are as for `range`.
+        """
         found = await self.range(key, revision=revision, serializable=serializable, timeout_s=timeout_s)
         return found.kvs[0] if found.kvs else None
 
@@ -49,10 +52,18 @@ class KeyClient:
         stream: bool = False,
         timeout_s: float | None = None,
     ) -> pb.RangeResponse:
-        """Return a key, the keys of [key, end), those with a prefix, or all from a key on.
+        """Read a key, the range `[key, end)`, all keys with a `prefix`, or with `from_key` all keys from `key` on.
 
-        `stream`: let the member send a long answer in pieces, so that it need not have room for all of it (from etcd
-        3.7 on; where that is not possible, it is asked as ever).
+        - `limit`: the maximum number of keys, or 0 for no limit. `more` in the response tells whether keys were left
+          out.
+        - `revision`: read at this revision instead of the latest. Raises `CompactedError` if it has been compacted.
+        - `order`, `sort_by`: how to sort the result.
+        - `serializable`: read the connected member's local state. This needs no quorum, but may be stale.
+        - `keys_only`, `count_only`: omit the values, or return only `count`.
+        - `min_mod_revision`, `max_mod_revision`, `min_create_revision`, `max_create_revision`: return only keys within
+          these bounds. 0 means no bound.
+        - `stream`: have the member send a large response in chunks, which saves its memory. The result is the same.
+          Before etcd 3.7, the client falls back to an ordinary read.
         """
         request = range_request(
             key,
@@ -90,7 +101,12 @@ class KeyClient:
         ignore_lease: bool = False,
         timeout_s: float | None = None,
     ) -> pb.PutResponse:
-        """Write a key. `lease`: the id of the one that it lives with. `prev_kv`: return what was there before."""
+        """Write a key.
+
+        - `lease`: the ID of a lease to attach the key to. Raises `LeaseLostError` if the lease does not exist.
+        - `prev_kv`: return the previous `KeyValue` in the response.
+        - `ignore_value`, `ignore_lease`: keep the current value or lease. The key must exist.
+        """
         request = pb.PutRequest(
             key=as_bytes(key),
             value=as_bytes(value),
@@ -111,7 +127,7 @@ class KeyClient:
         prev_kv: bool = False,
         timeout_s: float | None = None,
     ) -> pb.DeleteRangeResponse:
-        """Delete a key, a range or a prefix."""
+        """Delete a key, a range or a prefix, selected as for `range`. With `prev_kv`, return the deleted pairs."""
         start, range_end = span(key, end, prefix, from_key)
         request = pb.DeleteRangeRequest(key=start, range_end=range_end, prev_kv=prev_kv)
         return await self.channel.unary(methods.DELETE_RANGE, request, timeout_s)
@@ -124,7 +140,10 @@ class KeyClient:
         *,
         timeout_s: float | None = None,
     ) -> pb.TxnResponse:
-        """Do `success` if all comparisons hold, else `failure`, in one step. The parts are made by `ops`."""
+        """Atomically run `success` if all comparisons hold, and `failure` otherwise.
+
+        Build the arguments with `quorate.client.ops`. `succeeded` in the response tells which branch ran.
+        """
         request = pb.TxnRequest(compare=compare, success=success, failure=failure)
         only_reads = all(op.HasField("request_range") for op in [*success, *failure])
         method = methods.READ_TXN if only_reads else methods.TXN
@@ -133,7 +152,7 @@ class KeyClient:
     async def compact(
         self, revision: int, *, physical: bool = False, timeout_s: float | None = None
     ) -> pb.CompactionResponse:
-        """Forget history before the revision; `physical` waits until it is gone from the disk."""
+        """Discard the history before `revision`. With `physical`, wait until it is removed from the database."""
         return await self.channel.unary(
             methods.COMPACT, pb.CompactionRequest(revision=revision, physical=physical), timeout_s
         )
@@ -151,7 +170,13 @@ class KeyClient:
         puts: bool = True,
         deletes: bool = True,
     ) -> Watcher:
-        """Watch a key, a range or a prefix, from now on or from a revision on."""
+        """Return a `Watcher` for a key, a range or a prefix, selected as for `range`.
+
+        - `start_revision`: the first revision to report. 0 reports the changes after the watch is created.
+        - `prev_kv`: include the previous `KeyValue` in each event.
+        - `progress_notify`: have the server send an empty batch periodically while there are no events.
+        - `puts`, `deletes`: set one to false to filter out events of that type.
+        """
         start, range_end = span(key, end, prefix, from_key)
         filters = [pb.WatchCreateRequest.NOPUT] * (not puts) + [pb.WatchCreateRequest.NODELETE] * (not deletes)
         request = pb.WatchCreateRequest(

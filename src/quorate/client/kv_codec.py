@@ -1,4 +1,4 @@
-"""Logins, reads and writes of keys without protobuf, whose loading takes longer than all the rest of `etcdctl get`."""
+"""Encodes logins, reads and writes without protobuf, which takes longer to import than `etcdctl get` takes to run."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
     Schema = dict[str, Any]
 
-LARGE_BYTES: Final = 1 << 16  # for more than that protobuf is worth its loading
+LARGE_BYTES: Final = 1 << 16  # for larger responses, importing protobuf pays off
 
 
 # The fields of requests in rpc.proto, from number 1 on.
@@ -22,7 +22,7 @@ RANGE_FIELDS: Final = (
 PUT_FIELDS: Final = ("key", "value", "lease", "prev_kv", "ignore_value", "ignore_lease")
 DELETE_RANGE_FIELDS: Final = ("key", "range_end", "prev_kv")
 
-# The fields of answers, from number 1 on, with what each one is if it is not sent: {...} a message, [{...}] any number.
+# The fields of responses, from number 1 on, with their defaults. {...} is a message, [{...}] a repeated message.
 HEADER: Final = {"cluster_id": 0, "member_id": 0, "revision": 0, "raft_term": 0}
 _PAIR: Final = {"key": b"", "create_revision": 0, "mod_revision": 0, "version": 0, "value": b"", "lease": 0}
 AUTHENTICATE_RESPONSE: Final = {"header": HEADER, "token": b""}
@@ -32,7 +32,7 @@ DELETE_RANGE_RESPONSE: Final = {"header": HEADER, "deleted": 0, "prev_kvs": [_PA
 
 
 class Request:
-    """A request of a message that has these fields, with the values of some."""
+    """A request, given the field names of its message type and the values that are set."""
 
     def __init__(self, names: tuple[str, ...], **fields: bytes | int) -> None:
         self.fields = fields
@@ -49,7 +49,7 @@ class Request:
 
 
 def _decode(schema: Schema, data: bytes, start: int = 0, end: int = -1) -> SimpleNamespace:
-    """Return a message; what was not sent is as the schema has it, and a message in it empty."""
+    """Decode a message. Missing fields get the schema's defaults, and missing submessages are empty."""
     names = [*schema]
     found: Schema = {}
     for name, kind in schema.items():
@@ -69,7 +69,7 @@ def _decode(schema: Schema, data: bytes, start: int = 0, end: int = -1) -> Simpl
         elif isinstance(kind, bool):
             found[name] = fields.value != 0
         else:
-            is_negative = fields.value >> 63 and schema is not HEADER  # whose numbers have no sign
+            is_negative = fields.value >> 63 and schema is not HEADER  # header fields are read as unsigned
             found[name] = fields.value - (1 << 64) if is_negative else fields.value
     return SimpleNamespace(**found)
 
@@ -83,7 +83,7 @@ def _range(data: bytes) -> Any:
 
 
 def _method(path: str, decode: Callable[[bytes], Any], read: bool = False) -> Method[Any]:
-    # The class itself needs `typing`.
+    # Not a real Method, because that class imports `typing`.
     return SimpleNamespace(path=path.encode(), decode=decode, read=read, pieces=False)  # type: ignore[return-value]
 
 

@@ -1,10 +1,10 @@
-"""A lease that keeps itself alive until it is revoked, closed or lost.
+"""A lease that renews itself until it is revoked, closed or lost.
 
-Renewals go out every third of the TTL on one stream, which is opened anew wherever the client is connected when it
-breaks. Whether the lease still stands is judged by the clock, not by the task that renews it: it is lost when the
-server says so (TTL 0), and when a whole TTL has passed since the last answered renewal was *sent*, which is never later
-than the server's own judgement. So `lost` is right behind a blocked event loop, a stopped process or a dead task, too.
-What was lost once stays lost.
+A renewal is sent every third of the TTL on one stream, which is reopened on the current connection if it breaks. The
+clock decides whether the lease is alive, not the renewing task. The lease is lost when the server returns TTL 0, or
+when a full TTL has passed since the last acknowledged renewal was *sent*, which is never later than the server's own
+expiry. So `lost` is correct even after a blocked event loop, a paused process or a failed task. A lost lease stays
+lost.
 """
 
 from __future__ import annotations
@@ -20,55 +20,55 @@ from quorate.client.errors import ClosedError, EtcdError, LeaseLostError
 from quorate.client.link import Link, Stream
 from quorate.client.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from quorate.client.policy import GRACE_S, backoff_s, clock_s
-from quorate.client.retry import insist
+from quorate.client.retry import retry_idempotent
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 
-LOOK_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.5
 
 
 async def grant(channel: Channel, ttl_s: int, lease_id: int = 0, timeout_s: float | None = None) -> Lease:
-    """Grant a lease and keep it alive. It is given up when the client is closed: see Channel.leaving.
+    """Grant a lease and keep it alive. Closing the client revokes it: see Channel.on_close.
 
-    Given up halfway, it leaves no lease behind: that is why we choose the id ourselves.
+    The client picks the ID, so that a canceled or failed grant can be revoked and leaves no lease behind.
     """
     if channel.closing:
         raise ClosedError
     number = lease_id or int.from_bytes(os.urandom(8)) >> 1 or 1
-    granting = channel.errand(_grant(channel, ttl_s, number, timeout_s))
+    granting = channel.start_cleanup(_grant(channel, ttl_s, number, timeout_s))
     try:
         await asyncio.wait({granting})
         return granting.result()
     except BaseException as error:
         if not isinstance(error, EtcdError) or error.maybe_applied:
-            channel.errand(_take_back(channel, granting, 0 if lease_id else number))
+            channel.start_cleanup(_undo_grant(channel, granting, 0 if lease_id else number))
         raise
 
 
 async def _grant(channel: Channel, ttl_s: int, number: int, timeout_s: float | None) -> Lease:
     begun_s = clock_s()
     answer = await channel.unary(LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl_s, ID=number), timeout_s)
-    if clock_s() - begun_s > answer.TTL / 2:  # it waited for a leader, who knows better when the time began
+    if clock_s() - begun_s > answer.TTL / 2:  # it waited for a leader, so ask when the TTL really started
         begun_s = clock_s()
         left = await channel.unary(LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=answer.ID), timeout_s)
         begun_s += left.TTL - answer.TTL
     lease = Lease(channel, answer.ID, answer.TTL, begun_s)
-    channel.leaving.add(lease.leave)
-    if channel.closing:  # which has not seen it
+    channel.on_close.add(lease.leave)
+    if channel.closing:  # `close` has already run and missed this lease
         await lease.leave()
         raise ClosedError
     return lease
 
 
-async def _take_back(channel: Channel, granting: asyncio.Task[Lease], number: int) -> None:
-    """Revoke what may have been granted. `number`: 0 if others, too, may have chosen the id."""
+async def _undo_grant(channel: Channel, granting: asyncio.Task[Lease], number: int) -> None:
+    """Revoke a lease that may have been granted. `number` is 0 if the user chose the ID, which may be another's."""
     await asyncio.wait({granting})
     if not granting.cancelled() and granting.exception() is None:
         await granting.result().leave()
         return
     if number == 0:
         return
-    # The request may still be on its way through a server that has already lost its connection.
+    # The grant may still be in flight in a server that has already lost the connection.
     for pause_s in (0.0, 0.1, 0.5):
         await asyncio.sleep(pause_s)
         if await revoke(channel, number, channel.timeout_s):
@@ -76,23 +76,25 @@ async def _take_back(channel: Channel, granting: asyncio.Task[Lease], number: in
 
 
 async def revoke(channel: Channel, number: int, timeout_s: float) -> bool:
-    """Revoke a lease; False when there is none.
+    """Revoke a lease. Return False if it does not exist.
 
-    Unlike other writes, one that may have been applied is repeated: a second revocation finds nothing to do.
+    Unlike other writes, this is retried even if it may have been applied, because a second revocation has no effect.
     """
     until_s = clock_s() + timeout_s
     request = pb.LeaseRevokeRequest(ID=number)
     try:
-        await insist(lambda: channel.unary(LEASE_REVOKE, request, max(until_s - clock_s(), 0.001)), until_s=until_s)
+        await retry_idempotent(
+            lambda: channel.unary(LEASE_REVOKE, request, max(until_s - clock_s(), 0.001)), until_s=until_s
+        )
     except LeaseLostError:
         return False
     return True
 
 
 class Guard:
-    """A block that is cancelled when the lease is lost, and then raises LeaseLostError.
+    """A context manager that cancels its block when the lease is lost, and then raises LeaseLostError.
 
-    A block that comes to its end has therefore had the lease for its whole time.
+    So a block that exits normally held the lease throughout.
     """
 
     def __init__(self, lease: Lease) -> None:
@@ -102,27 +104,27 @@ class Guard:
     async def __aenter__(self) -> Guard:
         await self._limit.__aenter__()
         self._lease.guards.add(self)
-        self._look()
+        self._poll()
         return self
 
-    def _look(self) -> None:
-        """Judge the lease by its own clock now and then: the event loop's stands still while the machine sleeps."""
+    def _poll(self) -> None:
+        """Poll the lease's clock, because the event loop's clock stops while the machine is suspended."""
         if self not in self._lease.guards:
             return
         if self._lease.lost:
             self.extend(0)
         else:
-            asyncio.get_running_loop().call_later(LOOK_S, self._look)
+            asyncio.get_running_loop().call_later(POLL_INTERVAL_S, self._poll)
 
     def extend(self, left_s: float) -> None:
-        """Let the block go on for so long, unless its time is over already."""
+        """Move the deadline to `left_s` from now, unless it has already passed."""
         now_s = asyncio.get_running_loop().time()
         until_s = self._limit.when()
-        if until_s is not None and until_s > now_s:  # set anew, a limit that is due would let the block take a step
+        if until_s is not None and until_s > now_s:  # rescheduling a due timeout would let the block run on
             self._limit.reschedule(now_s + left_s)
 
     def disarm(self) -> None:
-        """Let the block go on whatever becomes of the lease."""
+        """Let the block continue even if the lease is lost."""
         self._lease.guards.discard(self)
         if not self._limit.expired():
             self._limit.reschedule(None)
@@ -142,7 +144,10 @@ class Guard:
 
 
 class Lease:
-    """A granted lease. As a context manager it is revoked at the end."""
+    """A lease that is renewed in the background. `Client.lease` returns it.
+
+    As a context manager, it calls `leave` on exit. Losing the lease does not interrupt the block: check `lost`.
+    """
 
     def __init__(self, channel: Channel, lease_id: int, ttl_s: int, granted_s: float) -> None:
         self._channel = channel
@@ -151,32 +156,32 @@ class Lease:
         self._until_s = granted_s + ttl_s
         self._lost = False
         self.guards: set[Guard] = set()
-        self._task = channel.service(self._keep())
+        self._task = channel.start_task(self._keep())
 
     @property
     def id(self) -> int:
-        """The id, to give to put."""
+        """The lease ID, to pass to `put`."""
         return self._id
 
     @property
     def ttl_s(self) -> int:
-        """The granted time to live."""
+        """The TTL that the server granted, in seconds."""
         return self._ttl_s
 
     @property
     def left_s(self) -> float:
-        """How long the lease certainly lives if no further renewal succeeds; 0 when it is lost."""
+        """How many seconds the lease is guaranteed to last without another renewal, or 0 if it is lost."""
         return 0.0 if self.lost else max(self._until_s - clock_s(), 0.0)
 
     @property
     def lost(self) -> bool:
-        """Whether the lease was revoked, or may have expired."""
+        """Whether the lease was revoked or may have expired. Once true, it stays true."""
         if not self._lost and clock_s() >= self._until_s:
             self._lost = True
         return self._lost
 
     async def wait_lost(self, *, timeout_s: float | None = None) -> None:
-        """Return when the lease is lost. Raises TimeoutError."""
+        """Wait until the lease is lost. Raises `TimeoutError` after `timeout_s`."""
         async with asyncio.timeout(timeout_s):
             while not self.lost:
                 try:
@@ -186,35 +191,35 @@ class Lease:
                     continue
 
     async def __aenter__(self) -> Lease:
-        self._channel.leaving.add(self.leave)
+        self._channel.on_close.add(self.leave)
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.leave()
 
     async def revoke(self, *, timeout_s: float | None = None) -> None:
-        """Give the lease up and delete its keys. A lease that is gone already is no error."""
+        """Revoke the lease and delete its keys. It is not an error if the lease no longer exists."""
         self._end()
         await revoke(self._channel, self._id, self._channel.timeout_s if timeout_s is None else timeout_s)
 
     async def leave(self, *, timeout_s: float | None = None) -> None:
-        """Give the lease up, but wait only a moment (or `timeout_s`) for a server that does not answer.
+        """Revoke the lease, but wait at most `timeout_s` (default: 1 s) for the server, and raise no error.
 
-        The revocation goes on behind it. If it never arrives, the lease runs out by itself.
+        The revocation continues in the background. If it never succeeds, the lease expires.
         """
         self._end()
         limit_s = max(self._until_s - clock_s(), GRACE_S)
-        revoking = self._channel.errand(revoke(self._channel, self._id, limit_s))
+        revoking = self._channel.start_cleanup(revoke(self._channel, self._id, limit_s))
         await asyncio.wait({revoking}, timeout=GRACE_S if timeout_s is None else timeout_s)
 
     async def close(self) -> None:
-        """Renew no more; the lease runs out by itself."""
+        """Stop renewing the lease without revoking it. It expires after its TTL."""
         self._task.cancel()
         await asyncio.wait({self._task})
 
     def _end(self) -> None:
-        """Count as lost from now on."""
-        self._channel.leaving.discard(self.leave)
+        """Mark the lease as lost, stop renewing it, and cancel guarded blocks."""
+        self._channel.on_close.discard(self.leave)
         self._task.cancel()
         self._lost = True
         for guard in self.guards:
@@ -245,10 +250,10 @@ class Lease:
                     stream.cancel()
 
     async def _renew(self, stream: Stream) -> bool:
-        """Renew once. False: the lease is lost."""
+        """Renew once. Return False if the lease is lost."""
         sent_s = clock_s()
         stream.send(pb.LeaseKeepAliveRequest(ID=self._id).SerializeToString())
-        # A server that is silent for a third of the TTL leaves time to ask another one.
+        # Wait a third of the TTL at most, which leaves time to try another member.
         async with asyncio.timeout(min(self.left_s, max(self._ttl_s / 3, 0.1))):
             data = await stream.next()
         if data is None:

@@ -1,4 +1,4 @@
-"""One connection of the asyncio client: bytes between a socket and `ClientConnection`, on the user's loop."""
+"""One connection of the asyncio client: moves bytes between a socket and `ClientConnection` on the user's loop."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.headers import Field
 
 TICK_S: Final = 1.0
-STAGGER_S: Final = 0.3  # after it, a second address is tried beside a silent first one
-QUEUE_HIGH: Final = 64  # messages that a slow reader may leave lying before the server is held back,
-QUEUE_BYTES: Final = 4 << 20  # and their bytes
+STAGGER_S: Final = 0.3  # if an address is silent for this long, the next one is dialed in parallel
+QUEUE_HIGH: Final = 64  # unread messages of a stream before flow control stops the server
+QUEUE_BYTES: Final = 4 << 20  # the same limit in bytes
 
 
 class Link(asyncio.Protocol):
@@ -36,10 +36,10 @@ class Link(asyncio.Protocol):
         self.target = target
         self.greeted: asyncio.Future[None] = loop.create_future()
         self.gone: asyncio.Future[None] = loop.create_future()
-        self.lasting = 0  # streams that are open for as long as somebody wants them
+        self.lasting = 0  # number of open long-lived streams
         self.answered_s = {True: 0.0, False: 0.0}
         """The loop's time of the last answer to a unary call, and to one that a member cannot answer alone."""
-        self.heard_s = loop.time()  # when something came last
+        self.heard_s = loop.time()  # when data last arrived
         self._loop = loop
         self._transport: asyncio.Transport | None = None
         self._flushing = False
@@ -50,12 +50,12 @@ class Link(asyncio.Protocol):
 
     @property
     def usable(self) -> bool:
-        """Whether new calls may begin here."""
+        """Whether new calls may start on this connection."""
         return not self.http.closed and not self.http.draining
 
     @property
     def near_stream_limit(self) -> bool:
-        """Whether lasting streams have half of what the server permits: the other half is for calls."""
+        """Whether long-lived streams use half of the server's stream limit. The other half is kept for calls."""
         return self.lasting > 0 and self.http.max_streams <= 2 * self.lasting
 
     def _ready(self) -> None:
@@ -81,7 +81,7 @@ class Link(asyncio.Protocol):
         self.http.lost()
         if not self.greeted.done():
             self.greeted.set_exception(GreetingError(exc))
-            self.greeted.exception()  # perhaps nobody waits for it any more
+            self.greeted.exception()  # mark it as retrieved, in case nothing awaits it any more
         if not self.gone.done():
             self.gone.set_result(None)
 
@@ -111,28 +111,28 @@ class Link(asyncio.Protocol):
             transport.write(data)
         if self.http.closed and not self.http.has_output() and not transport.is_closing():
             transport.close()
-            self._loop.call_later(GRACE_S, self.abort)  # a peer that hangs never takes what is left
+            self._loop.call_later(GRACE_S, self.abort)  # a hung peer never reads the remaining output
 
     def close(self) -> None:
         self.http.close()
 
     def abort(self) -> None:
-        """Cut the connection: the server was silent for too long."""
+        """Close the connection immediately, without flushing."""
         if self._transport is not None:
             self._transport.abort()
 
     def abandon(self) -> None:
-        """End the connection although its event loop is closed; the descriptor goes with the transport."""
+        """Shut down a connection whose event loop is closed. The descriptor is released with the transport."""
         if self._transport is not None:
             with suppress(OSError, TypeError):  # uvloop has closed it, and does not shut down sockets
                 self._transport.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
 
 
 async def connect(target: Target, tls: TlsOptions | None, limits: Limits) -> Link:
-    """Open a connection, and wait for the server's greeting: before it, nothing was sent that counts. Raises OSError.
+    """Open a connection and wait for the server preface, before any call is sent. Raises OSError.
 
-    So a TLS server that refuses our certificate behind the handshake, or a proxy without a server, is a failed attempt
-    and not a call whose outcome is unknown.
+    So a TLS server that rejects the client certificate after the handshake, or a proxy without a backend, counts as a
+    failed connection attempt and not as a call with an unknown outcome.
     """
     if target.path or target.proxy() is not None:  # a proxy resolves the name itself
         return await _connect_to(target, tls, limits, "")
@@ -183,9 +183,9 @@ async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, ad
 
 
 async def race(attempts: Sequence[Callable[[], Coroutine[Any, Any, Link]]]) -> tuple[Link | None, list[OSError]]:
-    """Return the first connection that is there, and what went wrong before it.
+    """Return the first connection that succeeds, and the errors of the attempts that failed before it.
 
-    An attempt begins when the one before it has failed, or has said nothing for a moment.
+    Each attempt starts when the previous one has failed, or has been silent for STAGGER_S.
     """
     left = list(reversed(attempts))
     running: set[asyncio.Task[Link]] = set()
@@ -229,33 +229,33 @@ def _abort_late(attempt: asyncio.Task[Link]) -> None:
 class Stream:
     """A call whose messages are awaited one by one. `next` is for one task at a time."""
 
-    def __init__(self, link: Link, path: bytes, headers: list[Field], lasts: bool = True) -> None:
+    def __init__(self, link: Link, path: bytes, headers: list[Field], long_lived: bool = True) -> None:
         self.ended = False
         self.error: RpcError | None = None
         self.headers = headers
         self._link = link
-        self._lasts = lasts
-        link.lasting += lasts
+        self._long_lived = long_lived
+        link.lasting += long_lived
         self._messages: deque[bytes] = deque()
-        self._waiting = 0  # bytes in them
+        self._waiting = 0  # total size of `_messages`
         self._waiter: asyncio.Future[None] | None = None
         self._sent: asyncio.Event | None = None
         self._call: ClientCall = link.http.call(path, headers, None, self._message, self._end)
 
     @property
     def unprocessed(self) -> bool:
-        """Whether the server certainly did nothing with the call."""
+        """Whether the server is known not to have processed the call."""
         return self._call.unprocessed
 
     def send(self, message: bytes) -> None:
         self._call.send(message)
 
     def send_last(self, message: bytes) -> None:
-        """Queue a message, and send no more."""
+        """Queue the last message and half-close the stream."""
         self._call.send_last(message)
 
     async def send_off(self, message: bytes) -> None:
-        """Send the last message; return when it has left, or the stream has ended."""
+        """Send the last message, and wait until it is written or the stream has ended."""
         self._sent = asyncio.Event()
         self._call.on_drain = self._sent.set
         self._call.send(message)
@@ -267,11 +267,11 @@ class Stream:
         self._call.cancel()
 
     async def next(self) -> bytes | None:
-        """Return the next message, None at a good end. Raises RpcError at a bad one."""
+        """Return the next message, or None if the stream ended with OK. Raises RpcError otherwise."""
         while not self._messages:
             if self.ended:
                 if self.error is not None:
-                    raise self.error.with_traceback(None)  # a shared one would keep every raise's frames
+                    raise self.error.with_traceback(None)  # a shared error would accumulate tracebacks
                 return None
             self._waiter = asyncio.get_running_loop().create_future()
             try:
@@ -295,7 +295,7 @@ class Stream:
     def _end(self, error: RpcError | None, _: list[Field]) -> None:
         self.ended = True
         self.error = error
-        self._link.lasting -= self._lasts
+        self._link.lasting -= self._long_lived
         if self._sent is not None:
             self._sent.set()
         self._wake()
@@ -308,11 +308,11 @@ class Stream:
 async def one_answer(
     link: Link, path: bytes, headers: list[Field], request: bytes, timeout_s: float, pieces: bool = False
 ) -> bytes:
-    """Make a call; its answer may come in `pieces`. Raises Unprocessed when it may be made again, else RpcError."""
+    """Make a unary call, whose response may come in `pieces`. Raises Unprocessed if a retry is safe, else RpcError."""
     stream = Stream(link, path, [*headers, (b"grpc-timeout", grpc.format_timeout(int(timeout_s * 1e9)))], False)
     stream.send_last(request)
     try:
-        # Not wait_for: before Python 3.12 it loses a cancellation that comes together with the answer.
+        # Not wait_for: before Python 3.12 it loses a cancellation that arrives together with the response.
         async with asyncio.timeout(timeout_s):
             parts: list[bytes] = []
             while (pieces or len(parts) < 2) and (part := await stream.next()) is not None:

@@ -1,9 +1,9 @@
-"""An RPC as a value: the path, how to read the answer, and whether repeating the call can change anything.
+"""Describes an RPC: its path, how to decode its response, and whether it is a read.
 
-Of a method in `pieces` the answer comes as a stream of messages that, merged, are one.
+With `pieces`, the response arrives as a stream of messages that are merged into one.
 
-A read may be sent again after any Unavailable. Anything else is sent again only when the transport proves that the
-server did not process it, or when the server refused the credentials before doing anything.
+A read may be retried after any Unavailable error. Other calls are retried only if the transport proves that the server
+did not process them, or if the server rejected them before executing anything.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Generic, Protocol, TypeVar
 
 
 class Message(Protocol):
-    """What a request can do."""
+    """The part of the protobuf interface that a request needs."""
 
     def SerializeToString(self) -> bytes:  # noqa: N802
         ...

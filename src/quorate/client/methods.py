@@ -1,4 +1,4 @@
-"""etcd's RPCs, and those of our members' own service."""
+"""The RPCs of etcd's API, and those of Quorate's own Insight service."""
 
 from quorate.client.method import Method
 from quorate.proto import insight_pb2

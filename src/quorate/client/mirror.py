@@ -1,12 +1,12 @@
-"""A dictionary that follows the keys of a prefix, through reconnects, restarts and compactions.
+"""A dictionary that follows the keys under a prefix across reconnects, restarts and compactions.
 
-It is read page by page at one revision and watched from the next one on; where history was compacted meanwhile, it is
-read anew, and what differs is a change like any other. Changes are applied a whole revision at a time, so that the
-dictionary is always what the store held at `revision`.
+The mirror reads the prefix page by page at one revision, then watches from the next. If that history has been
+compacted, it reads the prefix again and reports the differences as changes. It applies whole revisions, so the
+dictionary always equals the store at `revision`.
 
-Revisions that changed other keys come with no event. Whoever waits for one makes us compare: if the store has as many
-keys as we, and none that was written after our revision, then nothing has changed between that revision and the
-store's. Events that still arrive from before it are skipped.
+Revisions that changed only other keys produce no event, so `wait_for` compares with the store. If the store has the
+same number of keys under the prefix, and none was written after the mirror's revision, the mirror is also valid at the
+store's revision. Older events that arrive later are skipped.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from quorate.client.errors import ClosedError, CompactedError, EtcdError
 from quorate.client.keys import KeyClient
 from quorate.client.policy import backoff_s
 from quorate.client.ranges import Data, as_bytes, prefix_end
-from quorate.client.retry import insist, unanswered
+from quorate.client.retry import is_transient, retry_idempotent
 from quorate.proto.kv_pb2 import Event
 
 PAGE_KEYS: Final = 1000
@@ -28,9 +28,11 @@ Changes = dict[bytes, bytes | None]  # None: the key was deleted
 
 
 class Mirror(Mapping[bytes, bytes]):
-    """The keys of a prefix and their values, always current. Reading it raises EtcdError when it cannot be kept so.
+    """A read-only dictionary that follows the keys under a prefix. `Client.mirror` returns it.
 
-    `async with client.mirror("config/") as live:`; keys may be given as text.
+    Use it as `async with client.mirror("config/") as live:`. It is a `Mapping[bytes, bytes]`, and keys may also be
+    given as `str`. While the cluster is unreachable, it keeps its last state. Once it can no longer be updated, for
+    example because the client is closed or a permission was revoked, reading it raises `EtcdError`.
     """
 
     def __init__(self, client: KeyClient, prefix: Data, on_change: Callable[[Changes], object] | None) -> None:
@@ -39,32 +41,32 @@ class Mirror(Mapping[bytes, bytes]):
         self._on_change = on_change
         self._values: dict[bytes, bytes] = {}
         self._revision = 0
-        self._whole = threading.Lock()  # values and revision belong together, for readers in other threads
+        self._lock = threading.Lock()  # keeps values and revision consistent for readers in other threads
         self._failure: EtcdError | None = None
-        self._moved = asyncio.Event()
+        self._advanced = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     @property
     def revision(self) -> int:
-        """The store's revision that this is a copy of."""
+        """The store revision that the contents correspond to."""
         self._check()
         return self._revision
 
     def snapshot(self) -> tuple[int, dict[bytes, bytes]]:
-        """Return the revision and a copy of what the store held at it."""
+        """Return the revision and a copy of the contents, consistent with each other."""
         self._check()
-        with self._whole:
+        with self._lock:
             return self._revision, dict(self._values)
 
     async def wait_for(self, revision: int, *, timeout_s: float | None = None) -> None:
-        """Return when everything up to a revision is here, such as that of a write. Raises TimeoutError, EtcdError."""
+        """Wait until the mirror has reached `revision`, such as that of a write. Raises `TimeoutError`, `EtcdError`."""
         attempt = 0
         async with asyncio.timeout(timeout_s):
             while self.revision < revision:
-                self._moved.clear()
+                self._advanced.clear()
                 try:
                     async with asyncio.timeout(backoff_s(attempt)):
-                        await self._moved.wait()
+                        await self._advanced.wait()
                 except TimeoutError:
                     attempt += 1
                     await self._compare()
@@ -89,12 +91,12 @@ class Mirror(Mapping[bytes, bytes]):
     async def __aenter__(self) -> Mirror:
         self._failure = None
         await self._read()
-        self._task = self._client.channel.service(self._follow())
+        self._task = self._client.channel.start_task(self._follow())
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self._failure = self._failure or ClosedError()
-        self._moved.set()
+        self._advanced.set()
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
@@ -109,7 +111,7 @@ class Mirror(Mapping[bytes, bytes]):
                 try:
                     await self._watch()
                 except CompactedError:
-                    await insist(self._read)
+                    await retry_idempotent(self._read)
         except asyncio.CancelledError:
             if self._client.channel.closing:
                 self._failure = ClosedError()
@@ -117,7 +119,7 @@ class Mirror(Mapping[bytes, bytes]):
         except EtcdError as error:
             self._failure = error
         finally:
-            self._moved.set()
+            self._advanced.set()
 
     async def _watch(self) -> None:
         watcher = self._client.watch(self._prefix, prefix=True, start_revision=self._revision + 1)
@@ -131,7 +133,7 @@ class Mirror(Mapping[bytes, bytes]):
             await watcher.close()
 
     async def _read(self) -> None:
-        """Take over what the store holds."""
+        """Read the whole prefix and apply the differences."""
         values: dict[bytes, bytes] = {}
         revision = 0
         start = self._prefix or b"\0"
@@ -152,32 +154,32 @@ class Mirror(Mapping[bytes, bytes]):
         self._apply(changes, revision)
 
     async def _compare(self) -> None:
-        """Go on to the store's revision if nothing of ours has changed up to it."""
+        """Advance to the store's revision if no key under the prefix has changed up to it."""
         revision = self._revision
         try:
             found = await self._client.range(
                 self._prefix, prefix=True, min_mod_revision=revision + 1, keys_only=True, limit=1
             )
         except EtcdError as error:
-            if not unanswered(error):
+            if not is_transient(error):
                 raise
             return
         if self._revision == revision and not found.kvs and found.count == len(self._values):
             self._apply({}, found.header.revision)
 
     def _apply(self, changes: Changes, revision: int) -> None:
-        with self._whole:
+        with self._lock:
             for key, value in changes.items():
                 if value is None:
                     self._values.pop(key, None)
                 else:
                     self._values[key] = value
             self._revision = revision
-        self._moved.set()
+        self._advanced.set()
         if changes and self._on_change is not None:
             try:
                 self._on_change(changes)
             except Exception as error:
-                # The program's fault is not ours: say it as asyncio says those of callbacks, and go on.
-                context = {"message": "a mirror's on_change has failed", "exception": error}
+                # Report the user's exception as asyncio does for callbacks, and keep following.
+                context = {"message": "exception in the on_change callback of a mirror", "exception": error}
                 asyncio.get_running_loop().call_exception_handler(context)

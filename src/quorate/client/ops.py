@@ -1,8 +1,8 @@
-"""The parts of a transaction.
+"""Builders for the comparisons and operations of a transaction.
 
     client.txn([value("k", "=", "old")], [put("k", "new")], [get("k")])
 
-Keys and values are bytes or text (encoded as UTF-8).
+Keys and values are `bytes`, or `str` encoded as UTF-8.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def range_request(
     sort_by: Target = "key",
     **fields: Any,
 ) -> pb.RangeRequest:
-    """Return a read of a key, a range or a prefix; `fields` are given as they are."""
+    """Build a `RangeRequest` for a key, a range or a prefix. `fields` sets further fields of the message."""
     start, range_end = span(key, end, prefix, from_key)
     return pb.RangeRequest(
         key=start, range_end=range_end, sort_order=ORDERS[order], sort_target=TARGETS[sort_by], **fields
@@ -47,17 +47,18 @@ def range_request(
 
 
 def get(key: Data, end: Data | None = None, *, prefix: bool = False, limit: int = 0) -> pb.RequestOp:
-    """Read a key, a range or a prefix."""
+    """Operation: read a key, a range or a prefix."""
     return pb.RequestOp(request_range=range_request(key, end, prefix=prefix, limit=limit))
 
 
 def put(key: Data, value: Data, *, lease: int = 0, prev_kv: bool = False) -> pb.RequestOp:
+    """Operation: write a key, attached to `lease` if given."""
     request = pb.PutRequest(key=as_bytes(key), value=as_bytes(value), lease=lease, prev_kv=prev_kv)
     return pb.RequestOp(request_put=request)
 
 
 def delete(key: Data, end: Data | None = None, *, prefix: bool = False, prev_kv: bool = False) -> pb.RequestOp:
-    """Delete a key, a range or a prefix."""
+    """Operation: delete a key, a range or a prefix."""
     start, range_end = span(key, end, prefix)
     return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=start, range_end=range_end, prev_kv=prev_kv))
 
@@ -65,7 +66,7 @@ def delete(key: Data, end: Data | None = None, *, prefix: bool = False, prev_kv:
 def nested(
     compare: Sequence[pb.Compare], success: Sequence[pb.RequestOp], failure: Sequence[pb.RequestOp] = ()
 ) -> pb.RequestOp:
-    """Run a transaction within the transaction."""
+    """Operation: run a nested transaction."""
     return pb.RequestOp(request_txn=pb.TxnRequest(compare=compare, success=success, failure=failure))
 
 
@@ -76,20 +77,20 @@ def value(key: Data, operator: Operator, wanted: Data) -> pb.Compare:
 
 
 def version(key: Data, operator: Operator, wanted: int) -> pb.Compare:
-    """Compare how often a key was written since its creation; 0: it does not exist."""
+    """Compare a key's version: the number of writes since its creation, or 0 if it does not exist."""
     return pb.Compare(result=_RESULTS[operator], target=pb.Compare.VERSION, key=as_bytes(key), version=wanted)
 
 
 def create_revision(key: Data, operator: Operator, wanted: int) -> pb.Compare:
-    """Compare the revision at which a key was created; 0: it does not exist."""
+    """Compare the revision at which a key was created, which is 0 if it does not exist."""
     return pb.Compare(result=_RESULTS[operator], target=pb.Compare.CREATE, key=as_bytes(key), create_revision=wanted)
 
 
 def mod_revision(key: Data, operator: Operator, wanted: int) -> pb.Compare:
-    """Compare the revision of a key's last write."""
+    """Compare the revision of a key's last write, which is 0 if it does not exist."""
     return pb.Compare(result=_RESULTS[operator], target=pb.Compare.MOD, key=as_bytes(key), mod_revision=wanted)
 
 
 def lease(key: Data, operator: Operator, wanted: int) -> pb.Compare:
-    """Compare the lease a key is attached to."""
+    """Compare the ID of the lease that a key is attached to, which is 0 if it has none."""
     return pb.Compare(result=_RESULTS[operator], target=pb.Compare.LEASE, key=as_bytes(key), lease=wanted)

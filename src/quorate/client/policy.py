@@ -8,19 +8,19 @@ from quorate import errors
 from quorate.errors import RpcError
 from quorate.sched.limits import Limits
 
-GRACE_S = 1.0  # how long whoever leaves waits for a server that does not answer
+GRACE_S = 1.0  # how long cleanup waits for an unresponsive server
 BACKOFF_FIRST_S = 0.025
 BACKOFF_MAX_S = 1.0
 KEEPALIVE_NS = 10_000_000_000
 KEEPALIVE_TIMEOUT_NS = 6_000_000_000
 NEARLY_OVER_S = 0.5
-LOGINS_MAX = 2  # a call: against a race with a change of users, not for ever
+LOGINS_MAX = 2  # per call: enough to survive a concurrent change of users, without looping forever
 BREAKS = (errors.UNAVAILABLE, errors.INTERNAL, errors.UNKNOWN, errors.CANCELED, errors.RESOURCE_EXHAUSTED)
 STALE_CREDENTIALS = (
     errors.INVALID_AUTH_TOKEN.text,
     errors.AUTH_OLD_REVISION.text,
-    errors.USER_EMPTY.text,  # authentication was off when we asked for a token
-    "auth: invalid auth token",  # how maintenance calls say it
+    errors.USER_EMPTY.text,  # authentication was disabled when the client asked for a token
+    "auth: invalid auth token",  # the wording of maintenance calls
     "auth: revision of auth store is old",
     "auth: user name is empty",
 )
@@ -30,12 +30,12 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def clock_s() -> float:
-    """Return the time by which leases are judged: it goes on while the machine sleeps, as the server's does."""
+    """Return the time for lease expiry. Like the server's clock, it keeps running while this machine is suspended."""
     return time.clock_gettime(_CLOCK)
 
 
 def backoff_s(attempt: int) -> float:
-    """Return how long to wait before attempt 1, 2, ... after the first; callers add their jitter."""
+    """Return the delay before retry number `attempt`, counted from 0. Callers add their own jitter."""
     return min(BACKOFF_MAX_S, BACKOFF_FIRST_S * (1 << min(attempt, 10)))
 
 
@@ -57,18 +57,18 @@ def gave_up(error: RpcError, left_s: float) -> bool:
     return error.code == errors.DEADLINE_EXCEEDED and left_s > NEARLY_OVER_S
 
 
-def may_watch_on(error: RpcError) -> bool:
-    """Tell whether a watch whose stream has ended so goes on with another one; a response too long would come again."""
+def can_resume_watch(error: RpcError) -> bool:
+    """Tell whether a watch can resume on a new stream after this error. An oversized response would only recur."""
     return error.code in BREAKS and "larger than max" not in error.text
 
 
 def stale_credentials(error: RpcError) -> bool:
-    """Tell whether the server wants a new token of whoever has a user; it has done nothing for the request."""
+    """Tell whether the server requires a new token. If so, it did not execute the request."""
     return error.text in STALE_CREDENTIALS
 
 
 def stale_reason(reason: str) -> bool:
-    """Tell the same of the reason that a server gives for canceling a watch."""
+    """Tell whether the cancel reason of a watch means that the server requires a new token."""
     return any(text in reason for text in STALE_CREDENTIALS)
 
 
@@ -82,7 +82,7 @@ def client_limits(
     keepalive_timeout_ns: int = KEEPALIVE_TIMEOUT_NS,
     max_receive_bytes: int = 2**31 - 1,
 ) -> Limits:
-    """Return limits for the client's role: a server's messages may be long, and silence ends a connection."""
+    """Return the transport limits of a client: large responses are allowed, and keepalive pings detect silence."""
     limits = Limits(2**31 - 1)
     limits.max_receive_bytes = max_receive_bytes
     limits.max_assembly_bytes = 2**31 - 1

@@ -1,4 +1,4 @@
-"""Ranges of keys, as requests name them: from a key on, and before another one."""
+"""Converts keys, ranges and prefixes to the `key` and `range_end` fields of a request."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ Data = bytes | str
 
 
 def as_bytes(data: Data) -> bytes:
-    """Return text as UTF-8, bytes as they are."""
+    """Encode a str as UTF-8, and return bytes unchanged."""
     return data.encode() if isinstance(data, str) else data
 
 

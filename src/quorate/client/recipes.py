@@ -1,6 +1,6 @@
-"""Locks, elections, barriers and optimistic transactions, with the keys that etcd's own client library uses.
+"""Locks, elections, barriers and optimistic transactions, using the same keys as etcd's Go client.
 
-Who waits for a lock or leadership has a place in a queue (`queueing`), and waits for its predecessor only.
+A client that waits for a lock or for leadership has an entry in a queue (`queueing`), and watches only its predecessor.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from quorate.client.keys import KeyClient
 from quorate.client.lease import Guard, Lease, grant
 from quorate.client.queueing import before_request, join_request, joined_at
 from quorate.client.ranges import Data, as_bytes
-from quorate.client.retry import insist
+from quorate.client.retry import retry_idempotent
 from quorate.client.termination import TERMINATION, Stop
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event, KeyValue
 
 
 class QueueEntry:
-    """A place in the queue under a name: a key, and the lease that holds it. The first place holds."""
+    """An entry in the queue of a lock or election: a key and its lease. The oldest entry is the holder."""
 
     def __init__(self, client: KeyClient, prefix: bytes, lease: Lease) -> None:
         self.lease = lease
@@ -35,59 +35,59 @@ class QueueEntry:
         self.first = False
         self._client = client
         self._prefix = prefix
-        self._witness: asyncio.Task[None] | None = None  # of our key, while we hold
+        self._key_watch: asyncio.Task[None] | None = None  # watches the entry's own key while it is the holder
 
     async def take(self, value: bytes) -> None:
-        """Queue up; return when nobody is before us and our own key still stands. Raises LeaseLostError.
+        """Join the queue, and return once this entry is first and its key still exists. Raises LeaseLostError.
 
-        These are two reads, for a transaction that only reads and is given up ends a member of etcd 3.5.1.
+        The two checks are separate reads, because canceling a read-only transaction crashes etcd 3.5.1.
         """
         async with Guard(self.lease):
             await self._join(value)
             before = before_request(self._prefix, self.revision)
-            while (found := await insist(lambda: self._client.channel.unary(methods.RANGE, before))).kvs:
+            while (found := await retry_idempotent(lambda: self._client.channel.unary(methods.RANGE, before))).kvs:
                 await wait_deleted(self._client, found.kvs[0].key, found.header.revision + 1)
-            seen = await self._own_at()
-        self._witness = self._client.channel.service(self._stand(seen))
+            seen = await self._check_own_key()
+        self._key_watch = self._client.channel.start_task(self._watch_own_key(seen))
         self.first = True
 
     async def leave(self, timeout_s: float | None = None) -> None:
-        """Let the next one be first. A server that is away delays us for a moment only."""
+        """Leave the queue. An unreachable server delays this only briefly."""
         self.first = False
-        if self._witness is not None:
-            self._witness.cancel()
+        if self._key_watch is not None:
+            self._key_watch.cancel()
         await self.lease.leave(timeout_s=timeout_s)
 
     async def _join(self, value: bytes) -> None:
         request = join_request(self.key, value, self.lease.id)
-        self.revision = joined_at(await insist(lambda: self._client.channel.unary(methods.TXN, request)))
+        self.revision = joined_at(await retry_idempotent(lambda: self._client.channel.unary(methods.TXN, request)))
 
-    async def _own_at(self) -> int:
-        """Return a revision at which our key stands. Raises LeaseLostError."""
-        own = await insist(lambda: self._client.range(self.key))
+    async def _check_own_key(self) -> int:
+        """Return a revision at which the entry's key exists. Raises LeaseLostError."""
+        own = await retry_idempotent(lambda: self._client.range(self.key))
         if not own.kvs or own.kvs[0].create_revision != self.revision:
             raise LeaseLostError
         return own.header.revision
 
-    async def _stand(self, seen: int) -> None:
-        """Count our lease as lost when somebody has deleted our key."""
+    async def _watch_own_key(self, seen: int) -> None:
+        """Mark the lease as lost if the entry's key is deleted."""
         try:
             while True:
                 await wait_deleted(self._client, self.key, seen + 1)
-                seen = await self._own_at()
+                seen = await self._check_own_key()
         except LeaseLostError:
             self.lease._end()
         except EtcdError:
-            pass  # the lease's own clock judges
+            pass  # the lease's clock still detects expiry
 
 
 class Mutex:
-    """Something that one task or thread at a time can take: a place in the queue under a name.
+    """Base of locks and elections, which one task or thread at a time can hold.
 
-    Locks and elections are built on it. Others that share the object wait until it is given back.
+    Other tasks or threads that share the object wait until it is released.
     """
 
-    # `_take` is the only way in, and each success of it ends with one `_leave`.
+    # `_take` is the only way to acquire, and each successful `_take` is paired with one `_leave`.
 
     def __init__(self, client: KeyClient, name: Data, ttl_s: int, timeout_s: float | None) -> None:
         self._client = client
@@ -96,95 +96,101 @@ class Mutex:
         self._ttl_s = ttl_s
         self._taken = asyncio.Lock()
         self._owner: Caller | None = None
-        self._patience: asyncio.Timeout | None = None  # of the owner while he waits
-        self._place: QueueEntry | None = None  # the owner's, or the last one's
+        self._wait_timeout: asyncio.Timeout | None = None  # the owner's timeout while it waits
+        self._entry: QueueEntry | None = None  # the entry of the current or last owner
         self._guard: Guard | None = None  # of the owner's `with` block
-        self._stop: Stop = bool  # what stops that block
+        self._stop: Stop = bool  # stops that block on SIGTERM
 
     @property
     def key(self) -> bytes:
-        """The key that stands for us; empty when none does."""
-        return b"" if self._place is None or self.lost else self._place.key
+        """This holder's key in the queue, or empty if it has none."""
+        return b"" if self._entry is None or self.lost else self._entry.key
 
     @property
     def revision(self) -> int:
-        """The revision that created our key: a fencing token that only grows."""
-        return 0 if self._place is None else self._place.revision
+        """The revision that created `key`. It grows from holder to holder, so it can serve as a fencing token."""
+        return 0 if self._entry is None else self._entry.revision
 
     @property
     def held(self) -> bool:
-        """Whether it is ours at this moment."""
-        return self._place is not None and self._place.first and not self._place.lease.lost
+        """Whether this object holds the lock or the leadership now."""
+        return self._entry is not None and self._entry.first and not self._entry.lease.lost
 
     @property
     def lost(self) -> bool:
-        """Whether what we hold is not ours any more, because our lease is gone."""
-        return self._place is None or self._place.lease.lost
+        """Whether the lease is gone. Also true before acquiring and after releasing."""
+        return self._entry is None or self._entry.lease.lost
 
     async def wait_lost(self, *, timeout_s: float | None = None) -> None:
-        """Return when the lease that holds our place is lost. Raises TimeoutError."""
-        if self._place is not None:
-            await self._place.lease.wait_lost(timeout_s=timeout_s)
+        """Wait until `lost` is true. Raises `TimeoutError` after `timeout_s`."""
+        if self._entry is not None:
+            await self._entry.lease.wait_lost(timeout_s=timeout_s)
 
     async def _take(self, value: bytes, timeout_s: float | None) -> None:
-        """Queue up and wait until we are first. When that fails, nothing is left of it."""
+        """Join the queue and wait until this entry is first. On failure, the entry is removed."""
         caller = current_caller()
-        if self._patience is None and self._guard is None and self.lost and (self._owner is caller or self._abandoned):
-            await self._leave(0)  # what was lost needs no release
+        if (
+            self._wait_timeout is None
+            and self._guard is None
+            and self.lost
+            and (self._owner is caller or self._abandoned)
+        ):
+            await self._leave(0)  # a lost lock need not be released before it is acquired again
         if self._owner is caller:
-            raise RuntimeError("this task or thread has taken it already")
+            raise RuntimeError("this task or thread already holds this lock or election; it is not reentrant")
         limit_s = self._timeout_s if timeout_s is None else timeout_s
-        async with asyncio.timeout(limit_s) as patience:
+        async with asyncio.timeout(limit_s) as wait_timeout:
             await self._taken.acquire()
-            self._owner, self._patience, self._place = caller, patience, None
+            self._owner, self._wait_timeout, self._entry = caller, wait_timeout, None
             try:
-                # A cut connection is no reason to give up; a cluster that cannot be reached is one, without a limit.
+                # Always retry after a broken connection. Retry after a timeout only if the wait has a limit, so that an
+                # unreachable cluster does not block the caller forever.
                 codes = (errors.UNAVAILABLE,) if limit_s is None else (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
-                lease = await insist(lambda: grant(self._client.channel, self._ttl_s), codes)
-                self._place = QueueEntry(self._client, self._prefix, lease)
-                await self._place.take(value)
+                lease = await retry_idempotent(lambda: grant(self._client.channel, self._ttl_s), codes)
+                self._entry = QueueEntry(self._client, self._prefix, lease)
+                await self._entry.take(value)
             except BaseException:
                 await self._leave()
                 raise
-            self._patience = None
+            self._wait_timeout = None
 
     async def _leave(self, timeout_s: float | None = None) -> None:
-        """Give our place back, then let the next task of this program have the object."""
-        self._owner = self._patience = None
+        """Leave the queue, then let the next task of this program use the object."""
+        self._owner = self._wait_timeout = None
         try:
-            if self._place is not None:
-                await self._place.leave(timeout_s)
+            if self._entry is not None:
+                await self._entry.leave(timeout_s)
         finally:
             self._taken.release()
 
     @property
     def _abandoned(self) -> bool:
-        """Whether the task or thread that has it has ended."""
+        """Whether the owning task or thread has exited."""
         owner = self._owner
         return owner is not None and (owner.done() if isinstance(owner, asyncio.Task) else not owner.is_alive())
 
-    async def _give_back(self, timeout_s: float | None) -> None:
-        """Do what `release` says. The turn of a `with` block still ends where the block does."""
+    async def _release(self, timeout_s: float | None) -> None:
+        """Implement `release` and `resign`. A `with` block still owns the object until the block exits."""
         caller = current_caller()
         if self._owner is None:
             return
         if isinstance(caller, threading.Thread) and self._owner is not caller and not self._abandoned:
-            raise RuntimeError("another thread has taken it")
+            raise RuntimeError("cannot release a lock or election that another thread holds")
         if self._guard is not None:
-            if self._owner is caller:  # it may go on without, but the block of another task may not
+            if self._owner is caller:  # a block may continue after its own release, but not after another task's
                 self._guard.disarm()
-        elif self._patience is not None:  # the call that waits ends with TimeoutError, and ends the turn
+        elif self._wait_timeout is not None:  # the waiting call raises TimeoutError and frees the object
             self._owner = None
-            if not self._patience.expired():
-                self._patience.reschedule(0)
+            if not self._wait_timeout.expired():
+                self._wait_timeout.reschedule(0)
         else:
             await self._leave(timeout_s)
             return
-        if self._place is not None:
-            await self._place.leave(timeout_s)
+        if self._entry is not None:
+            await self._entry.leave(timeout_s)
 
     async def _enter(self, value: bytes) -> None:
-        """Begin a block that is cancelled when we lose what we hold, and at SIGTERM."""
+        """Start a block that is canceled when the lease is lost, and on SIGTERM."""
         task = asyncio.current_task()
         assert task is not None
         stop = partial(asyncio.get_running_loop().call_soon_threadsafe, task.cancel)
@@ -194,9 +200,9 @@ class Mutex:
         except BaseException:
             TERMINATION.leave(stop)
             raise
-        assert self._place is not None
+        assert self._entry is not None
         self._stop = stop
-        self._guard = Guard(self._place.lease)
+        self._guard = Guard(self._entry.lease)
         await self._guard.__aenter__()
 
     async def __aexit__(
@@ -215,7 +221,7 @@ class Mutex:
 
 
 async def wait_deleted(client: KeyClient, key: bytes, revision: int) -> None:
-    """Return once the key is deleted at or after the revision, or when that can only be seen by reading anew."""
+    """Wait until the key is deleted at or after `revision`. Also returns on compaction, so the caller must re-read."""
     watcher = client.watch(key, start_revision=revision)
     try:
         async for batch in watcher:
@@ -228,19 +234,23 @@ async def wait_deleted(client: KeyClient, key: bytes, revision: int) -> None:
 
 
 class Lock(Mutex):
-    """A mutual exclusion among all clients of the cluster.
+    """A distributed lock. `Client.lock` returns it.
 
-    `async with client.lock("jobs") as lock:`. A body that comes to its end has held the lock all the time; else
-    LeaseLostError is raised. Hand `revision` to what the lock protects, as a fencing token.
+    Use it as `async with client.lock("jobs") as lock:`. If the lock is lost, the block is canceled and `LeaseLostError`
+    is raised, so a block that exits normally held the lock throughout. Pass `revision` to the protected resource as a
+    fencing token.
     """
 
     async def acquire(self, timeout_s: float | None = None) -> None:
-        """Wait for the lock. Raises TimeoutError and leaves the queue when it takes longer."""
+        """Wait for the lock. After `timeout_s`, leave the queue and raise `TimeoutError`.
+
+        Raises `LeaseLostError` if the lease expires while waiting, and `RuntimeError` if the caller already holds it.
+        """
         await self._take(b"", timeout_s)
 
     async def release(self, *, timeout_s: float | None = None) -> None:
-        """Let the next one have it. A server that is away is waited for a moment only, or `timeout_s`."""
-        await self._give_back(timeout_s)
+        """Release the lock. Waits at most `timeout_s` (default: 1 s) for the server; then the lease expires instead."""
+        await self._release(timeout_s)
 
     async def __aenter__(self) -> Lock:
         await self._enter(b"")
@@ -254,21 +264,24 @@ class _AfterRevision(TypedDict, total=False):
 
 
 class Election(Mutex):
-    """A choice of one leader among all candidates of a name."""
+    """A leader election among all candidates that use the same name. `Client.election` and `Client.lead` return it.
+
+    As a context manager, it campaigns on entry and resigns on exit, with the same guarantees as `Lock`.
+    """
 
     def __init__(self, client: KeyClient, name: Data, ttl_s: int, timeout_s: float | None, value: Data) -> None:
         super().__init__(client, name, ttl_s, timeout_s)
         self._value = as_bytes(value)
 
     async def campaign(self, value: Data, timeout_s: float | None = None) -> None:
-        """Wait until we lead; others see `value`. Raises TimeoutError and withdraws when it takes longer."""
+        """Wait to become the leader, and publish `value`. After `timeout_s`, withdraw and raise `TimeoutError`."""
         await self._take(as_bytes(value), timeout_s)
 
     async def proclaim(self, value: Data, *, timeout_s: float | None = None) -> None:
-        """Say something new while we lead. Raises LeaseLostError when we do not."""
-        if self._place is None or not self.held:
+        """Publish a new value without a new election. Raises `LeaseLostError` if this candidate is not the leader."""
+        if self._entry is None or not self.held:
             raise LeaseLostError
-        place = self._place
+        place = self._entry
         answer = await self._client.txn(
             [ops.create_revision(place.key, "=", place.revision)],
             [ops.put(place.key, value, lease=place.lease.id)],
@@ -278,18 +291,18 @@ class Election(Mutex):
             raise LeaseLostError
 
     async def resign(self, *, timeout_s: float | None = None) -> None:
-        """Lead no more, or withdraw. A server that is away is waited for a moment only, or `timeout_s`.
+        """Give up leadership, or withdraw. Waits at most `timeout_s` (default: 1 s) for the server.
 
-        A campaign that still waits ends with TimeoutError.
+        A `campaign` that is still waiting raises `TimeoutError`.
         """
-        await self._give_back(timeout_s)
+        await self._release(timeout_s)
 
     async def __aenter__(self) -> Election:
         await self._enter(self._value)
         return self
 
     async def leader(self, *, timeout_s: float | None = None) -> KeyValue:
-        """Return the leader's key and value. Raises NoLeaderError."""
+        """Return the current leader's key and value. Raises `NoLeaderError` if there is none."""
         found = await self._oldest(timeout_s)
         if not found.kvs:
             raise NoLeaderError
@@ -298,17 +311,17 @@ class Election(Mutex):
     async def wait_leader(
         self, known: KeyValue | int | None = None, *, timeout_s: float | None = None, **alias: Unpack[_AfterRevision]
     ) -> KeyValue:
-        """Return the leader once there is one: another one than `known`, or the same with something new to say.
+        """Wait for a leader that differs from `known`, in its identity or its value, and return it.
 
         If `known` is a revision, which may also be passed as `after_revision`, wait for a leader whose key was written
-        after that revision. Raises TimeoutError.
+        after that revision. Raises `TimeoutError` after `timeout_s`.
         """
         if unknown := alias.keys() - {"after_revision"}:
             raise TypeError(f"wait_leader() got an unexpected keyword argument {min(unknown)!r}")
         after_revision = alias.get("after_revision", known if isinstance(known, int) else 0)
         async with asyncio.timeout(timeout_s):
             while True:
-                found = await insist(lambda: self._oldest(None))
+                found = await retry_idempotent(lambda: self._oldest(None))
                 if found.kvs and found.kvs[0] != known and found.kvs[0].mod_revision > after_revision:
                     return found.kvs[0]
                 watcher = self._client.watch(self._prefix, prefix=True, start_revision=found.header.revision + 1)
@@ -326,31 +339,31 @@ class Election(Mutex):
 
 
 class Barrier:
-    """Something to wait behind: `hold` it, others `wait` until it is released."""
+    """A barrier: one client calls `hold`, and others `wait` until it is released. `Client.barrier` returns it."""
 
     def __init__(self, client: KeyClient, name: Data) -> None:
         self._client = client
         self._key = as_bytes(name)
 
     async def hold(self, lease: int = 0, *, timeout_s: float | None = None) -> bool:
-        """Raise the barrier; False when it was there already."""
+        """Create the barrier's key, attached to `lease` if given. Return `False` if the barrier was already held."""
         missing = [ops.create_revision(self._key, "=", 0)]
         answer = await self._client.txn(missing, [ops.put(self._key, b"", lease=lease)], timeout_s=timeout_s)
         return answer.succeeded
 
     async def release(self, *, timeout_s: float | None = None) -> None:
-        """Let everybody pass."""
+        """Delete the barrier's key, which releases all waiters."""
         await self._client.delete(self._key, timeout_s=timeout_s)
 
     async def wait(self, timeout_s: float | None = None) -> None:
-        """Return when the barrier is not there. Raises TimeoutError."""
+        """Wait until the barrier is not held. Raises `TimeoutError` after `timeout_s`."""
         async with asyncio.timeout(timeout_s):
-            while (found := await insist(lambda: self._client.range(self._key))).kvs:
+            while (found := await retry_idempotent(lambda: self._client.range(self._key))).kvs:
                 await wait_deleted(self._client, self._key, found.header.revision + 1)
 
 
 class Transaction:
-    """One attempt at an optimistic transaction: reads are remembered, writes are kept until the end."""
+    """One attempt at an optimistic transaction. It records reads, and buffers writes until the commit."""
 
     def __init__(self, client: KeyClient) -> None:
         self._client = client
@@ -360,7 +373,10 @@ class Transaction:
         self._revision = 0
 
     async def get(self, key: Data, *, timeout_s: float | None = None) -> bytes | None:
-        """Return a key's value as of the first read of this attempt, or as written in it; None when it is not there."""
+        """Return a key's value, or `None` if it does not exist.
+
+        All reads of an attempt see the revision of its first read, plus the attempt's own writes.
+        """
         name = as_bytes(key)
         if name in self._values:
             return self._values[name]
@@ -372,17 +388,20 @@ class Transaction:
         return None if known is None else known.value
 
     def put(self, key: Data, value: Data, lease: int = 0) -> None:
-        """Write a key at the end."""
+        """Buffer a write."""
         self._writes[as_bytes(key)] = ops.put(key, value, lease=lease)
         self._values[as_bytes(key)] = as_bytes(value)
 
     def delete(self, key: Data) -> None:
-        """Delete a key at the end."""
+        """Buffer a deletion."""
         self._writes[as_bytes(key)] = ops.delete(key)
         self._values[as_bytes(key)] = None
 
     async def commit(self, *, timeout_s: float | None = None) -> bool:
-        """Do it all if nothing that was read has changed; False when something has."""
+        """Apply the buffered writes if no key that was read has changed. Return whether they were applied.
+
+        The `Transactions` loop calls this after each pass; do not call it in the loop's body.
+        """
         unchanged = [
             ops.mod_revision(name, "=", 0 if known is None else known.mod_revision)
             for name, known in self._reads.items()
@@ -391,12 +410,13 @@ class Transaction:
 
 
 class Transactions:
-    """Attempts at an optimistic transaction until one is committed.
+    """A loop that retries an optimistic transaction until it commits. `Client.transactions` returns it.
 
         async for attempt in client.transactions():
             attempt.put("n", str(int(await attempt.get("n") or 0) + 1))
 
-    The body runs again when another client changed what it has read. Leaving the loop early commits nothing.
+    Each pass gets a new `Transaction`. The body runs again if another client changed a key that it read. Leaving the
+    loop early commits nothing. When the attempts are used up, the loop raises `EtcdError` with code `ABORTED`.
     """
 
     def __init__(self, client: KeyClient, attempts: int, timeout_s: float | None) -> None:

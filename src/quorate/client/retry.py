@@ -1,4 +1,4 @@
-"""Calls that may be made again when doing them twice changes nothing."""
+"""Retries for idempotent operations, which are safe to send again even if their outcome is unknown."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from quorate.client.policy import backoff_s, clock_s
 Answer = TypeVar("Answer")
 
 
-def unanswered(error: EtcdError, codes: tuple[int, ...] = MAYBE_CODES) -> bool:
-    """Tell whether a call may have an answer when it is made again."""
+def is_transient(error: EtcdError, codes: tuple[int, ...] = MAYBE_CODES) -> bool:
+    """Tell whether the error is transient, so that a retry may succeed."""
     return error.code in codes and not isinstance(error, ClosedError)
 
 
-async def insist(
+async def retry_idempotent(
     call: Callable[[], Awaitable[Answer]], codes: tuple[int, ...] = MAYBE_CODES, until_s: float = math.inf
 ) -> Answer:
-    """Make a call until there is an answer, or until clock_s() is `until_s`. Raises EtcdError."""
+    """Retry a call on the error `codes`, until it succeeds or clock_s() reaches `until_s`. Raises EtcdError."""
     attempt = 0
     while True:
         try:
             return await call()
         except EtcdError as error:
-            if not unanswered(error, codes) or clock_s() >= until_s:
+            if not is_transient(error, codes) or clock_s() >= until_s:
                 raise
         await asyncio.sleep(backoff_s(attempt))
         attempt += 1

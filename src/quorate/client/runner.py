@@ -1,7 +1,7 @@
-"""A private event loop in a daemon thread, on which the blocking client runs the asyncio one.
+"""A private event loop in a daemon thread, on which the blocking client runs the asyncio client.
 
-The thread owns everything: when it is told to stop, or when nobody has the Runner any more, it closes the client, ends
-what is open and closes the loop. No call is left waiting: those that the end overtakes raise ClosedError.
+The thread owns all state. When the Runner is stopped or garbage-collected, the thread closes the client, cancels the
+remaining tasks and closes the loop. No call is left waiting: those still in flight raise ClosedError.
 """
 
 from __future__ import annotations
@@ -28,24 +28,24 @@ class Runner:
     """Runs coroutines for callers in other threads."""
 
     def __init__(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """`close` ends what the coroutines share."""
+        """`close` releases the resources that the coroutines share."""
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=_serve, args=(self._loop, close), name="quorate-client", daemon=True)
-        self._closing = threading.RLock()  # a signal's handler may close the client in the middle of a call
+        self._closing = threading.RLock()  # reentrant, because a signal handler may close the client during a call
         self._closed = False
         self._process = os.getpid()
         self._thread.start()
         weakref.finalize(self, _stop, self._loop).atexit = False
 
     def run(self, work: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> T:
-        """Return what the coroutine returns. An interrupt (KeyboardInterrupt) cancels it, and lets it clean up.
+        """Run a coroutine and return its result. An interrupt (KeyboardInterrupt) cancels it and waits for its cleanup.
 
-        `undo` takes back what it has done when the interrupt comes too late for that.
+        If the coroutine had already completed, `undo` reverts its effect.
         """
-        return self._run(_Call(work), lambda call: call.give_up(undo))
+        return self._run(_Call(work), lambda call: call.cancel(undo))
 
     def finish(self, work: Coroutine[Any, Any, T]) -> T:
-        """Return what the coroutine returns. It ends something, so it goes on behind an interrupt."""
+        """Run a coroutine that releases something. An interrupt does not cancel it."""
         return self._run(_Call(work), _Call.complete)
 
     def _run(self, call: _Call[T], interrupted: Callable[[_Call[T]], Coroutine[Any, Any, None]]) -> T:
@@ -53,7 +53,7 @@ class Runner:
             self._queue(call)
             return call.wait()
         except BaseException as error:
-            if error is not call.error and not self._closed:  # a signal's handler has raised it
+            if error is not call.error and not self._closed:  # a signal handler raised it
                 with suppress(Exception):
                     cleaning = _Call(interrupted(call))
                     self._queue(cleaning)
@@ -61,20 +61,20 @@ class Runner:
             raise
 
     def _queue(self, call: _Call[Any]) -> None:
-        """Have the loop's thread begin a call, or refuse it."""
+        """Schedule a call on the loop's thread, or fail it if that is impossible."""
         if self._process != os.getpid():
-            call.refuse(RuntimeError("a BlockingClient does not work in a forked process; make one there"))
+            call.refuse(RuntimeError("cannot use a BlockingClient after fork; create a new one in the child process"))
         elif self._thread is threading.current_thread():
-            call.refuse(RuntimeError("a blocking call would wait for its own thread"))
+            call.refuse(RuntimeError("cannot call a BlockingClient from its own callback: it would deadlock"))
         else:
             with self._closing:
                 if not self._closed:
                     self._loop.call_soon_threadsafe(call.begin)
-                if self._closed and not call.has_begun:  # perhaps since a moment ago, by a signal's handler
+                if self._closed and not call.has_begun:  # a signal handler may have just closed it
                     call.refuse(ClosedError())
 
     def stop(self) -> None:
-        """End the loop and the thread. A second call does nothing."""
+        """Stop the loop and the thread. A second call does nothing."""
         with self._closing:
             if not self._closed:
                 self._closed = True
@@ -84,10 +84,9 @@ class Runner:
 
 
 class _Call(Generic[T]):
-    """A coroutine and what comes of it. Callers wait for a plain lock.
+    """A coroutine and its result. The caller waits on a plain lock.
 
-    A Future's lock is taken in Python code: an interrupt in the middle of it would leave it locked, and our loop
-    waiting for it.
+    A Future acquires its lock in Python code. An interrupt at that point would leave it locked and block the loop.
     """
 
     def __init__(self, work: Coroutine[Any, Any, T]) -> None:
@@ -104,7 +103,7 @@ class _Call(Generic[T]):
         return self._task is not None
 
     def wait(self, timeout_s: float = -1) -> T:
-        """Return what the coroutine returns. Raises TimeoutError."""
+        """Wait for the coroutine's result. Raises TimeoutError."""
         if not self._running.acquire(timeout=timeout_s):
             raise TimeoutError
         if self.error is not None:
@@ -127,9 +126,9 @@ class _Call(Generic[T]):
         self.error = ClosedError(maybe_applied=True) if task.cancelled() else task.exception()
         self._running.release()
 
-    async def give_up(self, undo: Undo[T] | None) -> None:
-        """Cancel it. What it has done all the same is undone."""
-        if self._task is None:  # the interrupt came before it could begin
+    async def cancel(self, undo: Undo[T] | None) -> None:
+        """Cancel the coroutine. If it completed anyway, undo its effect."""
+        if self._task is None:  # the interrupt came before it started
             self._work.close()
             return
         self._task.cancel()
@@ -138,7 +137,7 @@ class _Call(Generic[T]):
             await undo(self._task.result())
 
     async def complete(self) -> None:
-        """Let it come to its end."""
+        """Let the coroutine run to completion."""
         if self._task is None:
             self.begin()
         assert self._task is not None
@@ -162,7 +161,7 @@ def _serve(loop: asyncio.AbstractEventLoop, close: Callable[[], Coroutine[Any, A
 
 async def _end_all(close: Callable[[], Coroutine[Any, Any, None]]) -> None:
     await close()
-    # Calls that have noticed end by themselves and say how.
+    # Give calls time to fail with their own, more specific errors.
     if others := asyncio.all_tasks() - {asyncio.current_task()}:
         await asyncio.wait(others, timeout=GRACE_S)
     while others := asyncio.all_tasks() - {asyncio.current_task()}:

@@ -1,8 +1,8 @@
-"""Snapshots to a file: the database, then 32 bytes of SHA-256 that the server sends last.
+"""Saves a snapshot to a file. The server sends the database, followed by its 32-byte SHA-256 digest.
 
-`SnapshotFile` takes the chunks, for the asyncio client and for etcdctl alike: they go to `<path>.part`, which is synced
-and renamed only when the digest is right. Devices and pipes take them as they come, and a link stays one.
-Source: etcd's client/v3/snapshot/v3_snapshot.go.
+`SnapshotFile` serves both the asyncio client and etcdctl. It writes to `<path>.part`, which it fsyncs and renames only
+if the digest matches. Devices and pipes are written directly, and a symlink is followed, not replaced. Source: etcd's
+client/v3/snapshot/v3_snapshot.go.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ ATTEMPTS = 4
 
 
 class SnapshotFile:
-    """A snapshot on its way to the disk."""
+    """A snapshot file that is being written."""
 
     def __init__(self, path: str) -> None:
-        """Open `<path>.part`. Raises OSError, BlockingIOError while another snapshot is written there."""
+        """Open `<path>.part`. Raises OSError, or BlockingIOError if another snapshot is being written there."""
         self.direct = is_device(path)
         self.path = os.path.realpath(path) if os.path.islink(path) and not self.direct else path
         self.part = path if self.direct else f"{self.path}.part"
@@ -42,14 +42,14 @@ class SnapshotFile:
             return
         try:
             _claim(self._file.fileno())
-            os.stat(self.part)  # it has its name by now when the other one was just finished
+            os.stat(self.part)  # fails if another writer has just finished and renamed it
             self._file.truncate(0)
         except OSError:
             self._file.close()
             raise
 
     def write(self, blob: bytes) -> None:
-        """Take a chunk. Raises OSError."""
+        """Append a chunk. Raises OSError."""
         try:
             self._file.write(blob)
             self._file.flush()
@@ -62,7 +62,7 @@ class SnapshotFile:
         self._tail = data[-DIGEST_BYTES:]
 
     def finish(self) -> None:
-        """Check the file, make it durable and give it its name. Raises SnapshotError, OSError."""
+        """Verify the file, fsync it and rename it. Raises SnapshotError, OSError."""
         self.check()
         self.sync()
         self.keep()
@@ -72,7 +72,7 @@ class SnapshotFile:
         if self.size % 512 != DIGEST_BYTES:
             raise SnapshotError(f"sha256 checksum not found [bytes: {self.size}]")
         if self._hash.digest() != self._tail:
-            raise SnapshotError("sha256 checksum of the snapshot does not match")
+            raise SnapshotError("snapshot is corrupt: sha256 checksum mismatch")
 
     def sync(self) -> None:
         """Make the file durable, which may take long. Raises OSError."""
@@ -80,14 +80,14 @@ class SnapshotFile:
             os.fsync(self._file.fileno())
 
     def keep(self) -> None:
-        """Give the file its name. Raises OSError."""
+        """Close the file and rename it to its final path. Raises OSError."""
         self._file.close()
         if not self.direct:
             os.replace(self.part, self.path)
 
     def abandon(self) -> None:
-        """Leave nothing behind but a file that has its name."""
-        with suppress(OSError):  # there was no room for its last bytes
+        """Remove the partial file, if there still is one."""
+        with suppress(OSError):  # the final flush fails on a full disk
             self._file.close()
         if not self.direct:
             with suppress(FileNotFoundError):
@@ -95,12 +95,12 @@ class SnapshotFile:
 
 
 def is_device(path: str) -> bool:
-    """Tell whether a path is a device or a pipe, which takes bytes for good and whose place no file may take."""
+    """Tell whether a path is a device or a pipe, which cannot be rewound and must not be replaced by a file."""
     return os.path.exists(path) and not os.path.isfile(path) and not os.path.isdir(path)
 
 
 def _claim(descriptor: int) -> None:
-    """Keep others from writing to a file. Raises BlockingIOError when one does."""
+    """Lock a file against other writers. Raises BlockingIOError if it is already locked."""
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -110,10 +110,10 @@ def _claim(descriptor: int) -> None:
 
 
 async def save_snapshot(channel: Channel, path: str, connect_s: float) -> int:
-    """Fetch a snapshot from the present endpoint; return the bytes written.
+    """Fetch a snapshot from the current endpoint, and return the number of bytes written.
 
-    The protocol cannot go on in the middle: when the connection breaks, it starts over, at the next endpoint, which
-    must be found within `connect_s`. What went to a device cannot be taken back, so there it ends.
+    The protocol cannot resume. If the connection breaks, the download restarts on the next endpoint, which must be
+    reached within `connect_s`. A download to a device is not restarted, because its output cannot be taken back.
     """
     for left in reversed(range(ATTEMPTS)):
         try:
@@ -125,7 +125,7 @@ async def save_snapshot(channel: Channel, path: str, connect_s: float) -> int:
 
 
 async def _attempt(channel: Channel, path: str, connect_s: float) -> int:
-    from asyncio import timeout, to_thread  # which etcdctl does without
+    from asyncio import timeout, to_thread  # imported late, because etcdctl uses this module without asyncio
 
     try:
         async with timeout(connect_s):

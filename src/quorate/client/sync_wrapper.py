@@ -1,7 +1,9 @@
-"""How blocking methods are made of asyncio ones: they have the same parameters, results and words.
+"""Derives blocking methods from asyncio methods, with the same parameters, results and docstrings.
 
-class BlockingBarrier(Twin[Barrier]):
-    wait = waits(Barrier.wait)
+For example:
+
+    class BlockingBarrier(SyncWrapper[Barrier]):
+        wait = blocking(Barrier.wait)
 """
 
 from __future__ import annotations
@@ -18,14 +20,14 @@ from quorate.client.runner import Runner
 
 P = ParamSpec("P")
 Result = TypeVar("Result")
-Shown = TypeVar("Shown")
+Wrapper = TypeVar("Wrapper")
 Run = TypeVar("Run")
 Inner = TypeVar("Inner")
 Entered = TypeVar("Entered", bound=AbstractAsyncContextManager[object])
 
 
-class Twin(Generic[Inner]):
-    """What callers of the blocking client have in the place of an asyncio object."""
+class SyncWrapper(Generic[Inner]):
+    """Base of the blocking classes: an asyncio object, and the runner whose loop it belongs to."""
 
     def __init__(self, runner: Runner, inner: Inner) -> None:
         self._runner = runner
@@ -38,8 +40,8 @@ class Twin(Generic[Inner]):
                 method.__module__, method.__qualname__ = cls.__module__, f"{cls.__qualname__}.{name}"
 
 
-class Block(Twin[Entered]):
-    """The same of an object that is for `with`."""
+class SyncContext(SyncWrapper[Entered]):
+    """A SyncWrapper around an asynchronous context manager."""
 
     def __enter__(self) -> Self:
         self._runner.run(self._inner.__aenter__(), exit_block)
@@ -52,75 +54,77 @@ class Block(Twin[Entered]):
 
 
 async def exit_block(entered: Any) -> None:
-    """Undo the beginning of a `with` block that never ran."""
+    """Undo the entry of a `with` block whose body never ran."""
     await entered.__aexit__(None, None, None)
 
 
-def shown_as(method: Callable[..., object], run: Run, result: object = None) -> Run:
-    """Give a function the name, words, parameters and result of `method`, or another result.
+def copy_signature(method: Callable[..., object], run: Run, result: object = None) -> Run:
+    """Give `run` the name, docstring and signature of `method`, with `result` as the return type if it is given.
 
-    Unlike `functools.wraps` it leaves no way to `method`: frameworks would take the function for a coroutine function.
-    Types are given as such, for their names mean nothing where the function stands.
+    Unlike `functools.wraps`, this sets no `__wrapped__`, because frameworks would follow it and take `run` for a
+    coroutine function. Annotations are evaluated, because their names are not defined in the wrapper's module.
     """
     types = {name: _type(text, method.__module__) for name, text in get_annotations(method).items()}
     if result is not None:
         types["return"] = result
     known = signature(method)
     parameters = [each.replace(annotation=types.get(name, each.empty)) for name, each in known.parameters.items()]
-    shown: Any = run
-    shown.__name__, shown.__doc__, shown.__annotations__ = method.__name__, method.__doc__, types
-    shown.__signature__ = known.replace(parameters=parameters, return_annotation=types["return"])
+    target: Any = run
+    target.__name__, target.__doc__, target.__annotations__ = method.__name__, method.__doc__, types
+    target.__signature__ = known.replace(parameters=parameters, return_annotation=types["return"])
     return run
 
 
 @cache
 def _type(text: str, module: str) -> object:
-    """Return what an annotation means where it stands. Most methods have the same few."""
+    """Evaluate an annotation in its module. Cached, because most methods share a few annotations."""
     return eval(text, vars(sys.modules[module]))
 
 
-def waits(
+def blocking(
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]],
     undo: Callable[[Any, Result], Coroutine[Any, Any, None]] | None = None,
 ) -> Callable[Concatenate[Any, P], Result]:
-    """Wait for what a coroutine returns. `undo` takes it back when an interrupt comes too late to end the call."""
+    """Wrap a coroutine method. If an interrupt comes too late to cancel the call, `undo` reverts its effect."""
 
-    def run(self: Twin[Any], /, *args: P.args, **options: P.kwargs) -> Result:
+    def run(self: SyncWrapper[Any], /, *args: P.args, **options: P.kwargs) -> Result:
         work = method(self._inner, *args, **options)
         return self._runner.run(work, None if undo is None else partial(undo, self._inner))
 
-    return shown_as(method, run)
+    return copy_signature(method, run)
 
 
-def ends(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]]) -> Callable[Concatenate[Any, P], Result]:
-    """Wait for a coroutine that ends something, and so goes on behind an interrupt."""
+def shielded(
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]],
+) -> Callable[Concatenate[Any, P], Result]:
+    """Wrap a coroutine method that releases something, so that an interrupt does not cancel it."""
 
-    def run(self: Twin[Any], /, *args: P.args, **options: P.kwargs) -> Result:
+    def run(self: SyncWrapper[Any], /, *args: P.args, **options: P.kwargs) -> Result:
         return self._runner.finish(method(self._inner, *args, **options))
 
-    return shown_as(method, run)
+    return copy_signature(method, run)
 
 
-def same(method: Callable[Concatenate[Any, P], Result]) -> Callable[Concatenate[Any, P], Result]:
-    """Call what waits for nothing."""
+def direct(method: Callable[Concatenate[Any, P], Result]) -> Callable[Concatenate[Any, P], Result]:
+    """Wrap a plain method, which runs in the caller's thread."""
 
-    def run(self: Twin[Any], /, *args: P.args, **options: P.kwargs) -> Result:
+    def run(self: SyncWrapper[Any], /, *args: P.args, **options: P.kwargs) -> Result:
         return method(self._inner, *args, **options)
 
-    return shown_as(method, run)
+    return copy_signature(method, run)
 
 
-def gives(
-    twin: Callable[[Runner, Result], Shown], method: Callable[Concatenate[Any, P], Result]
-) -> Callable[Concatenate[Any, P], Shown]:
-    """Return the twin of what a method returns."""
+def wrapped(
+    wrapper: Callable[[Runner, Result], Wrapper], method: Callable[Concatenate[Any, P], Result]
+) -> Callable[Concatenate[Any, P], Wrapper]:
+    """Wrap a plain method whose result needs a SyncWrapper of its own."""
 
-    def run(self: Twin[Any], /, *args: P.args, **options: P.kwargs) -> Shown:
-        return twin(self._runner, method(self._inner, *args, **options))
+    def run(self: SyncWrapper[Any], /, *args: P.args, **options: P.kwargs) -> Wrapper:
+        return wrapper(self._runner, method(self._inner, *args, **options))
 
-    return shown_as(method, run, twin)
+    return copy_signature(method, run, wrapper)
 
 
-def reads(known: Any) -> Any:
-    """Return the same property."""
-    return property(lambda twin: known.fget(twin._inner), doc=known.__doc__)
+def forwarded(known: Any) -> Any:
+    """Wrap a property."""
+    return property(lambda wrapper: known.fget(wrapper._inner), doc=known.__doc__)

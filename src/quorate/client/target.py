@@ -1,10 +1,9 @@
-"""Where a client connects to: endpoints as operators write them, and TLS.
+"""Parses endpoints and holds the client's TLS configuration.
 
     host:port    http://host:port    https://host:port    unix://path    unixs://path    :port (this machine)
 
-Schemeless endpoints and unix sockets use TLS when there is a TLS configuration; `http` never does, `https` always. As
-in etcd's client, the first endpoint decides for all whether TLS is used. Source: etcd's
-client/v3/internal/endpoint.
+Endpoints without a scheme and unix sockets use TLS if it is configured. `http` never does, and `https` always does. As
+in etcd's client, the first endpoint decides for all of them. Source: etcd's client/v3/internal/endpoint.
 """
 
 from __future__ import annotations
@@ -20,7 +19,14 @@ if TYPE_CHECKING:
 
 
 class TlsOptions:
-    """Files and switches of TLS; an empty name means none. Without `ca_file` the system's roots are used."""
+    """The TLS configuration of a client. Each parameter is also an attribute.
+
+    - `ca_file`: PEM file with the CA certificates to trust. If empty, the system's CAs are used.
+    - `cert_file`, `key_file`: the client certificate and its key. If `key_file` is empty, the key is read from
+      `cert_file`.
+    - `skip_verify`: do not verify the server's certificate. This is insecure.
+    - `server_name`: the name to expect in the server's certificate, instead of the endpoint's host.
+    """
 
     def __init__(
         self,
@@ -47,7 +53,7 @@ class TlsOptions:
         return f"TlsOptions({', '.join(f'{name}={value!r}' for name, value in vars(self).items())})"
 
     def context(self) -> ssl.SSLContext:
-        """Return a context that verifies servers as Go does. Raises OSError that names a file that cannot be used."""
+        """Return an SSL context that verifies servers by Go's rules. Raises `OSError`, naming an unusable file."""
         import ssl
 
         from quorate.tls.client import VerifyingContext
@@ -116,7 +122,7 @@ def split_endpoints(endpoints: str | Sequence[str]) -> list[str]:
 
 
 def parse_target(endpoint: str, with_tls: bool) -> Target:
-    """Return where an endpoint leads. Raises ValueError with Go's text when host or port is missing."""
+    """Parse an endpoint. Raises ValueError, with Go's text if the port is missing or invalid."""
     scheme, mark, rest = endpoint.partition("://")
     scheme = scheme.lower()
     if not mark:
@@ -139,7 +145,7 @@ def parse_target(endpoint: str, with_tls: bool) -> Target:
 
 
 def uses_tls(first: str, configured: bool) -> bool:
-    """Tell whether the cluster is spoken to by TLS: the first endpoint decides."""
+    """Tell whether the client uses TLS, which the first endpoint decides."""
     first = first.lower()
     if first.startswith(("https://", "unixs:")):
         return True

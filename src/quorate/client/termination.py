@@ -1,7 +1,7 @@
-"""SIGTERM while a `with` block holds, or waits for, what others want: the block ends first, and gives it back.
+"""Handles SIGTERM while a `with` block holds or waits for a lock or leadership: the block unwinds and releases it.
 
-Then the process ends by the signal, as it would have done without us; a second signal ends it at once. All this only
-for blocks of the main thread, and only in programs that have no handler of their own.
+The process then dies of the signal, as it would have without this handler. A second signal kills it immediately. This
+applies only to blocks in the main thread, and only if the program has no SIGTERM handler of its own.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ Stop = Callable[[], object]
 
 
 class Termination:
-    """The blocks that are to end, and how each is stopped."""
+    """The active blocks, each with a callback that stops it."""
 
     def __init__(self) -> None:
         self._stops: list[Stop] = []
-        self._has_come = False
+        self._signaled = False
 
     def enter(self, stop: Stop) -> None:
-        """Have `stop` called in the main thread when the signal comes."""
+        """Register `stop`, to be called in the main thread on SIGTERM."""
         if threading.current_thread() is not threading.main_thread():
             return
         if not self._stops:
@@ -33,7 +33,7 @@ class Termination:
         self._stops.append(stop)
 
     def leave(self, stop: Stop) -> None:
-        """The block has ended; so does the process, if that was the last one it waited for."""
+        """Unregister a block. If it was the last one and SIGTERM has arrived, raise the signal again."""
         if threading.current_thread() is not threading.main_thread() or stop not in self._stops:
             return
         self._stops.remove(stop)
@@ -41,11 +41,11 @@ class Termination:
             return
         if signal.getsignal(signal.SIGTERM) == self._handle:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        if self._has_come:
+        if self._signaled:
             signal.raise_signal(signal.SIGTERM)
 
     def _handle(self, _: int, __: FrameType | None) -> None:
-        self._has_come = True
+        self._signaled = True
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         for stop in list(self._stops):
             stop()

@@ -1,7 +1,7 @@
-"""OpenTelemetry spans of calls, by the conventions for databases, for programs that use its API.
+"""OpenTelemetry spans for calls, following the semantic conventions for databases.
 
-A program that has not imported `opentelemetry.trace` can have no spans, and pays for none. A span names the operation
-and the server, never keys or values. Streams (watches, keepalives, snapshots) have none.
+Spans are created only if the program has imported `opentelemetry.trace`, so other programs pay nothing. A span names
+the operation and the server, never keys or values. Streams (watches, keepalives, snapshots) have no spans.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ Answer = TypeVar("Answer")
 
 
 class TracedChannel(Channel):
-    """A channel whose calls are spans."""
+    """A channel that creates a span for each unary call."""
 
     def unary(
         self, method: Method[Answer], request: Message, timeout_s: float | None = None, endpoint: str | None = None
     ) -> Coroutine[Any, Any, Answer]:
-        """Make one call and return its answer, as a Channel does."""
+        """Make a call as Channel does, within a span."""
         call = super().unary(method, request, timeout_s, endpoint)
         return call if "opentelemetry.trace" not in sys.modules else self._traced(method, endpoint, call)
 
@@ -54,7 +54,7 @@ class TracedChannel(Channel):
                 span.set_status(StatusCode.ERROR, error.text)
                 raise
             finally:
-                span.set_attributes(_server(endpoint or self.endpoint))  # another one may have answered
+                span.set_attributes(_server(endpoint or self.endpoint))  # the call may have failed over
 
 
 @cache

@@ -1,13 +1,13 @@
-"""A watch that goes on through reconnects: every event once, in order, or a CompactedError.
+"""A watch that survives reconnects. It delivers every event once and in order, or raises CompactedError.
 
     async for batch in client.watch("config/", prefix=True): for event in batch.events: ...
 
-`_next_revision` is where the server would have to start again to lose and repeat nothing: behind the last event handed
-out, behind the revision at creation, and behind a periodic progress notification. The answer to a manual progress
-request does not move it: servers before 3.5.8 answer those ahead of events. Responses come whole, as etcd's own client
-has them: to cut a long one into fragments takes etcd minutes.
+`_next_revision` is where a new stream must start so that no event is lost or duplicated. It advances past the last
+delivered event, the revision at creation, and each periodic progress notification. The response to a manual progress
+request does not advance it, because servers before 3.5.8 may send that ahead of pending events. Like etcd's client, the
+watcher does not ask for fragments: etcd takes minutes to fragment a large response.
 
-A stream asks for a leader (`hasleader`): a member that lost its cluster ends it, and the watch moves to another member.
+The stream requires a leader (`hasleader`), so a partitioned member closes it and the watch fails over.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from quorate.client.channel import REQUIRE_LEADER, Channel
 from quorate.client.errors import CompactedError, public
 from quorate.client.link import Stream
 from quorate.client.methods import WATCH
-from quorate.client.policy import BACKOFF_MAX_S, LOGINS_MAX, backoff_s, may_watch_on
+from quorate.client.policy import BACKOFF_MAX_S, LOGINS_MAX, backoff_s, can_resume_watch
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event
@@ -30,14 +30,24 @@ from quorate.proto.kv_pb2 import Event
 
 @dataclass(frozen=True)
 class WatchBatch:
-    """What came together: events of one revision or more, in order; none means progress up to `revision`."""
+    """One watch response.
+
+    - `events`: the events of one or more revisions, in order. An empty list is a progress notification.
+    - `revision`: the store revision in the response header. In a progress notification, all events up to it have been
+      delivered.
+    """
 
     revision: int
     events: list[Event]
 
 
 class Watcher:
-    """An iterator of WatchBatch. It ends when it is closed, or when nobody has it any more."""
+    """An asynchronous iterator of `WatchBatch`. `Client.watch` returns it.
+
+    It resumes after reconnects without losing or duplicating events. As a context manager, it calls `ready` on entry
+    and `close` on exit. Otherwise the watch starts at the first iteration, and stops when it is closed or
+    garbage-collected. Only one task at a time may wait on it.
+    """
 
     def __init__(self, channel: Channel, request: pb.WatchCreateRequest) -> None:
         self._channel = channel
@@ -47,15 +57,15 @@ class Watcher:
         self._created = False
         self._closed = False
         self._logins = 0
-        self._failures = 0  # streams in a row that broke at once
+        self._failures = 0  # consecutive streams that broke soon after opening
         self._opened_s = 0.0
-        self._patience: asyncio.Timeout | None = None  # of the call that waits
-        self._back: list[WatchBatch] = []  # given out to somebody who did not get it
+        self._wait_timeout: asyncio.Timeout | None = None  # the timeout of the waiting call
+        self._undelivered: list[WatchBatch] = []  # batches that an interrupted caller never received
 
     def __del__(self) -> None:
         if self._stream is not None and not self._stream.ended:
             with suppress(RuntimeError):  # the loop is closed
-                self._loop.call_soon_threadsafe(self._stream.cancel)  # any thread may have been the last to have it
+                self._loop.call_soon_threadsafe(self._stream.cancel)  # any thread may drop the last reference
 
     def __aiter__(self) -> Watcher:
         return self
@@ -75,19 +85,26 @@ class Watcher:
 
     @property
     def revision(self) -> int:
-        """Up to which revision everything was handed out; 0 until the server has the watch."""
+        """The revision up to which all events have been delivered.
+
+        Without `start_revision`, it is 0 until the server has created the watch.
+        """
         return max(self._next_revision - 1, 0)
 
     async def ready(self, *, timeout_s: float | None = None) -> None:
-        """Return once the server has the watch: what is written from now on will be seen. Raises as `next`."""
+        """Wait until the server has created the watch, so that later writes will be seen. Raises as `next` does."""
         async with self._waiting(timeout_s):
             while not self._created and not self._closed:
                 await self._receive()
 
     async def next(self, timeout_s: float | None = None) -> WatchBatch | None:
-        """Return the next batch, None after `close`. Raises CompactedError, EtcdError, TimeoutError."""
-        if self._back:
-            return self._back.pop()
+        """Wait for the next batch, or return `None` once the watcher is closed.
+
+        Raises `TimeoutError` after `timeout_s`, which leaves the watch open. Raises `CompactedError` if the events it
+        needs have been compacted, and `EtcdError` if the server cancels the watch.
+        """
+        if self._undelivered:
+            return self._undelivered.pop()
         async with self._waiting(timeout_s):
             while not self._closed:
                 batch = await self._receive()
@@ -95,38 +112,38 @@ class Watcher:
                     return batch
         return None
 
-    async def _take_back(self, batch: WatchBatch | None) -> None:
-        """Give a batch out once more: an interrupt has kept it from who waited for it."""
+    async def _redeliver(self, batch: WatchBatch | None) -> None:
+        """Queue a batch for redelivery, because an interrupt kept it from the caller."""
         if batch is not None:
-            self._back.append(batch)
+            self._undelivered.append(batch)
 
     @asynccontextmanager
     async def _waiting(self, timeout_s: float | None) -> AsyncIterator[None]:
-        """Wait for as long as the caller wants, or until `close`."""
+        """Limit a wait to `timeout_s`, and end it early on `close`."""
         try:
-            async with asyncio.timeout(timeout_s) as self._patience:
+            async with asyncio.timeout(timeout_s) as self._wait_timeout:
                 yield
         except TimeoutError:
             if not self._closed:
                 raise
         finally:
-            self._patience = None
+            self._wait_timeout = None
 
     async def request_progress(self) -> None:
-        """Ask for a batch without events that says how far this watch has come. Old servers may not answer."""
+        """Ask the server for a progress notification, which arrives as an empty batch. Old servers may ignore it."""
         if self._stream is not None and not self._stream.ended:
             self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString())
 
     async def close(self) -> None:
-        """End the watch, and whoever waits for it."""
+        """Stop the watch. A pending `next` returns `None`."""
         self._closed = True
         if self._stream is not None:
             self._stream.cancel()
-        if self._patience is not None and not self._patience.expired():
-            self._patience.reschedule(0)
+        if self._wait_timeout is not None and not self._wait_timeout.expired():
+            self._wait_timeout.reschedule(0)
 
     async def _receive(self) -> WatchBatch | None:
-        """Take one response; None when it brought nothing for the caller."""
+        """Process one response. Return None if it has nothing for the caller."""
         stream = self._stream if self._stream is not None else await self._open()
         try:
             data = await stream.next()
@@ -152,7 +169,7 @@ class Watcher:
             return
         if error is not None:
             stale = self._channel.stale(error)
-            if not may_watch_on(error) and not stale and not self._channel.strayed(error, self._link):
+            if not can_resume_watch(error) and not stale and not self._channel.strayed(error, self._link):
                 raise public(error, False)
             if stale and stream is not None:
                 self._channel.forget_token(stream.headers)
@@ -177,7 +194,7 @@ class Watcher:
             return None
         events: list[Event] = []
         if response.events:
-            # What a restarted stream may repeat of a revision that was handed out already is left out.
+            # A reopened stream may repeat events that were already delivered; drop them.
             events = [event for event in response.events if event.kv.mod_revision >= self._next_revision]
             if not events:
                 return None

@@ -1,1 +1,1 @@
-"""Stand-ins for other clients of etcd, made of ours: programs go over by changing an import."""
+"""Drop-in replacements for other Python etcd clients, built on `quorate.client`. There is one: `etcd3`."""

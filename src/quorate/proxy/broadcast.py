@@ -1,13 +1,12 @@
-"""One watch of the cluster that serves many clients' watches of the same range.
+"""Coalesces watches: one upstream watch serves many client watches of the same range.
 
-A client's watch joins one that will soon be where it is, or begins a new one; that is merged into another one that is
-not ahead of it, as long as it has few clients. Events that a client has had already, or does not want, are left out
-for it. A broken stream is opened again where it broke.
+A client watch joins an upstream watch that will soon reach its start revision, or starts a new one. An upstream watch
+with few clients is merged into another that is not ahead of it. Each client gets only the events that it wants and has
+not seen. A broken upstream stream resumes where it broke.
 
-The cluster's watch waits for a client that reads slowly when it serves no other one; else that client goes on by a
-watch of its own. A response may hold all keys, when they were deleted at once: it is worked through in parts, between
-which everything else has its turn.
-Source: etcd's server/proxy/grpcproxy/watch_broadcast*.go.
+An upstream watch waits for a slow client only if that is its sole client. Otherwise the slow client moves to an
+upstream watch of its own. A response can be huge, for example after all keys were deleted, so it is processed in chunks
+that yield to the event loop. Source: etcd's server/proxy/grpcproxy/watch_broadcast*.go.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from quorate.base.protowire import FieldScanner
 from quorate.client import methods
 from quorate.client.channel import REQUIRE_LEADER
 from quorate.client.link import Stream
-from quorate.client.policy import may_watch_on
+from quorate.client.policy import can_resume_watch
 from quorate.proto.kv_pb2 import Event
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse
 from quorate.proxy.namespace import Namespace
@@ -29,34 +28,34 @@ from quorate.wire.headers import Field
 
 WATCH: Final = methods.WATCH.path
 MERGED_MAX: Final = 5
-"""A watch that serves so many clients stays by itself."""
+"""An upstream watch with this many clients is not merged into another."""
 
 PART_BYTES: Final = 64 << 10
-"""So much of a long response is dealt with in one step."""
+"""The chunk size for processing a large response."""
 
 STEP_BYTES: Final = 1 << 20
-"""When a watch has sent so much, everything else has its turn."""
+"""A broadcast yields to the event loop after sending this many bytes."""
 
-SEND_BYTES: Final = 10 << 10  # how many take as long as it takes to send a message of none
+SEND_BYTES: Final = 10 << 10  # the fixed cost of one message, expressed in bytes
 
 STALLED_S: Final = 2.0
-"""A client that has read nothing for so long has no watch of the cluster until it reads."""
+"""A client that stays backpressured for this long loses its upstream watch until it reads again."""
 
 Span = tuple[bytes, bytes]
 
 
-class News:
-    """What the cluster says to a watch. Its events are encoded once for all clients that want the same."""
+class Update:
+    """One upstream watch response. Its events are encoded once for all clients with the same filters."""
 
-    def __init__(self, said: WatchResponse, parts: Sequence[WatchResponse] = ()) -> None:
-        self.said = said  # all but the events, which are in the parts
+    def __init__(self, response: WatchResponse, parts: Sequence[WatchResponse] = ()) -> None:
+        self.response = response  # everything except the events, which are in `parts`
         self.next_revision = parts[-1].events[-1].kv.mod_revision + 1 if parts else 0
-        self.is_progress = not (said.created or said.canceled or parts)
+        self.is_progress = not (response.created or response.canceled or parts)
         self._parts = parts
         self._encoded: dict[tuple[int, frozenset[int], bool], bytes] = {}
 
     async def events(self, since: int, unwanted: frozenset[int], prev_kv: bool) -> bytes:
-        """Return the events from a revision on, but for those of unwanted types, as they stand in a response."""
+        """Return the encoded events from revision `since` on, without those of `unwanted` types."""
         if since >= self.next_revision:
             return b""
         wanted = (max(since, self._parts[0].events[0].kv.mod_revision), unwanted, prev_kv)
@@ -89,34 +88,34 @@ class Receiver:
         self.next_revision = request.start_revision
         self.fields = fields
         self.header = ResponseHeader()  # the last one that was sent
-        self.broadcast: Broadcast  # that serves it, from WatchHub.add on
+        self.broadcast: Broadcast  # set by WatchHub.add
         self._created = False
         self._progress = request.progress_notify
         self._prev_kv = request.prev_kv
         self._unwanted = frozenset(_EVENT_OF[each] for each in request.filters if each in _EVENT_OF)
 
-    async def wanted(self, news: News) -> bytes:
-        """Return the events that this client is to get."""
-        return await news.events(self.next_revision, self._unwanted, self._prev_kv)
+    async def wanted(self, update: Update) -> bytes:
+        """Return the encoded events that this client should get."""
+        return await update.events(self.next_revision, self._unwanted, self._prev_kv)
 
-    def send(self, news: News, events: bytes = b"") -> None:
-        """Send the news, with those events that the client is to get."""
-        said = news.said
-        created = said.created and not self._created
+    def send(self, update: Update, events: bytes = b"") -> None:
+        """Send an update to the client, with the events that `wanted` selected."""
+        response = update.response
+        created = response.created and not self._created
         if self.next_revision == 0:
-            self.next_revision = said.header.revision + 1
-        self.next_revision = max(self.next_revision, news.next_revision)
-        if not (created or said.canceled or events or (self._progress and news.is_progress)):
+            self.next_revision = response.header.revision + 1
+        self.next_revision = max(self.next_revision, update.next_revision)
+        if not (created or response.canceled or events or (self._progress and update.is_progress)):
             return
         self._created = True
-        self.header.CopyFrom(said.header)
+        self.header.CopyFrom(response.header)
         head = WatchResponse(
-            header=said.header,
+            header=response.header,
             watch_id=self.id,
             created=created,
-            canceled=said.canceled,
-            compact_revision=said.compact_revision,
-            cancel_reason=said.cancel_reason,
+            canceled=response.canceled,
+            compact_revision=response.compact_revision,
+            cancel_reason=response.cancel_reason,
         )
         self.client.call.send(head.SerializeToString() + events)
 
@@ -125,27 +124,27 @@ _EVENT_OF: Final = {WatchCreateRequest.NOPUT: Event.PUT, WatchCreateRequest.NODE
 
 
 class Broadcast:
-    """A watch of the cluster and the clients' watches that it serves."""
+    """An upstream watch and the client watches that it serves."""
 
     def __init__(self, hub: WatchHub, receiver: Receiver) -> None:
-        self.next_revision = receiver.next_revision  # where it goes on, also behind a break
+        self.next_revision = receiver.next_revision  # also where a broken stream resumes
         self.receivers: dict[Receiver, None] = {receiver: None}
         self.responses = 0
         self.over = False
         self._hub = hub
         self._span = receiver.span
-        # A member that has lost its cluster ends the stream, so that it goes on with another one.
+        # Require a leader, so that a partitioned member closes the stream and the watch fails over.
         self._fields = [*[field for field in receiver.fields if field[0] != b"hasleader"], *REQUIRE_LEADER]
         self._header = ResponseHeader()
         self._stream: Stream | None = None
-        self._asked: list[asyncio.Future[int]] = []
-        self._sent = 0  # bytes since everything else had its turn
-        self._waits = False  # for its only client to read
+        self._progress_requests: list[asyncio.Future[int]] = []
+        self._sent = 0  # bytes since the last yield to the event loop
+        self._blocked = False  # waiting for its only client to read
         receiver.broadcast = self
         self._task = hub.upstream.spawn(self._run())
 
     def add(self, receiver: Receiver) -> bool:
-        """Serve a client's watch too, unless it would miss something."""
+        """Add a client watch, unless it would miss events. Return whether it was added."""
         if self.over or not self.leads_to(receiver.next_revision):
             return False
         self.receivers[receiver] = None
@@ -154,16 +153,16 @@ class Broadcast:
             header = ResponseHeader()
             header.CopyFrom(self._header)
             header.revision = receiver.next_revision
-            receiver.send(News(WatchResponse(header=header, created=True)))
+            receiver.send(Update(WatchResponse(header=header, created=True)))
         return True
 
     def leads_to(self, revision: int) -> bool:
-        """Tell whether who wants everything from a revision on gets it here, without waiting for what is long past."""
+        """Tell whether a watch from `revision` can be served here, without waiting for older history to replay."""
         caught_up = self.responses > 0 and self.next_revision > self._header.revision
-        return not self._waits and (self.next_revision == revision or (caught_up and self.next_revision < revision))
+        return not self._blocked and (self.next_revision == revision or (caught_up and self.next_revision < revision))
 
     def remove(self, receiver: Receiver) -> None:
-        """Serve a client's watch no more; without any, the cluster's is given up."""
+        """Remove a client watch. Removing the last one stops the upstream watch."""
         self.receivers.pop(receiver, None)
         if not self.receivers:
             self.stop()
@@ -175,17 +174,17 @@ class Broadcast:
     def _end(self) -> None:
         self.over = True
         self._hub.forget(self, self._span)
-        self._tell(0)
+        self._report_progress(0)
 
-    def _tell(self, revision: int) -> None:
-        """Answer who has asked for progress."""
-        asked, self._asked = self._asked, []
+    def _report_progress(self, revision: int) -> None:
+        """Resolve the pending progress requests."""
+        asked, self._progress_requests = self._progress_requests, []
         for future in asked:
             if not future.done():
                 future.set_result(revision)
 
     def take_over(self, other: Broadcast) -> None:
-        """Serve another's clients, none of whom is behind us."""
+        """Take over the clients of another broadcast. None of them may be behind this one."""
         for receiver in other.receivers:
             self.receivers[receiver] = None
             receiver.broadcast = self
@@ -193,12 +192,12 @@ class Broadcast:
         other.stop()
 
     def progress(self) -> asyncio.Future[int]:
-        """Ask how far the cluster's watch is; the revision comes once everything up to it was sent on, 0 if never."""
+        """Return a future for the revision up to which all events are forwarded, or 0 if the watch ends."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         if self.over:
             future.set_result(0)
             return future
-        self._asked.append(future)
+        self._progress_requests.append(future)
         if self.responses and self._stream is not None and not self._stream.ended:
             self._ask()
         return future
@@ -208,9 +207,9 @@ class Broadcast:
             self._stream.send(WatchRequest(progress_request=WatchProgressRequest()).SerializeToString())
 
     async def _run(self) -> None:
-        await self._room()
-        error = await self._hub.upstream.keep_stream(WATCH, self._fields, may_watch_on, self._begin, self._received)
-        await self._spread(News(WatchResponse(created=not self.responses, canceled=True, cancel_reason=error.text)))
+        await self._apply_backpressure()
+        error = await self._hub.upstream.keep_stream(WATCH, self._fields, can_resume_watch, self._begin, self._received)
+        await self._fan_out(Update(WatchResponse(created=not self.responses, canceled=True, cancel_reason=error.text)))
         self._end()
 
     def _begin(self, stream: Stream) -> None:
@@ -230,11 +229,11 @@ class Broadcast:
         return WatchRequest(create_request=create)
 
     async def _received(self, raw: bytes) -> None:
-        await self._room()
+        await self._apply_backpressure()
         await self._take(await self._parts(raw))
 
     async def _parts(self, raw: bytes) -> list[WatchResponse]:
-        """Return a response in parts with some events each. What else it says is in the first one: events come last."""
+        """Split a response into chunks of events. The other fields are in the first chunk, because events come last."""
         parts = []
         begin = 0
         fields = FieldScanner(raw)
@@ -252,16 +251,16 @@ class Broadcast:
         self._hub.namespace.leave_events(part.events)
         return part
 
-    async def _room(self) -> None:
-        """Wait until an only client has read what came before; of several, who has not goes on alone.
+    async def _apply_backpressure(self) -> None:
+        """Apply backpressure: wait for a sole client, and move a slow client among several to its own broadcast.
 
-        So does who reads nothing for long, without a watch of the cluster until he does: what lies unread there would
-        in the end hold up everybody, for all share a connection.
+        A sole client that stalls for STALLED_S moves too, and has no upstream watch until it reads again. Otherwise its
+        unread upstream data would eventually block the connection that all clients share.
         """
         for receiver in list(self.receivers):
             if not receiver.client.is_full():
                 continue
-            if len(self.receivers) == 1 and await self._reads(receiver.client):
+            if len(self.receivers) == 1 and await self._wait_for_client(receiver.client):
                 continue
             del self.receivers[receiver]
             receiver.next_revision = max(receiver.next_revision, self.next_revision)
@@ -269,49 +268,49 @@ class Broadcast:
         if not self.receivers:
             self.stop()
 
-    async def _reads(self, client: Reader) -> bool:
-        """Wait for a client; False: it has read nothing for long while the cluster has more for it."""
-        self._waits = True
+    async def _wait_for_client(self, client: Reader) -> bool:
+        """Wait for a client to read. Return False if it stalls while the upstream stream is open."""
+        self._blocked = True
         try:
             async with asyncio.timeout(STALLED_S if self._stream is not None else None):
-                await client.room()
+                await client.wait_writable()
         except TimeoutError:
             return False
         finally:
-            self._waits = False
+            self._blocked = False
         return True
 
     async def _take(self, parts: list[WatchResponse]) -> None:
         response = parts[0]
         revision = response.header.revision
         if response.canceled:
-            await self._spread(News(response))
+            await self._fan_out(Update(response))
             self.stop()
         elif response.created:
             if self.next_revision == 0:
                 self.next_revision = revision + 1
             if self.responses == 0:
-                await self._spread(News(response))
-            if self._asked:
+                await self._fan_out(Update(response))
+            if self._progress_requests:
                 self._ask()
         elif response.events:
-            news = News(response, parts)
-            self.next_revision = news.next_revision
-            await self._spread(news)
+            update = Update(response, parts)
+            self.next_revision = update.next_revision
+            await self._fan_out(update)
         elif response.watch_id == -1:
-            self._tell(revision)
+            self._report_progress(revision)
         else:
             self.next_revision = max(self.next_revision, revision + 1)
-            await self._spread(News(response))
+            await self._fan_out(Update(response))
 
-    async def _spread(self, news: News) -> None:
+    async def _fan_out(self, update: Update) -> None:
         self.responses += 1
-        self._header.CopyFrom(news.said.header)
+        self._header.CopyFrom(update.response.header)
         receivers = list(self.receivers)
         for receiver in receivers:
-            events = await receiver.wanted(news)
+            events = await receiver.wanted(update)
             if receiver in self.receivers:
-                receiver.send(news, events)
+                receiver.send(update, events)
             self._sent += SEND_BYTES + len(events)
             if self._sent > STEP_BYTES:
                 self._sent = 0
@@ -322,7 +321,7 @@ class Broadcast:
 
 
 class WatchHub:
-    """All watches of the cluster, by range."""
+    """All upstream watches, by key range."""
 
     def __init__(self, upstream: Upstream, namespace: Namespace) -> None:
         self.upstream = upstream
@@ -331,11 +330,11 @@ class WatchHub:
         self._broadcasts: dict[Span, list[Broadcast]] = {}
 
     def coalesced_watches(self) -> int:
-        """Return how many watches of clients need none of their own."""
+        """Return how many client watches share another's upstream watch."""
         return sum(max(len(each.receivers) - 1, 0) for group in self._broadcasts.values() for each in group)
 
     def watches(self) -> int:
-        """Return how many watches of the cluster there are."""
+        """Return the number of upstream watches."""
         return sum(len(group) for group in self._broadcasts.values())
 
     def add(self, receiver: Receiver) -> None:
@@ -343,11 +342,11 @@ class WatchHub:
             self.begin(receiver)
 
     def begin(self, receiver: Receiver) -> None:
-        """Have a watch of the cluster for one client's."""
+        """Start a new upstream watch for one client watch."""
         self._broadcasts.setdefault(receiver.span, []).append(Broadcast(self, receiver))
 
     def merge(self, broadcast: Broadcast, span: Span) -> None:
-        """Give a watch's clients to an older one that is not ahead of it."""
+        """Move a broadcast's clients to another broadcast that is not ahead of it, if there is one."""
         if len(broadcast.receivers) >= MERGED_MAX:
             return
         for other in self._broadcasts.get(span, ()):
@@ -356,7 +355,7 @@ class WatchHub:
                 return
 
     def forget(self, broadcast: Broadcast, span: Span) -> None:
-        """A watch of the cluster has ended."""
+        """Drop an upstream watch that has ended."""
         group = self._broadcasts.get(span, [])
         if broadcast in group:
             group.remove(broadcast)

@@ -1,8 +1,8 @@
-"""Answers to ranges, kept for clients that are content with what is not the newest (serializable ones).
+"""The cache of range responses, used for serializable reads.
 
-An answer goes when the proxy passes on a change of a key in its range; changes that take other ways are not seen, which
-is what a client accepts. Unlike etcd's, the cache gives nobody what another user was answered, and keeps no answer that
-a change has overtaken. Source: etcd's server/proxy/grpcproxy/cache/store.go.
+An entry is invalidated when this proxy forwards a write to its range. Writes that bypass the proxy are not seen, which
+a serializable read tolerates. Unlike etcd's cache, this one never serves one user's response to another, and never
+stores a response that a concurrent write has made stale. Source: etcd's server/proxy/grpcproxy/cache/store.go.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ MAX_ENTRIES: Final = 2048
 MAX_BYTES: Final = 256 << 20
 
 Name = tuple[bytes, bytes]
-"""Who asked, and the request, encoded."""
+"""A cache key: the caller's token and the encoded request."""
 
 Span = tuple[bytes, bytes]
 
 
 def name_of(token: bytes, request: RangeRequest) -> Name:
-    """Return what a range's answer is kept by; whether it is serializable does not matter."""
+    """Return the cache key of a request. Serializable and linearizable requests share a key."""
     plain = RangeRequest()
     plain.CopyFrom(request)
     plain.serializable = True
@@ -31,19 +31,19 @@ def name_of(token: bytes, request: RangeRequest) -> Name:
 
 
 class Cache:
-    """The answers, the least recently used ones first to go."""
+    """An LRU cache of encoded responses."""
 
     def __init__(self, max_entries: int = MAX_ENTRIES) -> None:
         self.hits = 0
         self.misses = 0
         self.changes = 0
-        """How often something was invalidated: an answer from before that is not to be added after it."""
+        """The number of invalidations. A response must not be added if this changed while it was in flight."""
 
         self.compacted_revision = -1
         self._max = max_entries
-        self._bytes = 0  # of the answers and what they are kept by
+        self._bytes = 0  # total size of the responses and their requests
         self._answers: OrderedDict[Name, tuple[bytes, Span | None]] = OrderedDict()
-        self._points: dict[Span, set[Name]] = {}  # answers for single keys, and those for ranges, by what was asked
+        self._points: dict[Span, set[Name]] = {}  # cache keys by requested key; `_spans` is the same for ranges
         self._spans: dict[Span, set[Name]] = {}
 
     def __len__(self) -> int:
@@ -71,18 +71,18 @@ class Cache:
         return found[0]
 
     def compacted(self, request: RangeRequest) -> bool:
-        """Tell whether we know that a range's revision is gone."""
+        """Tell whether the requested revision is known to be compacted."""
         if 0 < request.revision < self.compacted_revision:
             self.hits += 1
             return True
         return False
 
     def compact(self, revision: int) -> None:
-        """Know that older revisions are gone."""
+        """Record that the revisions before `revision` are compacted."""
         self.compacted_revision = max(self.compacted_revision, revision)
 
     def invalidate(self, key: bytes, end: bytes) -> None:
-        """Drop what a change of a key, or of any key of a range, makes wrong."""
+        """Drop the entries that a write to a key or a range makes stale."""
         self.changes += 1
         gone = [*self._points.get((key, b""), ())]
         after = end or key + b"\0"

@@ -1,7 +1,7 @@
-"""The Cluster service of the proxy: its member list names proxies, so that clients stay with them.
+"""The proxy's Cluster service. Its member list contains proxies, so that clients that sync endpoints stay on them.
 
-With a resolver prefix every proxy registers itself below it, with a lease, and lists all that do; without, it lists
-itself alone; without an advertised URL the cluster's list is passed on. Source: etcd's
+With a resolver prefix, each proxy registers under that prefix with a lease, and lists all registered proxies. Without
+one, it lists only itself. Without an advertised URL, it forwards the cluster's member list. Source: etcd's
 server/proxy/grpcproxy/{cluster,register}.go and client/v3/naming/endpoints.
 """
 
@@ -26,7 +26,7 @@ RETRY_S: Final = 1.0
 
 
 class ClusterProxy:
-    """MemberList; the other methods are passed on. `prefix` is as the cluster knows it."""
+    """Serves MemberList; the other methods are forwarded. `prefix` includes the namespace."""
 
     def __init__(self, upstream: Upstream, advertised: str, prefix: bytes, ttl_s: int, log: Log) -> None:
         self._upstream = upstream
@@ -47,7 +47,7 @@ class ClusterProxy:
         call.complete(MemberListResponse(members=members).SerializeToString())
 
     async def stay_registered(self, client: Client) -> None:
-        """Keep this proxy among those that are registered, for ever."""
+        """Keep this proxy registered under the resolver prefix. Never returns."""
         key = self._prefix + b"/" + self._advertised.encode()
         metadata = json.dumps({"name": socket.gethostname()}, separators=(",", ":"))
         value = json.dumps({"Op": 0, "Addr": self._advertised, "Metadata": metadata}, separators=(",", ":"))
@@ -66,7 +66,7 @@ class ClusterProxy:
             await asyncio.sleep(RETRY_S)
 
     async def follow(self, client: Client) -> None:
-        """Know who is registered, for ever."""
+        """Keep the list of registered proxies up to date. Never returns."""
         while True:
             try:
                 listed = await client.range(self._prefix, prefix=True, serializable=True)
@@ -84,7 +84,7 @@ class ClusterProxy:
 
 
 def _member(value: bytes) -> Member:
-    """Return what a registration says. Raises ValueError."""
+    """Parse a registration. Raises ValueError."""
     update = json.loads(value)
     metadata = json.loads(update["Metadata"]) if update.get("Metadata") else {}
     return Member(name=metadata.get("name", ""), clientURLs=[update["Addr"]])

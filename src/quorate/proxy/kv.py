@@ -1,4 +1,4 @@
-"""The KV service of the proxy: namespace, cache, and, when it is wanted, reads that never go back in time.
+"""The proxy's KV service: namespacing, caching and, optionally, ordered reads whose revision never decreases.
 
 Source: etcd's server/proxy/grpcproxy/kv.go, client/v3/ordering.
 """
@@ -52,7 +52,7 @@ _ORDER_ATTEMPTS: Final = 5  # for each endpoint
 
 
 def parse(message: type[M], raw: bytes) -> M:
-    """Return a request. Raises RpcError in the server's words."""
+    """Decode a request. Raises the same RpcError as a member would."""
     try:
         return message.FromString(raw)
     except DecodeError:
@@ -60,7 +60,7 @@ def parse(message: type[M], raw: bytes) -> M:
 
 
 def _revision_of(answer: bytes) -> int:
-    """Return the revision in the header of a response, which stands first: the rest may be long."""
+    """Return the revision in a response's header, without decoding the rest, which may be large."""
     fields = FieldScanner(answer)
     return ResponseHeader.FromString(fields.content()).revision if fields.next() and fields.number == 1 else 0
 
@@ -113,7 +113,7 @@ class KvProxy:
 
     def _enter_stream(self, raw: bytes) -> bytes:
         if self._ordered:
-            raise once(NOT_ORDERED)  # the revision comes last, when everything has been passed on
+            raise once(NOT_ORDERED)  # the revision arrives last, after the data has been forwarded
         request = parse(RangeRequest, raw)
         if not request.key:
             raise once(errors.EMPTY_KEY)
@@ -128,7 +128,7 @@ class KvProxy:
         return response.SerializeToString()
 
     async def _ask(self, fields: list[Field], request: RangeRequest) -> bytes:
-        """Ask, and ask other members when one answers from an older time than we have seen."""
+        """Read a range. With ordering, fail over while members respond with an older revision than one already seen."""
         raw = request.SerializeToString()
         for _ in range(_ORDER_ATTEMPTS * len(self._upstream.channel.targets)):
             link = await self._upstream.link()
@@ -144,7 +144,7 @@ class KvProxy:
         self._seen_revision = max(self._seen_revision, revision)
 
     async def catch_up(self) -> None:
-        """Make one linearizable read, behind which no read may fall. Raises RpcError."""
+        """Make one linearizable read, which sets the minimum revision for later reads. Raises RpcError."""
         await self._ask([], RangeRequest(key=self._namespace.key(b"_"), keys_only=True))
 
     async def _put(self, call: ServerCall, raw: bytes) -> bytes:
@@ -163,7 +163,7 @@ class KvProxy:
         end: bytes,
         answers: type[PutResponse | DeleteRangeResponse],
     ) -> bytes:
-        """Pass on a change of what is from the request's key to `end`."""
+        """Forward a write to the range from the request's key to `end`."""
         key, within = request.key, bool(self._namespace.prefix)
         if not key:
             raise once(errors.EMPTY_KEY)
@@ -192,14 +192,14 @@ class KvProxy:
         changes = self.cache.changes
         try:
             answer = await self._upstream.unary(TXN, fields_of(call), raw, read)
-        except BaseException:  # the cluster may have done it, or do it yet
+        except BaseException:  # the cluster may have applied it, or may still
             self._forget(request.success)
             self._forget(request.failure)
             raise
         response = TxnResponse.FromString(answer)
         self._saw(response.header.revision)
         self._namespace.leave_txn(response)
-        # What was compared may have changed, whoever did it.
+        # The compared keys may have been changed by a write that bypassed this proxy.
         for compare in request.compare:
             self.cache.invalidate(compare.key, compare.range_end)
         done = request.success if response.succeeded else request.failure

@@ -1,10 +1,11 @@
-"""The Lease service of the proxy: keepalives of all clients share a stream to the cluster.
+"""The proxy's Lease service. The keepalives of all clients with the same token share one upstream stream.
 
-Requests for a lease that come while one for it is under way leave together, once that is answered: a client counts its
-lease's time from when it asked, so that no answer to an earlier request may be its answer. Whoever asks decides
-whose stream it is: each user has one. A member that leaves requests unanswered is left while the leases still live.
-Source: etcd's server/proxy/grpcproxy/lease.go, which keeps a lease alive on its own for a while behind its client's
-last request; here only clients do.
+Keepalives that arrive while one for the same lease is in flight are sent as one request after its response. They cannot
+share the earlier response, because a client counts the TTL from the time of its own request. If the member stops
+responding, the proxy fails over before the leases expire.
+
+Source: etcd's server/proxy/grpcproxy/lease.go. That proxy keeps renewing a lease for a while after the client's last
+request; this one renews only on request.
 """
 
 from __future__ import annotations
@@ -30,15 +31,15 @@ from quorate.wire.rpc import Router, ServerCall
 KEEP_ALIVE: Final = methods.LEASE_KEEP_ALIVE.path
 TIME_TO_LIVE: Final = methods.LEASE_TIME_TO_LIVE.path
 WAITING_MAX: Final = 1000
-"""A client with so many requests unanswered, or with UNREAD_BYTES of answers unread, has to wait with others."""
+"""A client is paused when it has this many pending requests, or more than UNREAD_BYTES of unread responses."""
 
 UNREAD_BYTES: Final = 64 << 10
 GONE_MAX: Final = 1000
-"""After so many requests were left behind by clients that went, they are forgotten."""
+"""Pending requests of disconnected clients are purged once there are more than this many."""
 
 
 class LeaseProxy:
-    """Keepalives and the keys of leases; the other methods are passed on."""
+    """Serves keepalives, and namespaces the keys in TimeToLive. The other methods are forwarded."""
 
     def __init__(self, upstream: Upstream, namespace: Namespace) -> None:
         self._upstream = upstream
@@ -73,7 +74,7 @@ class LeaseProxy:
         call.on_end = client.gone
 
     def drop(self, token: bytes, renewer: _Renewer) -> None:
-        """Let go of a stream to the cluster that has ended."""
+        """Forget an upstream stream that has ended."""
         if self._renewers.get(token) is renewer:
             del self._renewers[token]
 
@@ -112,7 +113,7 @@ class _Client:
             self.resume()
 
     def resume(self) -> None:
-        """Take requests again once all were answered and the answers read."""
+        """Resume reading requests once all have responses and the client has read them."""
         if self._paused and not self.waiting and not self.call.queued_bytes():
             self._paused = False
             self.call.resume()
@@ -136,7 +137,7 @@ class _Client:
 
 
 class _Renewer:
-    """A stream of keepalives to the cluster."""
+    """One upstream keepalive stream."""
 
     def __init__(self, proxy: LeaseProxy, upstream: Upstream, token: bytes, fields: list[Field]) -> None:
         self.clients = 0
@@ -146,11 +147,11 @@ class _Renewer:
         self._token = token
         self._fields = [field for field in fields if field[0] != b"hasleader"]
         self._waiting: dict[int, list[_Client]] = {}  # by lease
-        self._sent: dict[int, list[_Client]] = {}  # whom the next answer for a lease is for
-        self._gone = 0  # how many in both have gone, at most
-        self._steps = 0  # answers and new streams
-        self._looking = False
-        self._patience = 1  # in SILENT_S; more for a cluster that has left streams silent since it answered last
+        self._sent: dict[int, list[_Client]] = {}  # by lease: the clients that get the next response
+        self._gone = 0  # upper bound on the requests of disconnected clients in both maps
+        self._steps = 0  # counts responses and new streams
+        self._check_scheduled = False
+        self._silence_factor = 1  # in units of SILENT_S; doubles with each silent stream, until a response arrives
         self._stream: Stream | None = None
         self._task = upstream.spawn(self._run())
 
@@ -159,30 +160,30 @@ class _Renewer:
         self._send(lease_id)
 
     def _send(self, lease_id: int) -> None:
-        """Ask for all who wait for a lease, unless an earlier request for it is under way."""
+        """Send one request for all clients that wait for a lease, unless one is already in flight."""
         if self._stream is None or self._stream.ended or lease_id in self._sent or lease_id not in self._waiting:
             return
         self._sent[lease_id] = self._waiting.pop(lease_id)
         self._stream.send(LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
-        if not self._looking:
-            self._look_later()
+        if not self._check_scheduled:
+            self._schedule_check()
 
-    def _look_later(self) -> None:
-        self._looking = True
-        asyncio.get_running_loop().call_later(self._patience * SILENT_S, self._look, self._steps)
+    def _schedule_check(self) -> None:
+        self._check_scheduled = True
+        asyncio.get_running_loop().call_later(self._silence_factor * SILENT_S, self._check_silence, self._steps)
 
-    def _look(self, steps: int) -> None:
-        """Give the stream up if it has been silent since `steps` were counted, when something was under way."""
-        self._looking = False
+    def _check_silence(self, steps: int) -> None:
+        """Cancel the stream if requests are in flight and nothing has happened since the counter was `steps`."""
+        self._check_scheduled = False
         if self._sent and self._stream is not None:
             if steps == self._steps:
-                self._patience *= 2
+                self._silence_factor *= 2
                 self._stream.cancel()
             else:
-                self._look_later()
+                self._schedule_check()
 
     def leave(self, waiting: int) -> None:
-        """Let go of a client, who left so many requests behind; without any client, the stream is given up."""
+        """Remove a client that had `waiting` pending requests. Removing the last client closes the stream."""
         self.clients -= 1
         if self.clients == 0 and not self.over:
             self.over = True
@@ -197,13 +198,13 @@ class _Renewer:
             }
 
     async def _run(self) -> None:
-        error = await self._upstream.keep_stream(KEEP_ALIVE, self._fields, _goes_on, self._begin, self._answered)
+        error = await self._upstream.keep_stream(KEEP_ALIVE, self._fields, _can_resume, self._begin, self._answered)
         self._refused(error)
 
     def _begin(self, stream: Stream) -> None:
         self._stream = stream
         self._steps += 1
-        for lease_id, clients in self._sent.items():  # of the stream before
+        for lease_id, clients in self._sent.items():  # unanswered on the previous stream
             self._waiting.setdefault(lease_id, []).extend(clients)
         self._sent = {}
         for lease_id in list(self._waiting):
@@ -211,7 +212,7 @@ class _Renewer:
 
     async def _answered(self, raw: bytes) -> None:
         self._steps += 1
-        self._patience = 1
+        self._silence_factor = 1
         lease_id = LeaseKeepAliveResponse.FromString(raw).ID
         for client in self._sent.pop(lease_id, []):
             client.answer(raw)
@@ -230,5 +231,5 @@ def _present(clients: list[_Client]) -> list[_Client]:
     return [client for client in clients if not client.call.ended]
 
 
-def _goes_on(error: RpcError) -> bool:
+def _can_resume(error: RpcError) -> bool:
     return error.code in (UNAVAILABLE, CANCELED)

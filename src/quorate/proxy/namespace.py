@@ -1,4 +1,4 @@
-"""Keys within a namespace: a prefix that goes in front of every key on the way in, and away on the way out.
+"""Key namespaces: a prefix is added to every key in requests, and stripped from every key in responses.
 
 Source: etcd's client/v3/namespace.
 """
@@ -30,11 +30,11 @@ class Namespace:
         self.prefix = prefix
 
     def key(self, key: bytes) -> bytes:
-        """Return a key as the cluster knows it."""
+        """Return a key with the prefix added."""
         return self.prefix + key
 
     def end(self, end: bytes) -> bytes:
-        """Return the end of a range as the cluster knows it."""
+        """Return a range end with the prefix added."""
         if not self.prefix or not end:
             return end
         return prefix_end(self.prefix) if end == b"\0" else self.prefix + end
@@ -92,7 +92,7 @@ class Namespace:
                     self._strip([event.prev_kv])
 
     def keys(self, keys: Iterable[bytes]) -> list[bytes]:
-        """Return those of a list of keys that are in the namespace, without its prefix."""
+        """Return the keys that are in the namespace, with the prefix stripped."""
         size = len(self.prefix)
         return [key[size:] for key in keys if key.startswith(self.prefix)]
 

@@ -1,4 +1,4 @@
-"""A gRPC proxy, put together: the services, the listeners, and the clients that it needs itself.
+"""Assembles a gRPC proxy: its services, its listeners and its own clients.
 
 Source: etcd's server/etcdmain/grpc_proxy.go.
 """
@@ -47,7 +47,9 @@ READS: Final = frozenset(
     )
 )  # fmt: skip
 WAITING: Final = ("Lock", "Campaign")
-"""Methods that may wait for ever: as streams of one answer they take no places of other calls, and keep no request."""
+"""Methods that may block indefinitely. They are forwarded as streams, so that they neither use the stream slots that
+are kept for short calls nor hold on to large requests.
+"""
 
 
 class GrpcProxy:
@@ -85,7 +87,7 @@ class GrpcProxy:
         return listen_tcp(host, port)
 
     async def start(self, sockets: list[socket.socket]) -> None:
-        """Begin to serve. Returns when clients are served."""
+        """Start the proxy, and return once it serves clients."""
         settings = self.settings
         cluster = Client(settings.endpoints, tls=settings.cluster_tls)
         channel = channel_of(settings)
@@ -167,7 +169,7 @@ class GrpcProxy:
 
 
 def channel_of(settings: ProxySettings) -> Channel:
-    """Return the way to the cluster. All clients share a connection: its end must be noticed, whatever is set."""
+    """Return the channel to the cluster. Keepalive pings are always on, because all clients share its connection."""
     limits = client_limits(max_receive_bytes=settings.max_recv_bytes)
     if settings.dial_keepalive_ns:
         limits.keepalive_ns = settings.dial_keepalive_ns
@@ -176,7 +178,7 @@ def channel_of(settings: ProxySettings) -> Channel:
 
 
 async def _sync(cluster: Client, channel: Channel, interval_s: float, log: ZapLog) -> None:
-    """Follow the URLs of the members that vote, for ever."""
+    """Periodically replace the endpoints with the client URLs of the voting members. Never returns."""
     known: list[str] = []
     while True:
         await asyncio.sleep(interval_s)
@@ -186,6 +188,6 @@ async def _sync(cluster: Client, channel: Channel, interval_s: float, log: ZapLo
                 channel.set_endpoints(urls)
             if urls and urls != known:
                 known = urls
-                log.info(_CALLER, "endpoints follow the members of the cluster", endpoints=urls)
+                log.info(_CALLER, "updated endpoints from the member list", endpoints=urls)
         except (EtcdError, ValueError):
             continue

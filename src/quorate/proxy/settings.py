@@ -1,4 +1,4 @@
-"""What a gRPC proxy is told."""
+"""The settings of a gRPC proxy."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from quorate.client.target import TlsOptions
 from quorate.runtime.tls.info import TlsInfo
 
 RECEIVE_BYTES: Final = 4 << 20
-"""What grpc-go takes of a client when nothing is said."""
+"""grpc-go's default limit on the size of a request."""
 
 
 @dataclass
 class ProxySettings:
-    """By the names of the flags."""
+    """The fields are named after the flags of `etcd grpc-proxy start`."""
 
     endpoints: list[str]
     listen_addr: str = "127.0.0.1:23790"

@@ -1,10 +1,9 @@
-"""The TCP proxy of `etcd gateway`: each connection goes to one of the endpoints and is carried there byte for byte.
+"""The TCP proxy of `etcd gateway`. It relays each connection, byte for byte, to one of the endpoints.
 
-Endpoints take turns; of SRV records, the best priority that is active is chosen from, by weight. One that cannot be
-connected to is left out and tried again every `retry_s`; what we lack ourselves is no fault of an endpoint. A client
-whose connection nobody takes is hung up on.
-When one side ends its sending, both are hung up on.
-Source: etcd's server/proxy/tcpproxy/userspace.go.
+Endpoints are used round-robin. Among SRV records, the proxy picks by weight within the best active priority. An
+unreachable endpoint is deactivated and probed every `retry_s`, but a local resource shortage does not count against it.
+If no endpoint accepts, the client's connection is closed. When either side stops sending, both are closed. Source:
+etcd's server/proxy/tcpproxy/userspace.go.
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ from quorate.interfaces import Log
 from quorate.runtime.bind import listen_at, notice_vanishing
 
 _CALLER: Final = "tcpproxy/userspace.go"
-_RARE: Final = 100  # one of so many connections goes to records without weight when others have one
+_RARE: Final = 100  # if some records have a weight, those without get one connection in this many
 HIGH_BYTES: Final = 256 << 10
 SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
 class Remote:
-    """One endpoint, with what its SRV record says of it (nothing, for one that was named)."""
+    """One endpoint. Priority and weight come from its SRV record, and are 0 for an explicit endpoint."""
 
     def __init__(self, host: str, port: int, priority: int = 0, weight: int = 0) -> None:
         self.host = host
@@ -42,7 +41,7 @@ class Remote:
 
 
 class _Side(asyncio.Protocol):
-    """One socket of a pair: what comes in here goes out at the other."""
+    """One socket of a pair. What it receives is written to the other."""
 
     def __init__(self) -> None:
         self.transport: asyncio.Transport | None = None
@@ -88,24 +87,24 @@ class _Accepted(_Side):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        cast(asyncio.Transport, transport).pause_reading()  # until there is somewhere to write it
+        cast(asyncio.Transport, transport).pause_reading()  # until the upstream connection exists
         self.proxy.spawn(self)
 
 
 class TcpProxy:
-    """Runs on the loop that is running."""
+    """The gateway. It runs on the current event loop."""
 
     def __init__(self, remotes: Sequence[Remote], retry_s: float, log: Log) -> None:
         self.remotes = list(remotes)
         self.retry_s = retry_s or 300.0
         self.log = log
         self._picks = 0
-        self._short = False  # since a client was last connected; it is said once
+        self._short = False  # a shortage has been logged since the last successful connection
         self._tasks: set[asyncio.Task[None]] = set()
         self._random = random.Random()
 
     async def run(self, sock: socket.socket, ready: Callable[[], None]) -> None:
-        """Serve on a listening socket, for ever."""
+        """Serve on a listening socket. Never returns."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._failed)
         server = await loop.create_server(lambda: _Accepted(self), sock=sock)
@@ -115,16 +114,16 @@ class TcpProxy:
             await self._monitor()
 
     def _failed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Take an exception that nobody waits for: that of a client who cannot be accepted comes again and again."""
-        if not self._is_ours(context.get("exception")):
+        """Handle the loop's unhandled exceptions, without logging each of the repeated failures of accept()."""
+        if not self._is_shortage(context.get("exception")):
             loop.default_exception_handler(context)
 
-    def _is_ours(self, error: BaseException | None) -> bool:
-        """Tell whether an error says that this process, or its machine, has no room for another client."""
+    def _is_shortage(self, error: BaseException | None) -> bool:
+        """Tell whether an error means that this process or machine is out of resources. Logs the first one."""
         if not isinstance(error, OSError) or error.errno not in SHORTAGES:
             return False
         if not self._short:
-            self.log.warn(_CALLER, "no room for another client", error=reason_of(error))
+            self.log.warn(_CALLER, "cannot accept connection: out of resources", error=reason_of(error))
         self._short = True
         return True
 
@@ -143,7 +142,7 @@ class TcpProxy:
                 transport, _ = await loop.create_connection(lambda out=out: out, address[0], remote.port)  # type: ignore[misc]
                 notice_vanishing(transport.get_extra_info("socket"))
             except OSError as error:
-                if self._is_ours(error):
+                if self._is_shortage(error):
                     break
                 remote.active = False
                 fields = {"address": remote.address, "interval": self._interval()}
@@ -171,7 +170,7 @@ class TcpProxy:
         unweighted = [each for each in active if each.priority == best and each.weight == 0]
         if weighted and not (unweighted and self._random.randrange(_RARE) == 1):
             return self._random.choices(weighted, [each.weight for each in weighted])[0]
-        # By turns among all endpoints, so that those between two active ones do not change whose turn it is.
+        # Rotate over all endpoints, so that deactivating one does not shift the order of the others.
         while True:
             remote = self.remotes[self._picks % len(self.remotes)]
             self._picks += 1
@@ -206,12 +205,12 @@ def lookup_host(host: str) -> list[str]:
     try:
         return [Names().address(host or "localhost")]
     except LookupFailedError as error:
-        os.close(os.dup(0))  # a resolver does not tell when it lacked a descriptor
+        os.close(os.dup(0))  # raises EMFILE if that was the cause, which the resolver does not report
         raise OSError(str(error)) from None
 
 
 def listen_tcp(host: str, port: str) -> socket.socket:
-    """Return a listening socket. Raises OSError with Go's words."""
+    """Return a listening socket. Raises OSError with Go's text."""
     address = join_host_port(host, port)
     if port.isdigit() and int(port) > 65535:
         raise OSError(f"listen tcp: address {port}: invalid port")

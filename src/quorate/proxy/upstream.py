@@ -1,8 +1,9 @@
-"""Calls to the cluster behind the gRPC proxy, as raw messages, over one connection that moves when it fails.
+"""The gRPC proxy's calls to the cluster: raw messages over one shared connection, with failover.
 
-Of a client's metadata, what says who asks and what it needs is passed on. A call that no endpoint can take within
-`CONNECT_S` fails with Unavailable; reads, and what was certainly not processed, are tried again elsewhere. A member
-that leaves all its calls unanswered, or all that it cannot answer alone, is left when one of them is given up.
+A client's credentials, leader requirement and API version are forwarded as metadata. A call fails with Unavailable if
+no endpoint is reachable within `CONNECT_S`. Retries follow `quorate.client.policy`. When a call is canceled or fails,
+the proxy also fails over if the member has been silent for `SILENT_S`. For a call that needs quorum, only responses
+that needed quorum count.
 """
 
 from __future__ import annotations
@@ -29,34 +30,34 @@ Work = Callable[[ServerCall, bytes], Coroutine[object, object, bytes]]
 
 CONNECT_S: Final = 5.0
 ENDPOINT_S: Final = 1.5
-"""How long one endpoint may take to answer a connection, so that there is time for others."""
+"""The connection timeout for one endpoint. It is short, to leave time for the others."""
 
 SILENT_S: Final = 1.0
-"""Who is asked and answers nothing for so long may hang."""
+"""A member that has pending calls and responds to none for this long may be hung."""
 
 WAITING_BYTES: Final = 256 << 20
-"""With requests of more bytes under way, others are refused."""
+"""The limit on the total size of requests in flight. Further requests are rejected."""
 
 UNREAD_BYTES: Final = 1 << 20
-"""A client that has left more unread is sent nothing further on that stream."""
+"""When a client has more unread bytes on a stream, the proxy stops sending on it."""
 
-REPEATED_BYTES: Final = 4 << 10
-"""Longer requests for streams are not kept to be sent again."""
+RETRY_MAX_BYTES: Final = 4 << 10
+"""Larger requests of streaming calls are not kept for a retry."""
 
 ATTEMPTS: Final = 10
-PASSED_ON: Final = (b"token", b"authorization", b"hasleader", b"client-api-version")
+FORWARDED_METADATA: Final = (b"token", b"authorization", b"hasleader", b"client-api-version")
 BROKEN: Final = RpcError(errors.INTERNAL, "internal error")
-UNREACHABLE: Final = RpcError(errors.UNAVAILABLE, "proxy: none of the endpoints can be reached")
+UNREACHABLE: Final = RpcError(errors.UNAVAILABLE, "proxy: no endpoint is reachable")
 
 
 def once(error: RpcError) -> RpcError:
-    """Return an error to raise; one that is raised again and again would keep the frames of every time."""
+    """Clear the traceback of a shared error, which would otherwise grow with every raise."""
     return error.with_traceback(None)
 
 
 def fields_of(call: ServerCall) -> list[Field]:
-    """Return the metadata of a call that the cluster gets too."""
-    found = [(name, call.metadata(name)) for name in PASSED_ON]
+    """Return the metadata of a call that is forwarded to the cluster."""
+    found = [(name, call.metadata(name)) for name in FORWARDED_METADATA]
     return [(name, value) for name, value in found if value is not None]
 
 
@@ -69,7 +70,7 @@ def _same(message: bytes) -> bytes:
 
 
 class Reader:
-    """A client to whom a stream of messages goes, as fast as it reads them."""
+    """The client of a streaming call, with backpressure."""
 
     def __init__(self, call: ServerCall) -> None:
         self.call = call
@@ -79,15 +80,15 @@ class Reader:
     def is_full(self) -> bool:
         return self.call.queued_bytes() > UNREAD_BYTES
 
-    async def room(self) -> None:
-        """Wait until the client may be sent more."""
+    async def wait_writable(self) -> None:
+        """Wait until the client has read enough to be sent more."""
         while self.is_full():
             self._drained.clear()
             await self._drained.wait()
 
 
 class Upstream:
-    """The cluster. All methods are for the loop that runs."""
+    """The cluster behind the proxy. All methods must be called on the running loop."""
 
     def __init__(self, channel: Channel, max_send_bytes: int, log: Log) -> None:
         self.channel = channel
@@ -100,7 +101,7 @@ class Upstream:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def spawn(self, work: Coroutine[object, object, None]) -> asyncio.Task[None]:
-        """Run a task; one that fails says so in the log."""
+        """Start a task, and log it if it fails."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._done)
@@ -110,15 +111,15 @@ class Upstream:
         self._tasks.discard(task)
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            self.log.error("grpcproxy/proxy.go", "a task of the proxy has failed", error=repr(error))
+            self.log.error("etcdmain/grpc_proxy.go", "gRPC proxy task failed unexpectedly", error=repr(error))
 
     def answer(self, call: ServerCall, work: Callable[[], Coroutine[object, object, None]]) -> None:
-        """Do the work that answers a call. It is given up with the call, which fails with it."""
+        """Serve a call in a task. Canceling the call cancels the task, and an error in the task fails the call."""
 
         async def run(work: Callable[[], Coroutine[object, object, None]]) -> None:
             try:
                 working = work()
-                del work  # it has the request, which may be long, and the answer may take for ever
+                del work  # it holds the request, which may be large, and the call may wait indefinitely
                 await working
             except RpcError as error:
                 call.fail(error)
@@ -133,34 +134,34 @@ class Upstream:
         call.on_end = end
 
     def serve(self, work: Work) -> UnaryHandler:
-        """Return a handler that answers with what comes of the work."""
+        """Return a unary handler that responds with the result of `work`."""
 
         async def complete(call: ServerCall, raw: bytes) -> None:
             call.complete(await work(call, raw))
 
         return lambda call, raw: self.answer(call, partial(complete, call, raw))
 
-    async def link(self, lasts: bool = False) -> Link:
-        """Return a connection, for a stream that `lasts` or for calls. Raises RpcError when there is none in time."""
-        present = self.channel.present(lasts)
+    async def link(self, long_lived: bool = False) -> Link:
+        """Return a connection, with `long_lived` for a long-lived stream. Raises RpcError after CONNECT_S."""
+        present = self.channel.present(long_lived)
         if present is not None:
             return present
         try:
             async with asyncio.timeout(CONNECT_S):
-                return await self.channel.link(lasts)
+                return await self.channel.link(long_lived)
         except TimeoutError:
             raise once(UNREACHABLE) from None
         except EtcdError as error:
             raise RpcError(error.code, error.text) from None
 
-    async def unary(self, path: bytes, fields: list[Field], request: bytes, read: bool, alone: bool = False) -> bytes:
-        """Make a call and return its answer. Raises RpcError. `alone`: a member that lost the others can answer."""
-        with self.under_way(len(request)):
-            return await self._unary(path, fields, request, read, alone)
+    async def unary(self, path: bytes, fields: list[Field], request: bytes, read: bool, local: bool = False) -> bytes:
+        """Make a call and return its response. Raises RpcError. `local`: a member can serve it without quorum."""
+        with self.in_flight(len(request)):
+            return await self._unary(path, fields, request, read, local)
 
     @contextmanager
-    def under_way(self, size: int) -> Iterator[None]:
-        """Count a request's bytes. Raises RpcError when it is too long, or when there are too many."""
+    def in_flight(self, size: int) -> Iterator[None]:
+        """Count a request as in flight. Raises RpcError if it is too large, or if the total would be."""
         if 0 < self._max_send_bytes < size:
             text = f"trying to send message larger than max ({size} vs. {self._max_send_bytes})"
             raise RpcError(errors.RESOURCE_EXHAUSTED, text)
@@ -172,12 +173,12 @@ class Upstream:
         finally:
             self._waiting_bytes -= size
 
-    async def _unary(self, path: bytes, fields: list[Field], request: bytes, read: bool, alone: bool) -> bytes:
+    async def _unary(self, path: bytes, fields: list[Field], request: bytes, read: bool, local: bool) -> bytes:
         attempt = 0
         while True:
             link = await self.link()
             try:
-                return await self._ask(link, path, fields, request, alone)
+                return await self._ask(link, path, fields, request, local)
             except Unprocessed as refused:
                 error, again = refused.error, True
             except RpcError as failed:
@@ -189,28 +190,28 @@ class Upstream:
             if attempt > 1:
                 await asyncio.sleep(backoff_s(attempt - 2))
 
-    async def _ask(self, link: Link, path: bytes, fields: list[Field], request: bytes, alone: bool) -> bytes:
-        """Make a call on a connection, and leave that if it is silent when the call is given up, here or there."""
+    async def _ask(self, link: Link, path: bytes, fields: list[Field], request: bytes, local: bool) -> bytes:
+        """Make one attempt. If it is canceled or fails while the member is silent, fail over."""
         loop = asyncio.get_running_loop()
-        self._silent_since_s[alone] = self._silent_since_s[alone] or loop.time()
+        self._silent_since_s[local] = self._silent_since_s[local] or loop.time()
         try:
             answer = await _Answer(link, path, fields, request).wait()
         except BaseException as error:
             if isinstance(error, RpcError) and error.code not in GIVES_UP:
-                self._answered(alone)
-            elif (since_s := self._silent_since_s[alone]) and loop.time() - since_s >= SILENT_S:
+                self._answered(local)
+            elif (since_s := self._silent_since_s[local]) and loop.time() - since_s >= SILENT_S:
                 self.leave(link)
             raise
-        self._answered(alone)
+        self._answered(local)
         return answer
 
-    def _answered(self, alone: bool) -> None:
+    def _answered(self, local: bool) -> None:
         self._silent_since_s[True] = 0.0
-        if not alone:
+        if not local:
             self._silent_since_s[False] = 0.0
 
     def leave(self, link: Link) -> None:
-        """Take another endpoint for what comes next."""
+        """Fail over from `link` to the next endpoint."""
         self._answered(False)
         self.channel.leave(link)
 
@@ -218,13 +219,14 @@ class Upstream:
         self,
         path: bytes,
         fields: list[Field],
-        goes_on: Callable[[RpcError], bool],
+        can_resume: Callable[[RpcError], bool],
         begin: Callable[[Stream], None],
         received: Callable[[bytes], Coroutine[object, object, None]],
     ) -> RpcError:
-        """Have a stream for as long as the task runs, a new one where one breaks and `goes_on`; else return the error.
+        """Keep a stream open until the task is canceled. If it breaks, reopen it or return the error.
 
-        Another endpoint is taken then: a member without its cluster may refuse what others take.
+        `can_resume` decides which. The new stream uses the next endpoint, because a partitioned member may reject what
+        others accept.
         """
         attempt = 0
         stream: Stream | None = None
@@ -240,7 +242,7 @@ class Upstream:
                         await received(raw)
                 except RpcError as error:
                     strayed = link is not None and self.channel.strayed(error, link)
-                    if not strayed and not goes_on(error):
+                    if not strayed and not can_resume(error):
                         return error
                     if link is not None:
                         self.leave(link)
@@ -250,22 +252,22 @@ class Upstream:
             if stream is not None:
                 stream.cancel()
 
-    # Methods that are passed on as they are
+    # Methods that are forwarded unchanged
 
     def forward(self, path: bytes, read: bool) -> UnaryHandler:
-        """Return a handler that has the cluster answer."""
+        """Return a unary handler that forwards the call to the cluster."""
         return self.serve(lambda call, raw: self.unary(path, fields_of(call), raw, read, read))
 
     def forward_stream(
         self, path: bytes, enter: Callable[[bytes], bytes] = _same, leave: Callable[[bytes], bytes] = _same
     ) -> StreamHandler:
-        """Return a handler of a method that answers one request with a stream of messages.
+        """Return a handler that forwards a server-streaming call.
 
-        `enter` changes the request on its way, `leave` each answer. Both may raise RpcError.
+        `enter` transforms the request, and `leave` transforms each response. Both may raise RpcError.
         """
 
         def handle(call: ServerCall) -> None:
-            call.on_message = lambda raw: self.answer(call, lambda: _carry(self, path, call, enter(raw), leave))
+            call.on_message = lambda raw: self.answer(call, lambda: _relay(self, path, call, enter(raw), leave))
 
         return handle
 
@@ -308,22 +310,22 @@ class _Answer:
             self._future.set_exception(once(error if error is not None else grpc.TRUNCATED))
 
 
-async def _carry(
+async def _relay(
     upstream: Upstream, path: bytes, call: ServerCall, request: bytes, leave: Callable[[bytes], bytes]
 ) -> None:
-    """Pass on a request, and the messages that answer it as fast as the client reads them."""
+    """Forward a request, and relay its responses as fast as the client reads them."""
     client = Reader(call)
     for left in reversed(range(ATTEMPTS)):
         link = await upstream.link(True)
         stream = Stream(link, path, fields_of(call))
         try:
-            with upstream.under_way(len(request)):
+            with upstream.in_flight(len(request)):
                 await stream.send_off(request)
-            if len(request) > REPEATED_BYTES:
+            if len(request) > RETRY_MAX_BYTES:
                 request = b""
             while (message := await stream.next()) is not None:
                 call.send(leave(message))
-                await client.room()
+                await client.wait_writable()
             break
         except RpcError as error:
             if not (left and request and (stream.unprocessed or upstream.channel.strayed(error, link))):

@@ -1,8 +1,8 @@
-"""The Watch service of the proxy: clients' streams, whose watches share those of `broadcast`.
+"""The proxy's Watch service: the client streams, whose watches share the upstream watches in `broadcast`.
 
-A client that may not read a range is told so before its watch joins another's. One that asks faster than the cluster
-answers, or than it reads itself, has to wait. Source: etcd's server/proxy/grpcproxy/watch.go; beyond it, a client may
-choose the ids of its watches and ask for progress.
+A client's read permission is checked before its watch joins a shared one. A client is paused if it sends requests
+faster than the cluster serves them, or faster than it reads the responses. Source: etcd's
+server/proxy/grpcproxy/watch.go. Unlike there, clients may choose watch IDs and request progress.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from quorate.proxy.upstream import BROKEN, Reader, fields_of
 from quorate.wire.rpc import Router, ServerCall
 
 WAITING_BYTES: Final = 1 << 20
-"""When so much has been asked for and not served yet, no further requests are taken until it is."""
+"""When the queued requests exceed this size, the stream is paused until they are served."""
 
-REQUEST_BYTES: Final = 256  # what a request that waits costs beside its message
-PROGRESS_S: Final = 1.0  # a member says nothing to who asks while a watch is behind
+REQUEST_BYTES: Final = 256  # the overhead of a queued request
+PROGRESS_S: Final = 1.0  # a member ignores progress requests while a watch is unsynced
 NO_ID: Final = -1
 
 
@@ -46,7 +46,7 @@ class WatchStream:
         self._requests: asyncio.Queue[bytes] = asyncio.Queue()
         self._waiting_bytes = 0
         self._task = hub.upstream.spawn(self._run())
-        self._asking: asyncio.Task[None] | None = None  # how far everything is
+        self._progress_task: asyncio.Task[None] | None = None  # the pending progress request
         call.on_message = self._received
         call.on_half_close = self._half_closed
         call.on_end = self._over
@@ -58,7 +58,7 @@ class WatchStream:
             self._call.pause()
 
     def _half_closed(self) -> None:
-        """The client asks for nothing more, but listens; etcd's proxy ends the stream here, a member does not."""
+        """Keep the stream open after a half-close, as a member does. etcd's proxy closes it."""
 
     def _over(self) -> None:
         self._task.cancel()
@@ -78,7 +78,7 @@ class WatchStream:
     async def _run(self) -> None:
         try:
             while True:
-                await self._client.room()
+                await self._client.wait_writable()
                 if self._requests.empty():
                     self._waiting_bytes = 0
                     self._call.resume()
@@ -88,8 +88,8 @@ class WatchStream:
                     await self._create(request.create_request)
                 elif kind == "cancel_request":
                     self._cancel(request.cancel_request.watch_id)
-                elif kind == "progress_request" and (self._asking is None or self._asking.done()):
-                    self._asking = self._hub.upstream.spawn(self._progress())
+                elif kind == "progress_request" and (self._progress_task is None or self._progress_task.done()):
+                    self._progress_task = self._hub.upstream.spawn(self._progress())
         except RpcError as error:
             self._fail(error)
         except Exception:
@@ -127,7 +127,7 @@ class WatchStream:
         self._post(refusal)
 
     async def _forbidden(self, key: bytes, end: bytes) -> str:
-        """Return why the client may not read a range."""
+        """Return the reason why the client may not read a range, or "" if it may."""
         if not key:
             key = end = b"\0"
         namespace = self._hub.namespace
@@ -148,7 +148,7 @@ class WatchStream:
             self._post(WatchResponse(header=receiver.header, watch_id=watch_id, canceled=True))
 
     async def _progress(self) -> None:
-        """Say up to which revision everything was sent, once every watch of the cluster behind us has told."""
+        """Send a progress notification once all upstream watches of this stream have reported their progress."""
         broadcasts = self._broadcasts()
         if not broadcasts:
             return

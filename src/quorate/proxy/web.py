@@ -1,9 +1,9 @@
-"""What the proxy answers over HTTP: its own health and metrics, and a member's metrics.
+"""The proxy's HTTP endpoints.
 
-    /health         a linearizable read of a key; without permission is good enough
-    /proxy/health   the same through the proxy itself, and a watch
-    /metrics        of one of the endpoints
-    /proxy/metrics  of the proxy
+    /health         a linearizable read from the cluster; "permission denied" counts as healthy
+    /proxy/health   the same read through the proxy itself, and a watch
+    /metrics        the metrics of one of the endpoints
+    /proxy/metrics  the proxy's own metrics
 
 Source: etcd's server/proxy/grpcproxy/{health,metrics}.go.
 """
@@ -86,7 +86,7 @@ def _fetch(endpoint: str, tls: ssl.SSLContext | None) -> bytes:
 
 
 async def _read(client: Client) -> str:
-    """Return why a read of the cluster fails."""
+    """Return the reason why a read fails, or "" if it succeeds."""
     try:
         await client.range(b"a", timeout_s=READ_S)
     except PermissionDeniedError:

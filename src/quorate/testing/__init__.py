@@ -1,13 +1,13 @@
-"""A real member inside a test process: no binary, no container, up in a moment.
+"""Runs Quorate members inside a test process, without a binary or a container.
 
     with EmbeddedMember() as etcd, etcd.client() as client:
         client.put("k", "v")
 
-It is the same server as the command `etcd`, on ports of its own on the loopback, in a thread of its own, in a temporary
-directory without fsync unless told otherwise. `EmbeddedCluster` is three of them (or more) that form a cluster. With
-pytest, the plugin `quorate_pytest` provides them as fixtures.
+An embedded member is the same server as the `etcd` command, in a thread of its own. By default it uses free loopback
+ports and a temporary directory, without fsync. Any etcd client can connect to it.
 
-Any client works with them, `quorate.client` only comes at hand.
+Reading order: `member`, `keywords` (its settings), `cluster` (several members), `fixtures` (re-exports the pytest
+plugin `quorate_pytest`).
 """
 
 from importlib import import_module

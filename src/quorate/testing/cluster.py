@@ -13,13 +13,14 @@ from quorate.testing.member import EmbeddedMember, clear
 
 
 class EmbeddedCluster:
-    """`size` members named m1, m2, ...; the other parameters are those of EmbeddedMember.
+    """A cluster of `size` embedded members, named m1, m2 and so on. `members` is the list of them.
 
-    In `data_dir` each has a folder of its name. `client_port` and `peer_port` are those of the first member, and the
-    next ones follow.
+    Each member gets a subdirectory of `data_dir`. `client_port` and `peer_port` are the first member's ports, and the
+    others use the following numbers. `settings` are as for `EmbeddedMember`. As a context manager, the cluster starts
+    on entry and is closed on exit.
 
-    All members share this process and so one core: it is for correctness, not for speed. Stop a member
-    (`cluster.members[0].stop()`) to see what a program does then; a majority must be left for writes.
+    All members share this process, and so one core: use it to test correctness, not speed. Stop a member with
+    `cluster.members[0].stop()` to test failover. Writes need a quorum of running members.
     """
 
     def __init__(
@@ -32,14 +33,16 @@ class EmbeddedCluster:
         **settings: Any,
     ) -> None:
         if client_port and peer_port and abs(client_port - peer_port) < size:
-            raise ValueError(f"{size} ports from {client_port} on and as many from {peer_port} on overlap")
+            raise ValueError(
+                f"client ports from {client_port} and peer ports from {peer_port} overlap for {size} members"
+            )
         peer_ports = [peer_port and peer_port + number for number in range(size)]
-        # Members know each other by their peer ports for good.
+        # Peer ports are stored in the membership, so a restarted cluster must reuse them.
         self._kept_ports = None if data_dir is None else Path(data_dir) / "peer-ports"
         if self._kept_ports is not None and self._kept_ports.exists() and not peer_port:
             peer_ports = json.loads(self._kept_ports.read_text())
             if len(peer_ports) != size:
-                raise ValueError(f"{data_dir} has a cluster of {len(peer_ports)} members")
+                raise ValueError(f"{data_dir} holds a cluster of {len(peer_ports)} members, but size is {size}")
         self.members = [
             EmbeddedMember(
                 None if data_dir is None else Path(data_dir) / f"m{number}",
@@ -50,38 +53,39 @@ class EmbeddedCluster:
             )
             for number, port in enumerate(peer_ports, 1)
         ]
-        self._introduce()
+        self._set_initial_cluster()
 
-    def _introduce(self) -> None:
-        """Tell the members of each other."""
+    def _set_initial_cluster(self) -> None:
+        """Set every member's initial cluster."""
         text = ",".join(f"{each.name}={each.peer_url}" for each in self.members)
         for member in self.members:
             member._given["initial-cluster"] = text
 
     @property
     def endpoints(self) -> list[str]:
+        """The client addresses of all members, as `host:port`."""
         return [member.endpoint for member in self.members]
 
     def client(self, **options: Any) -> BlockingClient:
-        """Return a blocking client of all members; `options` as for that of one member."""
+        """Return a `BlockingClient` for all members. `options` are as for `EmbeddedMember.client`."""
         return BlockingClient(self.endpoints, **{"tls": self.members[0].tls(), **options})
 
     def async_client(self, **options: Any) -> Client:
-        """Return an asyncio client of all members; `options` as for that of one member."""
+        """Return a `Client` for all members. `options` are as for `EmbeddedMember.client`."""
         return Client(self.endpoints, **{"tls": self.members[0].tls(), **options})
 
     def start(self) -> EmbeddedCluster:
-        """Start all members that do not run. Raises what hinders one of them, and stops the others again."""
+        """Start all stopped members. If one fails to start, stop those again and raise its error."""
         new = not any(Path(member.data_dir).exists() for member in self.members)
         if new and not all(member.ports_are_free() for member in self.members):
-            # Somebody was faster. Peer URLs are what a cluster begins with, so this is the time to change them.
+            # Another process took a port. Peer URLs can still change, because the cluster has no data yet.
             for member in self.members:
                 member.choose_ports()
-            self._introduce()
+            self._set_initial_cluster()
         if new and self._kept_ports is not None:
             self._kept_ports.parent.mkdir(parents=True, exist_ok=True)
             self._kept_ports.write_text(json.dumps([member.peer_port for member in self.members]))
-        # Who cannot listen says so before others run, whose end takes a while as long as they are no cluster.
+        # Start members with busy ports first, so that they fail early: members without quorum are slow to stop.
         stopped = sorted((each for each in self.members if not each.running), key=EmbeddedMember.ports_are_free)
         try:
             for member in stopped:
@@ -89,12 +93,12 @@ class EmbeddedCluster:
             for member in stopped:
                 member.wait()
         except BaseException:
-            _at_once(EmbeddedMember.stop, stopped)
+            _in_parallel(EmbeddedMember.stop, stopped)
             raise
         return self
 
     def leader(self) -> EmbeddedMember | None:
-        """Return the running member that leads; None when there is none just now."""
+        """Return the running member that is the leader, or `None` if there is none."""
         for member in self.members:
             if member.running:
                 with member.client() as client:
@@ -104,14 +108,14 @@ class EmbeddedCluster:
         return None
 
     def clear(self) -> None:
-        """Start what was stopped, then remove all keys, leases, users, roles and alarms. Raises EtcdError."""
+        """Start any stopped members, then remove all keys, leases, users, roles and alarms. Raises `EtcdError`."""
         self.start()
         with self.client(timeout_s=10) as client:
             clear(client, self.endpoints)
 
     def close(self) -> None:
-        """Stop all members and remove their directories."""
-        _at_once(EmbeddedMember.close, self.members)
+        """Stop all members, and remove their directories if they are temporary."""
+        _in_parallel(EmbeddedMember.close, self.members)
 
     def __enter__(self) -> EmbeddedCluster:
         try:
@@ -124,6 +128,6 @@ class EmbeddedCluster:
         self.close()
 
 
-def _at_once(call: Callable[[EmbeddedMember], None], members: list[EmbeddedMember]) -> None:
+def _in_parallel(call: Callable[[EmbeddedMember], None], members: list[EmbeddedMember]) -> None:
     with ThreadPoolExecutor(len(members)) as pool:
         list(pool.map(call, members))

@@ -1,4 +1,4 @@
-"""The keywords of an embedded member: etcd's flags with underscores for dashes, read as by the command `etcd`."""
+"""Parses the keywords of an embedded member: etcd's flags with underscores for dashes, checked as `etcd` does."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ _DEFAULT_ELECTION_MS: Final = FLAGS["election-timeout"].value
 
 
 def read_keywords(keywords: Mapping[str, object]) -> tuple[dict[str, object], dict[str, object]]:
-    """Return the values by the names of flags, and those that only fields of the typed settings hold.
+    """Split keywords into flag values, by flag name, and values for fields of the typed settings.
 
-    Raises TypeError for an unknown keyword, ValueError for a value that the flag does not take.
+    Raises TypeError for an unknown keyword, and ValueError for an invalid flag value.
     """
     given: dict[str, object] = {}
     typed: dict[str, object] = {}

@@ -1,4 +1,4 @@
-"""One embedded member, for tests and for programs that bring their own etcd."""
+"""One embedded member, for tests and for programs that include their own etcd."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from quorate.testing.keywords import read_keywords
 HOST = "127.0.0.1"
 BIND_ATTEMPTS = 5
 LOG_TAIL_BYTES = 4000
-FREEING_S = 30.0  # for the disk's space of what is gone
+FREEING_S = 30.0  # how long `clear` waits for disk space to be freed
 
 
 def free_port() -> int:
-    """Return a port that nobody listens on, below the range from which kernels pick ports for clients."""
+    """Return a free port below the kernel's range of ephemeral ports."""
     while True:
         port = random.randrange(10_000, 32_000)
         if is_free(port):
@@ -38,7 +38,7 @@ def free_port() -> int:
 
 
 def is_free(port: int) -> bool:
-    """Tell whether nobody has the port at the moment."""
+    """Tell whether a port can be bound now."""
     with socket.socket() as probe:
         try:
             probe.bind((HOST, port))
@@ -48,15 +48,17 @@ def is_free(port: int) -> bool:
 
 
 class EmbeddedMember:
-    """A member in a thread of this process.
+    """A member that runs in a thread of this process.
 
-    `data_dir`: where its data stays; without one it is a temporary directory, removed by `close`. `client_port`,
-    `peer_port`: 0 takes a free one. `fsync`: whether writes survive a loss of power; by default only those in a
-    directory of yours do. `settings`: etcd's flags with underscores for dashes (`heartbeat_interval=50`), with values
-    as behind the flag or typed; TypeError for an unknown one, ValueError for a value that the flag does not take. What
-    no flag says in one piece is a field of `quorate.runtime.settings.MemberSettings` (`client_tls`).
+    - `data_dir`: the data directory. The default is a temporary directory, which `close` removes.
+    - `client_port`, `peer_port`: loopback ports; 0 picks a free one. They stay the same across `stop` and `start`.
+    - `fsync`: whether writes survive a power loss. The default is true with a `data_dir`, and false without.
+    - `settings`: flags of `etcd` with underscores for dashes (`heartbeat_interval=50`), as strings or typed values.
+      Fields of `quorate.runtime.settings.MemberSettings`, such as `client_tls`, are accepted too. An unknown name
+      raises `TypeError`, and an invalid value `ValueError`.
 
-    As a context manager it starts, and is closed at the end. Its ports stay the same through `stop` and `start`.
+    As a context manager, it starts on entry and is closed on exit. It has the attributes `name`, `data_dir`,
+    `client_port`, `peer_port` and `log_path`.
     """
 
     def __init__(
@@ -80,21 +82,21 @@ class EmbeddedMember:
         self.log_path = f"{self._temporary}/log" if data_dir is None else f"{self.data_dir}.log"
         self.choose_ports()
 
-    # What others need
+    # Addresses and clients
 
     @property
     def endpoint(self) -> str:
-        """host:port for clients."""
+        """The client address, as `host:port`."""
         return f"{HOST}:{self.client_port}"
 
     @property
     def url(self) -> str:
-        """http://host:port for clients, https:// when `settings` have or make a certificate for them."""
+        """The client URL. Its scheme is `https` if the settings enable client TLS."""
         return f"{self._scheme('client_tls', '')}://{self.endpoint}"
 
     @property
     def peer_url(self) -> str:
-        """http://host:port for other members, https:// as for clients."""
+        """The peer URL. Its scheme is `https` if the settings enable peer TLS."""
         return f"{self._scheme('peer_tls', 'peer-')}://{HOST}:{self.peer_port}"
 
     def _scheme(self, field: str, prefix: str) -> str:
@@ -104,19 +106,22 @@ class EmbeddedMember:
 
     @property
     def running(self) -> bool:
-        """Whether it was started and not stopped."""
+        """Whether the member has been started and not stopped."""
         return self._thread is not None
 
     def client(self, **options: Any) -> BlockingClient:
-        """Return a blocking client of this member; `options` are those of BlockingClient, `tls` need not be given."""
+        """Return a `BlockingClient` for this member. `options` go to its constructor; `tls` defaults to `tls()`."""
         return BlockingClient(self.endpoint, **{"tls": self.tls(), **options})
 
     def async_client(self, **options: Any) -> Client:
-        """Return an asyncio client of this member; `options` are those of Client, `tls` need not be given."""
+        """Return a `Client` for this member. `options` go to its constructor; `tls` defaults to `tls()`."""
         return Client(self.endpoint, **{"tls": self.tls(), **options})
 
     def tls(self) -> TlsOptions | None:
-        """Return what lets clients of this process in: as in etcd's own gateway, the certificate of the member."""
+        """Return TLS options for clients in this process, or `None` without TLS.
+
+        Like etcd's gateway, they present the member's own certificate and do not verify the server.
+        """
         if self.url.startswith("http:"):
             return None
         info = self.settings().client_tls
@@ -125,23 +130,23 @@ class EmbeddedMember:
         )
         return TlsOptions("", *pair, skip_verify=True)
 
-    # Life
+    # Lifecycle
 
     def choose_ports(self) -> None:
-        """Take free ports in the place of those that nobody asked for."""
+        """Pick new free ports for those that were not given explicitly."""
         client_port, peer_port = self._wanted_ports
         self.client_port = client_port or free_port()
         self.peer_port = peer_port or free_port()
 
     def ports_are_free(self) -> bool:
-        """Tell whether it could listen at the moment."""
+        """Tell whether both ports can be bound now."""
         return is_free(self.client_port) and is_free(self.peer_port)
 
     def start(self, timeout_s: float = 30.0) -> EmbeddedMember:
-        """Start, and return once clients are served.
+        """Start the member, and return once it serves clients.
 
-        Raises what hinders it: quorate.cli.etcd.values.SettingError, quorate.runtime.bind.ListenError,
-        quorate.server.boot.initial_entries.StartError, quorate.errors.CorruptError, OSError, TimeoutError.
+        Raises `TimeoutError`, or the error that prevented the start: `SettingError` for invalid settings, `ListenError`
+        for a port in use, `quorate.errors.CorruptError` for corrupt data, `StartError` or `OSError`.
         """
         if self._thread is None:
             until_s = time.monotonic() + timeout_s
@@ -150,7 +155,10 @@ class EmbeddedMember:
         return self
 
     def begin(self, timeout_s: float = 30.0) -> None:
-        """Start, and return once it listens and has loaded its files. Raises as `start` does."""
+        """Start the member, and return once it listens and has loaded its data, without waiting for quorum.
+
+        Raises as `start` does.
+        """
         Path(self.data_dir).parent.mkdir(parents=True, exist_ok=True)
         for left in reversed(range(BIND_ATTEMPTS)):
             log = build_log(self._values())
@@ -162,13 +170,13 @@ class EmbeddedMember:
                 settled = all(self._wanted_ports) or "initial-cluster" in self._given or Path(self.data_dir).exists()
                 if not isinstance(error, ListenError) or settled or left == 0:
                     raise
-                self.choose_ports()  # somebody was faster
+                self.choose_ports()  # another process took a port
             else:
                 self._thread, self._log = thread, log
                 break
 
     def wait(self, timeout_s: float = 30.0) -> None:
-        """Return once clients are served. Raises as `start` does."""
+        """After `begin`, wait until the member serves clients. Raises as `start` does."""
         assert self._thread is not None
         try:
             self._thread.wait(timeout_s)
@@ -177,7 +185,7 @@ class EmbeddedMember:
             raise
 
     def settings(self, log: ZapLog | None = None) -> MemberSettings:
-        """Return the settings it starts with; what is to be said about them goes to the log. Raises SettingError."""
+        """Return the member's resolved settings, and write warnings about them to `log`. Raises `SettingError`."""
         log = log or ZapLog(level="fatal")
         values = self._values()
         check_spellings(values)
@@ -191,7 +199,7 @@ class EmbeddedMember:
         return settings
 
     def _values(self) -> Values:
-        """Return what the flags of the command would say."""
+        """Return the equivalent flag values of the `etcd` command."""
         client_urls, peer_urls = parse_urls([self.url]), parse_urls([self.peer_url])
         given = {
             "name": self.name,
@@ -207,7 +215,7 @@ class EmbeddedMember:
         return Values(given, set(given), from_file=False)
 
     def stop(self, timeout_s: float = 30.0) -> None:
-        """Stop as on SIGTERM: calls are finished, everything is on the disk. Raises TimeoutError."""
+        """Stop gracefully, as on SIGTERM: finish calls and flush everything to disk. Raises `TimeoutError`."""
         thread, self._thread = self._thread, None
         try:
             if thread is not None:
@@ -223,7 +231,7 @@ class EmbeddedMember:
         self.start()
 
     def close(self) -> None:
-        """Stop, and remove what is temporary."""
+        """Stop the member, and remove its directory if it is temporary."""
         try:
             self.stop()
         finally:
@@ -243,9 +251,10 @@ class EmbeddedMember:
     # Between tests
 
     def clear(self) -> None:
-        """Remove all keys, leases, users, roles and alarms; revisions go on. Raises EtcdError.
+        """Remove all keys, leases, users, roles and alarms. The revision is not reset. Raises `EtcdError`.
 
-        A member that asks for passwords lets nobody do this: it loses its data altogether, when that is temporary.
+        If authentication is enabled, a temporary member restarts with an empty directory instead, and a member with a
+        `data_dir` raises `RuntimeError`.
         """
         if not self.running:
             self.start()
@@ -257,24 +266,24 @@ class EmbeddedMember:
             else:
                 return
         if self._temporary is None:
-            raise RuntimeError("authentication is on: disable it, or give this member a directory that may be removed")
+            raise RuntimeError(f"cannot clear {self.data_dir} while authentication is enabled; disable it first")
         self.stop()
         shutil.rmtree(self.data_dir)
         self.start()
 
     def log(self) -> str:
-        """Return the end of its log."""
+        """Return the last 4,000 characters of the member's log."""
         return Path(self.log_path).read_text(errors="replace")[-LOG_TAIL_BYTES:]
 
 
 def clear(client: BlockingClient, endpoints: list[str]) -> None:
-    """Remove all keys, leases, users, roles and alarms, and make room where there is little. Raises EtcdError."""
+    """Remove all keys, leases, users, roles and alarms, and free space if the quota is near. Raises EtcdError."""
     _disarm(client)
     for lease in client.leases():
         try:
             client.lease_revoke(lease)
         except EtcdError as error:
-            if "lease not found" not in error.text:  # it has just run out
+            if "lease not found" not in error.text:  # it has just expired
                 raise
     revision = client.delete("", prefix=True).header.revision
     for user in client.users():
@@ -287,13 +296,13 @@ def clear(client: BlockingClient, endpoints: list[str]) -> None:
         client.compact(revision, physical=True, timeout_s=FREEING_S)
     until_s = time.monotonic() + FREEING_S
     for endpoint in endpoints:
-        # Others than the member that was asked may still be writing, or removing what was compacted.
+        # The other members may still be applying the deletion or the compaction.
         while client.status(endpoint).header.revision < revision and time.monotonic() < until_s:
             time.sleep(0.01)
         client.defragment(endpoint)
         while _is_filling(client, endpoint) and time.monotonic() < until_s:
             client.defragment(endpoint)
-    _disarm(client)  # the alarm is raised a little later than a write is refused
+    _disarm(client)  # the alarm is raised slightly after a write is rejected
 
 
 def _disarm(client: BlockingClient) -> None:
@@ -302,6 +311,6 @@ def _disarm(client: BlockingClient) -> None:
 
 
 def _is_filling(client: BlockingClient, endpoint: str) -> bool:
-    """Tell whether a member's file has taken half of what it may."""
+    """Tell whether a member's database exceeds half of its quota."""
     status = client.status(endpoint)
     return status.dbSize > status.dbSizeQuota // 2 > 0

@@ -60,7 +60,7 @@ def test_types_and_help_are_those_of_the_blocking_client() -> None:
     shown = pydoc.plain(pydoc.render_doc(BlockingClient.lock))
     assert "ttl_s: int = 60" in shown
     assert "-> quorate.client.blocking.BlockingLock" in shown
-    assert "whoever dies while holding it" in shown
+    assert "If the holder crashes" in shown
 
 
 def test_a_misspelt_option_is_a_type_error() -> None:

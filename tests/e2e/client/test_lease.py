@@ -32,9 +32,9 @@ class Silent:
     """A channel to nobody."""
 
     def __init__(self) -> None:
-        self.leaving: set[object] = set()
+        self.on_close: set[object] = set()
 
-    def service(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return asyncio.get_running_loop().create_task(work)
 
     async def stream(self, *_: object) -> None:

@@ -325,7 +325,7 @@ def test_a_lease_by_number_that_was_given_up_is_not_renewed(member: Member) -> N
         await asyncio.sleep(0)
         granting.cancel()
         await asyncio.wait({granting})
-        while client.channel._errands:
+        while client.channel._cleanups:
             await asyncio.sleep(0.01)
         assert await client.leases() == []
 

@@ -126,7 +126,7 @@ def test_etcdctl(member: TlsMember) -> None:
 
 
 def test_the_user_of_a_certificate(member: TlsMember, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorate.client.channel.OFF_S", 0)
+    monkeypatch.setattr("quorate.client.channel.AUTH_DISABLED_CACHE_S", 0)
     with (
         BlockingClient(member.endpoint, tls=member.options()) as client,
         BlockingClient(member.endpoint, tls=member.options(), user="root", password="toor") as early,

@@ -13,7 +13,7 @@ import pytest
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse
 from quorate.proxy import broadcast
-from quorate.proxy.broadcast import Broadcast, News, Receiver, WatchHub
+from quorate.proxy.broadcast import Broadcast, Receiver, Update, WatchHub
 from quorate.proxy.namespace import Namespace
 from quorate.proxy.upstream import Reader, Upstream
 from quorate.wire.rpc import ServerCall
@@ -140,10 +140,10 @@ def test_the_cluster_is_not_asked_to_cut_what_it_sends() -> None:
 
 def test_events_are_encoded_once_for_clients_that_want_the_same() -> None:
     events = [Event(kv=KeyValue(mod_revision=revision), prev_kv=KeyValue(value=b"v")) for revision in (5, 6)]
-    news = News(WatchResponse(), [WatchResponse(events=events)])
+    update = Update(WatchResponse(), [WatchResponse(events=events)])
 
     def encoded(since: int, prev_kv: bool) -> bytes:
-        return asyncio.run(news.events(since, frozenset(), prev_kv))
+        return asyncio.run(update.events(since, frozenset(), prev_kv))
 
     assert encoded(5, False) is encoded(2, False)
     assert not WatchResponse.FromString(encoded(2, False)).events[0].HasField("prev_kv")

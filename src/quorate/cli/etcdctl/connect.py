@@ -1,4 +1,4 @@
-"""From flags and variables to a session. Sources: etcd's pkg/flags/flag.go and client/v3/config.go."""
+"""Builds a session from flags and environment variables. Sources: etcd's pkg/flags/flag.go, client/v3/config.go."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ CONNECT_S = 20  # for one attempt, as in gRPC, when --dial-timeout sets no limit
 
 
 def apply_environment(context: Context) -> None:
-    """Set the inherited flags that were not given; a variable that contradicts its flag is fatal."""
+    """Set inherited flags from their environment variables. A variable that contradicts its flag is fatal."""
     flags = {flag.name: flag for each in context.path[:-1] for flag in each.flags}
     known = ["API", "WATCH_KEY", "WATCH_RANGE_END"] if context.path[-1].name == "watch" else ["API"]
     for kind, name, text in take_environment(context, flags, PREFIX, [PREFIX + each for each in known]):
@@ -35,7 +35,7 @@ def apply_environment(context: Context) -> None:
 
 
 def discovered(domain: str, service_name: str, insecure: bool) -> list[str]:
-    """Return the client URLs that the SRV records of a domain name; plaintext ones only if they are welcome.
+    """Return the client URLs in a domain's SRV records, including plaintext ones only with `insecure`.
 
     Raises ExitError.
     """
@@ -77,7 +77,7 @@ def tls_options(flags: FlagSet, side: str = "") -> tuple[TlsOptions, bool]:
 
 
 def _check_files(cacert: str, cert: str, key: str) -> None:
-    """Refuse a CA file without certificates, and a certificate without its key, in Go's words."""
+    """Reject a CA file without certificates, or a certificate that does not match its key, with Go's text."""
     from quorate.tls import TlsError
     from quorate.tls.pem import KeyPair, certificates_in, read_file
 
@@ -93,7 +93,7 @@ def _check_files(cacert: str, cert: str, key: str) -> None:
 
 
 def credentials(flags: FlagSet, side: str = "") -> tuple[str, str]:
-    """Return the name and password that flags give or a person types, who is asked once."""
+    """Return the user name and password from the flags, prompting once for a missing password."""
     user, password = flags.text(f"{side}user"), flags.text(f"{side}password")
     if user and not password:
         from quorate.cli.framework.terminal import name_and_password

@@ -1,7 +1,7 @@
-"""Calls to a cluster on plain sockets: one connection, moved to the next endpoint when it fails, until time is over.
+"""etcdctl's calls to a cluster, on a blocking socket: one connection at a time, with failover until the deadline.
 
-What is repeated: reads after Unavailable, anything the server certainly did not process (`client.policy`). Each failed
-unary call leaves the line on stderr that etcd's own client logs; `CallError.text` is what stands behind "Error: ".
+The failover and retry rules are in `quorate.client.policy`. Each failed unary attempt logs the same line on stderr as
+etcd's client does. `CallError.text` is the text that etcdctl prints after "Error: ".
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ KNOWN = frozenset(each.text for each in vars(errors).values() if isinstance(each
 
 
 class CallError(ExitError):
-    """A failed call. A command that does nothing about it ends with its text."""
+    """A failed call. If the command does not handle it, etcdctl prints its text and exits."""
 
     def __init__(self, error: RpcError) -> None:
         super().__init__(ERROR, public_text(error))
@@ -53,21 +53,21 @@ class CallError(ExitError):
 
 
 def public_text(error: RpcError) -> str:
-    """Return an error as etcd's client gives it to callers: known texts stand alone."""
+    """Format an error as etcd's client does: known messages have no "rpc error" prefix."""
     if error.text in KNOWN or error.text in (grpc.DEADLINE.text, grpc.CANCELED.text):
         return error.text
     return errors.rpc_text(error)
 
 
 def client_log() -> ZapLog:
-    """Return the log of etcd's client library: lines on stderr. Most commands need none."""
+    """Return the stderr logger of etcd's client library. It is imported late, because most commands log nothing."""
     from quorate.runtime.log.zap import ZapLog
 
     return ZapLog()
 
 
 def handshake_text(error: Exception) -> str:
-    """Return what went wrong with TLS, in Go's words; "" for an error that is none of TLS."""
+    """Return Go's text for a TLS error, or "" if the error is not about TLS."""
     if "ssl" not in sys.modules:
         return ""
     import ssl
@@ -80,16 +80,16 @@ def handshake_text(error: Exception) -> str:
 
 
 def connect_text(error: Exception, address: str) -> str:
-    """Return why no connection came about, in the words of package net."""
+    """Return the text that Go's net package has for a connection error."""
     if not isinstance(error, OSError) or error.errno is None or not error.strerror:
         return str(error)
-    if error.errno < 0:  # what getaddrinfo says
+    if error.errno < 0:  # an error of getaddrinfo
         return f"dial tcp: lookup {address.rpartition(':')[0]}: no such host"
     return f"dial tcp {address}: connect: {error.strerror.lower()}"
 
 
 def dial_text(error: Exception, endpoint: str) -> str:
-    """Return why a connection could not be made, in grpc-go's words."""
+    """Return the text that grpc-go has for a connection error."""
     if reason := handshake_text(error):
         return f'connection error: desc = "transport: authentication handshake failed: {reason}"'
     if isinstance(error, GreetingError):
@@ -105,7 +105,7 @@ def peer_text(conn: DirectConnection | None) -> str:
             remote, local = _address(conn.sock.getpeername()), _address(conn.sock.getsockname())
             kind = "tls" if conn.target.tls else "insecure"
             return f"Peer{{Addr: '{remote}', LocalAddr: '{local}', AuthInfo: '{kind}'}}"
-    except OSError:  # it is lost
+    except OSError:  # the connection is closed
         pass
     return "Peer{Addr: <nil>, LocalAddr: <nil>, AuthInfo: <nil>}"
 
@@ -115,7 +115,7 @@ def _address(end: Any) -> str:
 
 
 class Session:
-    """One client."""
+    """One etcdctl client: its endpoints, connection and credentials."""
 
     def __init__(
         self,
@@ -127,7 +127,7 @@ class Session:
         max_send_bytes: int = SEND_BYTES,
         log_name: str = "",
     ) -> None:
-        """`configured`: schemeless endpoints use TLS. Failures are logged under `log_name`, if there is one."""
+        """With `configured`, endpoints without a scheme use TLS. Failures are logged under `log_name`, if it is set."""
         self.endpoints = endpoints
         self._tls = tls
         self._with_tls = uses_tls(endpoints[0], configured)
@@ -148,7 +148,7 @@ class Session:
     # Connections
 
     def connection(self, until_s: float | None) -> DirectConnection:
-        """Return a usable connection, trying until the time is over. Raises RpcError DEADLINE."""
+        """Return a usable connection, dialing until the deadline. Raises grpc.DEADLINE."""
         attempt = 0
         while True:
             conn = self._conn
@@ -186,7 +186,7 @@ class Session:
         return DirectConnection(target, self._tls, self._limits, limit_s)
 
     def leave(self) -> None:
-        """Take the next endpoint from now on."""
+        """Close the connection, and use the next endpoint from now on."""
         if self._conn is not None:
             self.close()
             self._at += 1
@@ -206,11 +206,11 @@ class Session:
     # Calls
 
     def use_token(self, token: str) -> None:
-        """Ask with a token that was signed for us."""
+        """Authenticate with a token that was issued elsewhere."""
         self._headers = [(b"token", token.encode())]
 
     def log_in(self, user: str, password: str) -> None:
-        """Get a token; go on without one when the server knows no users. Raises CallError."""
+        """Get a token, or continue without one if authentication is disabled. Raises CallError."""
         self._user, self._password = user, password
         self._authenticate(time.monotonic() + self._dial_timeout_s)
 
@@ -228,7 +228,7 @@ class Session:
         self._token_from = self._conn
 
     def call(self, method: Method[Answer], request: Message, limit_s: float | None = None) -> Answer:
-        """Make a unary call. Raises CallError. Without a limit it waits for as long as it takes."""
+        """Make a unary call, with retries. Without `limit_s` it has no deadline. Raises CallError."""
         until_s = None if limit_s is None else time.monotonic() + limit_s
         attempt = logins = 0
         while True:
@@ -282,7 +282,7 @@ class Session:
     ) -> DirectCall:
         """Open a stream. Raises CallError.
 
-        Its token comes from its own connection: a member that has started again may know none that are older.
+        The stream's token is obtained on the same connection, because a restarted member may not know older tokens.
         """
         until_s = None if limit_s is None else time.monotonic() + limit_s
         while True:
@@ -295,9 +295,9 @@ class Session:
             self._authenticate(until_s)
 
     def lost(self, stream: DirectCall) -> None:
-        """Open the next stream with a new token if this one has ended for that, else at the next endpoint.
+        """Handle a broken stream: log in again if its token was stale, and otherwise fail over.
 
-        Streams that shared a connection go on together: what follows the first of them is not left for the others.
+        If several streams shared the connection, only the first one fails over, and the others follow it.
         """
         if stream.error is not None and stale_credentials(stream.error):
             self.forget_token()
@@ -305,7 +305,7 @@ class Session:
             self.leave()
 
     def strayed(self, error: RpcError) -> bool:
-        """Tell whether a learner has refused what another endpoint may take."""
+        """Tell whether a learner rejected a call that another endpoint may accept."""
         return from_learner(error) and len(self.endpoints) > 1
 
     def forget_token(self) -> None:

@@ -1,4 +1,4 @@
-"""A watch on a session that outlives its connection, for watch, lock, elect and make-mirror."""
+"""A watch that resumes after reconnects, for the commands watch, lock, elect and make-mirror."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ FATAL = (errors.PERMISSION_DENIED, errors.UNAUTHENTICATED, errors.INVALID_ARGUME
 
 
 class Watch:
-    """One watch. `take` returns responses as the server gives them; after a break it starts where it was."""
+    """One watch. `take` returns the server's responses, and resumes at the next revision if the stream breaks."""
 
     def __init__(self, session: Session, request: pb.WatchCreateRequest) -> None:
         self._session = session
@@ -27,10 +27,10 @@ class Watch:
         self._call: DirectCall | None = None
         self.ended = False
         self._lost = False
-        self._refusals = 0  # for want of a new token, one after the other
+        self._refusals = 0  # consecutive rejections because of a stale token
 
     def take(self, until_s: float | None = None) -> pb.WatchResponse | None:
-        """Return the next response that says something, None when `until_s` is over. Raises CallError."""
+        """Return the next response other than "created", or None at `until_s`. Raises CallError."""
         while not self.ended:
             call = self._call if self._call is not None else self._open()
             while not call.messages and not call.ended:
@@ -46,11 +46,11 @@ class Watch:
         return None
 
     def ready(self) -> bool:
-        """Tell whether a response waits."""
+        """Tell whether a response, or the end of the stream, is waiting to be read."""
         return self._call is not None and bool(self._call.messages or self._call.ended)
 
     def progress(self) -> None:
-        """Ask how far the watch has come."""
+        """Request a progress notification."""
         if self._call is not None:
             self._call.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
@@ -74,7 +74,7 @@ class Watch:
         if call.error is not None and call.error.code in FATAL and not self._needs_token(call.error.text):
             raise CallError(call.error)
         if sys.stderr.isatty() and not self._lost:
-            sys.stderr.write(f"connection lost; watching on from revision {self._next_revision} when it is back\n")
+            sys.stderr.write(f"connection lost; the watch will resume from revision {self._next_revision}\n")
             sys.stderr.flush()
         self._lost = True
         self._session.lost(call)
@@ -107,7 +107,7 @@ class Watch:
 
 
 def cancel_text(response: pb.WatchResponse) -> str:
-    """Return why the server ended a watch."""
+    """Return the reason why the server canceled a watch."""
     if response.compact_revision:
         return errors.COMPACTED.text
     return response.cancel_reason or public_text(errors.FUTURE_REV)

@@ -1,13 +1,14 @@
-"""Takes the place of the PyPI package `etcd3` 0.12 (python-etcd3):
+"""A drop-in replacement for the PyPI package `etcd3` 0.12 (python-etcd3).
 
     from quorate.compat import etcd3        # was: import etcd3
 
-The modules, names, arguments, results and exceptions are that package's; underneath is `quorate.client`. So watches go
-on through cut connections and restarts, tokens are renewed, and neither grpcio nor an old protobuf is needed. Locks use
-the same keys, and so exclude holders that still run the other package. docs/etcd3.md says what differs.
+It has that package's modules, names, arguments, results and exceptions, and is built on `quorate.client`. So watches
+survive reconnects and restarts, tokens are renewed, and neither grpcio nor an old protobuf is needed. Locks use the
+same keys, so they exclude holders that still use python-etcd3. docs/etcd3.md lists the differences.
 
-Reading order: `client`, which is made of those in `keys`, `watch`, `leases`, `locks` and `members`; what they have in
-common is in `base`, the way to our client in `stubs`.
+Reading order: `client` combines the classes in `keys`, `watch`, `leases`, `locks` and `members`, which share `base`.
+`stubs` connects them to `quorate.client`. `transactions`, `events`, `exceptions`, `etcdrpc` and `utils` hold the
+remaining names of python-etcd3.
 """
 
 from quorate.compat.etcd3 import etcdrpc, events, exceptions, leases, locks, members, transactions, utils, watch

@@ -1,4 +1,4 @@
-"""What every call of the client needs: the connection, and errors in their classes."""
+"""The base of the client classes: the connection, the login and the translation of errors."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _BY_CODE: Final[dict[int, type[exceptions.Etcd3Exception]]] = {
 
 @contextmanager
 def translated() -> Iterator[None]:
-    """Raise an error of a stub as one of `exceptions`, where there is one for its code; else leave it as it is."""
+    """Translate a stub's error to the class in `exceptions` for its status code. Other errors pass through."""
     try:
         yield
     except Exception as error:
@@ -38,7 +38,7 @@ def translated() -> Iterator[None]:
 
 
 class EtcdTokenCallCredentials:
-    """Puts a token into the metadata of a call of grpcio's."""
+    """Adds a token to the metadata of a grpcio call."""
 
     def __init__(self, access_token: str) -> None:
         self._access_token = access_token
@@ -48,7 +48,7 @@ class EtcdTokenCallCredentials:
 
 
 class BaseClient:
-    """A connection to one endpoint. `grpc_options` are taken and mean nothing."""
+    """A connection to one endpoint. `grpc_options` is accepted and ignored."""
 
     # The parameters are python-etcd3's.
     def __init__(
@@ -91,7 +91,7 @@ class BaseClient:
         self.maintenancestub = MaintenanceStub(self.channel)
 
     def _log_in(self, user: str, password: str) -> None:
-        """Show whether we may; the channel has tokens of its own, and renews them."""
+        """Verify the credentials now. Calls do not use this token: the channel obtains and renews its own."""
         request = pb.AuthenticateRequest(name=user, password=password)
         token = AuthStub(self.channel).Authenticate(request, self.timeout).token
         self.metadata = (("token", token),)

@@ -1,4 +1,4 @@
-"""The client. `timeout`, in seconds, is the limit of every call; without one a call waits for as long as it takes."""
+"""The complete client class. `timeout` limits every call, in seconds; without it, calls have no deadline."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ __all__ = ["Alarm", "Etcd3Client", "EtcdTokenCallCredentials", "KVMetadata", "St
 
 
 class Etcd3Client(LockClient, MemberClient):
-    """A client of one endpoint: all of it."""
+    """A client of one endpoint, with all methods of python-etcd3."""
 
     def defragment(self) -> None:
-        """Give free space of the member's database back to its disk."""
+        """Defragment the member's database, to free disk space."""
         self._call(self.maintenancestub.Defragment, pb.DefragmentRequest())
 
     def hash(self) -> int:
@@ -29,7 +29,7 @@ class Etcd3Client(LockClient, MemberClient):
         return self._call(self.maintenancestub.Hash, pb.HashRequest()).hash
 
     def snapshot(self, file_obj: IO[bytes]) -> None:
-        """Write the member's database to a file object, once it has come whole; until then it is a temporary file."""
+        """Write a snapshot to a file object. It is downloaded to a temporary file and verified first."""
         with tempfile.TemporaryDirectory() as folder, translated():
             try:
                 self.channel.snapshot(f"{folder}/db")

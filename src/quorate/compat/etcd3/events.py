@@ -8,7 +8,7 @@ from quorate.proto import kv_pb2
 
 
 class Event:
-    """A change of a key. Besides these it has all fields of the key after the change, and, as `prev_...`, before it."""
+    """A change of a key. It exposes all fields of the new KeyValue, and those of the previous one as `prev_*`."""
 
     key: bytes
     value: bytes
@@ -35,7 +35,7 @@ class PutEvent(Event):
 
 
 class DeleteEvent(Event):
-    """A key was deleted, or its lease has ended."""
+    """A key was deleted, or its lease expired."""
 
 
 def new_event(event: kv_pb2.Event) -> Event:

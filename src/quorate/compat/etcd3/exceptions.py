@@ -1,7 +1,7 @@
-"""What calls raise: a subclass of Etcd3Exception, or an `RpcError` for what has none.
+"""The exceptions: subclasses of Etcd3Exception, and `RpcError` for status codes that have no class.
 
-Where a program has imported grpcio, an RpcError is also a `grpc.RpcError`, and its `code()` one of `grpc.StatusCode`:
-so what programs have always caught is still caught, and nobody else needs that package.
+If the program has imported grpcio, an RpcError is also a `grpc.RpcError`, and its `code()` is a `grpc.StatusCode`. So
+existing `except` clauses keep working, and other programs do not need grpcio.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _CODES: Final = (
 
 
 class StatusCode:
-    """One of gRPC's codes, as `grpc.StatusCode` has them: `name`, and the number first in `value`."""
+    """A gRPC status code shaped like `grpc.StatusCode`: it has a `name`, and `value[0]` is the number."""
 
     def __init__(self, number: int) -> None:
         self.name = _CODES[number]
@@ -25,7 +25,7 @@ class StatusCode:
 
 
 class RpcError(Exception):
-    """A failed call. `maybe_applied` tells whether a write may have been done all the same."""
+    """A failed call. `maybe_applied` tells whether a write may have been applied despite the error."""
 
     def __init__(self, code: int, details: str, maybe_applied: bool = False) -> None:
         super().__init__(details)
@@ -43,19 +43,19 @@ class RpcError(Exception):
 
 
 class Etcd3Exception(Exception):  # noqa: N818
-    """The root of them."""
+    """The base class of python-etcd3's exceptions."""
 
 
 class WatchTimedOut(Etcd3Exception):
-    """No watch was made, or nothing happened, in time."""
+    """The watch was not created in time, or no event arrived in time."""
 
 
 class LockTimeoutError(Etcd3Exception, TimeoutError):
-    """The body of a `with` was not entered, for another holds its lock. python-etcd3 enters it all the same."""
+    """A `with` block did not get its lock in time. python-etcd3 would run the block without the lock."""
 
 
 class InternalServerError(Etcd3Exception):
-    """The server has failed."""
+    """The server reported an internal error."""
 
 
 class ConnectionFailedError(Etcd3Exception):
@@ -66,18 +66,18 @@ class ConnectionFailedError(Etcd3Exception):
 
 
 class ConnectionTimeoutError(Etcd3Exception):
-    """The time was over before the answer came."""
+    """The call timed out."""
 
     def __str__(self) -> str:
         return "etcd connection timeout"
 
 
 class PreconditionFailedError(Etcd3Exception):
-    """The state of the cluster does not permit it."""
+    """The cluster's current state does not allow the request."""
 
 
 class RevisionCompactedError(Etcd3Exception):
-    """A watch wants revisions that are gone; `compacted_revision` is the first that is left."""
+    """A watch needs revisions that have been compacted. `compacted_revision` is the oldest one available."""
 
     def __init__(self, compacted_revision: int) -> None:
         self.compacted_revision = compacted_revision

@@ -19,7 +19,7 @@ Found = tuple[bytes, "KVMetadata"]
 
 
 class RangeOptions(TypedDict, total=False):
-    """What may be said of a read of several keys."""
+    """The options of a range read."""
 
     limit: int | None
     revision: int | None
@@ -35,7 +35,7 @@ class RangeOptions(TypedDict, total=False):
 
 
 class Transactions:
-    """The parts of a transaction, at hand as `client.transactions`."""
+    """The builders of comparisons and operations, available as `client.transactions`."""
 
     def __init__(self) -> None:
         self.value = transactions.Value
@@ -49,7 +49,7 @@ class Transactions:
 
 
 class KVMetadata:
-    """What there is of a key besides its value."""
+    """The metadata of a key."""
 
     def __init__(self, keyvalue: kv_pb2.KeyValue, header: pb.ResponseHeader) -> None:
         self.key = keyvalue.key
@@ -105,7 +105,7 @@ class KeyClient(BaseClient):
         return self._call(self.kvstub.Range, self._build_get_range_request(key, serializable=serializable))
 
     def get(self, key: Data, serializable: bool = False) -> Found | tuple[None, None]:
-        """Return a key's value and metadata, or twice None. `serializable` may read an old state."""
+        """Return a key's value and metadata, or (None, None). A `serializable` read may be stale."""
         response = self.get_response(key, serializable)
         return next(_found(response), (None, None))
 
@@ -140,11 +140,11 @@ class KeyClient(BaseClient):
         return pb.PutRequest(key=as_bytes(key), value=as_bytes(value), lease=lease_to_id(lease), prev_kv=prev_kv)
 
     def put(self, key: Data, value: Data, lease: Lease | int | None = None, prev_kv: bool = False) -> pb.PutResponse:
-        """Write a key; return the answer, with the key before this when `prev_kv` is set."""
+        """Write a key. With `prev_kv`, the response includes the previous KeyValue."""
         return self._call(self.kvstub.Put, self._build_put_request(key, value, lease, prev_kv))
 
     def put_if_not_exists(self, key: Data, value: Data, lease: Lease | int | None = None) -> bool:
-        """Write a key unless it is there; return whether it was written."""
+        """Write a key unless it exists. Return whether it was written."""
         done, _ = self.transaction(
             compare=[self.transactions.create(key) == 0],
             success=[self.transactions.put(key, value, lease=lease)],
@@ -174,7 +174,7 @@ class KeyClient(BaseClient):
     def delete(self, key: Data, prev_kv: bool = False, *, return_response: Literal[True]) -> pb.DeleteRangeResponse: ...
 
     def delete(self, key: Data, prev_kv: bool = False, return_response: bool = False) -> bool | pb.DeleteRangeResponse:
-        """Delete a key; return whether it was there, or the whole answer."""
+        """Delete a key. Return whether it existed, or with `return_response` the full response."""
         response = self._call(self.kvstub.DeleteRange, self._build_delete_request(key, prev_kv=prev_kv))
         return response if return_response else response.deleted >= 1
 
@@ -182,7 +182,7 @@ class KeyClient(BaseClient):
         return self._call(self.kvstub.DeleteRange, self._build_delete_request(*span(prefix, None, True)))
 
     def compact(self, revision: int, physical: bool = False) -> None:
-        """Forget what was before the revision; `physical` waits until it is gone from the disk."""
+        """Discard the history before `revision`. With `physical`, wait until it is removed from the database."""
         self._call(self.kvstub.Compact, pb.CompactionRequest(revision=revision, physical=physical))
 
     def _ops_to_requests(self, ops: Sequence[Op]) -> list[pb.RequestOp]:
@@ -219,9 +219,9 @@ class KeyClient(BaseClient):
         success: Sequence[Op] | None = None,
         failure: Sequence[Op] | None = None,
     ) -> tuple[bool, list[Any]]:
-        """Do `success` if all comparisons hold, else `failure`; return which it was, and the answers.
+        """Run `success` if all comparisons hold, and `failure` otherwise. Return whether they held, and the responses.
 
-        A read's answer is a list of value and metadata; the others are etcdrpc.ResponseOp.
+        The response of a read is a list of (value, metadata). The others are etcdrpc.ResponseOp.
         """
         response = self._call(self.kvstub.Txn, self._txn_request(compare, success, failure))
         answers: list[Any] = []

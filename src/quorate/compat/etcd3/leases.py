@@ -1,4 +1,4 @@
-"""Leases. Nobody refreshes them but their user."""
+"""Leases. They are not renewed automatically: the program must call `refresh`."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ class Lease:
         self.etcd_client.revoke_lease(self.id)
 
     def refresh(self) -> list[pb.LeaseKeepAliveResponse]:
-        """Let its time begin anew. A TTL of 0 in the answer says that it is gone."""
+        """Renew the lease. A TTL of 0 in the response means that it has expired."""
         return list(self.etcd_client.refresh_lease(self.id))
 
     @property
     def remaining_ttl(self) -> int:
-        """Seconds that are left; -1 when it is gone."""
+        """The remaining seconds, or -1 if the lease has expired."""
         return self.etcd_client.get_lease_info(self.id).TTL
 
     @property
     def granted_ttl(self) -> int:
-        """Seconds from a refreshment to the end."""
+        """The granted TTL, in seconds."""
         return self.etcd_client.get_lease_info(self.id).grantedTTL
 
     @property
@@ -39,21 +39,21 @@ class Lease:
 
 
 class LeaseClient(BaseClient):
-    """What a client can do with leases."""
+    """The client's lease methods."""
 
     def lease(self, ttl: int, lease_id: int | None = None) -> Lease:
         granted = self._call(self.leasestub.LeaseGrant, pb.LeaseGrantRequest(TTL=ttl, ID=lease_id or 0))
         return Lease(granted.ID, granted.TTL, self)
 
     def revoke_lease(self, lease_id: int) -> None:
-        """End a lease and delete its keys."""
+        """Revoke a lease and delete its keys."""
         self._call(self.leasestub.LeaseRevoke, pb.LeaseRevokeRequest(ID=lease_id))
 
     def refresh_lease(self, lease_id: int) -> Iterator[pb.LeaseKeepAliveResponse]:
-        """Let a lease's time begin anew, once."""
+        """Renew a lease once."""
         with translated():
             yield from self.leasestub.LeaseKeepAlive([pb.LeaseKeepAliveRequest(ID=lease_id)], self.timeout)
 
     def get_lease_info(self, lease_id: int) -> pb.LeaseTimeToLiveResponse:
-        """Return what is left of a lease, and its keys."""
+        """Return a lease's remaining TTL and its keys."""
         return self._call(self.leasestub.LeaseTimeToLive, pb.LeaseTimeToLiveRequest(ID=lease_id, keys=True))

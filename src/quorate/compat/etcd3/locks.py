@@ -1,7 +1,7 @@
-"""Locks as python-etcd3 has them: a key with the holder's mark, tied to a lease that nobody renews by itself.
+"""python-etcd3's locks: a key that holds the owner's UUID, attached to a lease that is not renewed automatically.
 
-So they exclude holders that run that package, and end after their time unless they are refreshed. `quorate.client` has
-locks that keep themselves, queue, and say when they are lost.
+They exclude holders that use python-etcd3, and expire after their TTL unless they are refreshed. The locks of
+`quorate.client` renew themselves, queue their waiters and report when they are lost.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from quorate.proto import rpc_pb2 as pb
 
 
 class Lock:
-    """A lock by name, for `ttl` seconds from its acquisition or last refreshment. As a context manager it is held."""
+    """A named lock that lasts `ttl` seconds from its acquisition or last refresh. It is a context manager."""
 
     lock_prefix = "/locks/"
 
@@ -32,7 +32,7 @@ class Lock:
         self.uuid = uuid.uuid1().bytes
 
     def acquire(self, timeout: float | None = 10) -> bool:
-        """Wait for the lock, `timeout` seconds or, with None, for ever; return whether it is ours."""
+        """Wait up to `timeout` seconds (None: indefinitely) for the lock. Return whether it was acquired."""
         until = None if timeout is None else time.monotonic() + timeout
         while True:
             revision = self._try()
@@ -41,14 +41,14 @@ class Lock:
             left = None if until is None else until - time.monotonic()
             if left is not None and left <= 0:
                 return False
-            # From behind the attempt on: a release in between is seen. A watch that was not made in time is no answer.
+            # Watch from the revision after the attempt, so that no release is missed. On a timeout, try once more.
             with suppress(WatchTimedOut):
                 self.etcd_client.watch_once(
                     self.key, left, start_revision=revision + 1, filters=[pb.WatchCreateRequest.NOPUT]
                 )
 
     def _try(self) -> int | None:
-        """Take the lock and return None, or return the revision at which somebody has it."""
+        """Try to take the lock. Return None on success, or else the revision at which it was found held."""
         client = self.etcd_client
         lease = client.lease(self.ttl)
         try:
@@ -59,7 +59,7 @@ class Lock:
             )
         except BaseException:
             with suppress(Exception):
-                lease.revoke()  # the key may have been written: it goes with the lease
+                lease.revoke()  # the key may have been written, and is deleted with the lease
             raise
         if taken:
             self.lease = lease
@@ -70,7 +70,7 @@ class Lock:
         return revision
 
     def release(self) -> bool:
-        """Give the lock back; return whether it was ours."""
+        """Release the lock. Return whether this object held it."""
         client = self.etcd_client
         released, _ = client.transaction(
             compare=[client.transactions.value(self.key) == self.uuid],
@@ -80,19 +80,19 @@ class Lock:
         return released
 
     def refresh(self) -> list[pb.LeaseKeepAliveResponse]:
-        """Let its time begin anew; a TTL of 0 says that it was lost. Raises ValueError before `acquire`."""
+        """Renew the lock's lease. A TTL of 0 means that the lock is lost. Raises ValueError before `acquire`."""
         if self.lease is None:
             raise ValueError("No lease associated with this lock - have you acquired the lock yet?")
         return self.lease.refresh()
 
     def is_acquired(self) -> bool:
-        """Ask the cluster whether the lock is ours at the moment."""
+        """Ask the cluster whether this object holds the lock now."""
         found, _ = self.etcd_client.get(self.key)
         return found == self.uuid
 
     def __enter__(self) -> Lock:
         if not self.acquire():
-            raise LockTimeoutError(f"the lock {self.name!r} is held by another")
+            raise LockTimeoutError(f"timed out waiting for lock {self.name!r}: another client holds it")
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -100,7 +100,7 @@ class Lock:
 
 
 class LockClient(KeyClient, LeaseClient, WatchClient):
-    """A client that has locks."""
+    """The client's lock method."""
 
     def lock(self, name: Data, ttl: int = 60) -> Lock:
         return Lock(name, ttl, etcd_client=self)

@@ -63,7 +63,7 @@ class Alarm:
 
 
 class MemberClient(BaseClient):
-    """What a client can do with members."""
+    """The client's membership, status and alarm methods."""
 
     @property
     def members(self) -> Iterator[Member]:
@@ -81,7 +81,7 @@ class MemberClient(BaseClient):
         self._call(self.clusterstub.MemberUpdate, pb.MemberUpdateRequest(ID=member_id, peerURLs=peer_urls))
 
     def status(self) -> Status:
-        """Return the state of the member that we speak to."""
+        """Return the status of the connected member."""
         found = self._call(self.maintenancestub.Status, pb.StatusRequest())
         leader = next((member for member in self.members if member.id == found.leader), None)
         return Status(found.version, found.dbSize, leader, found.raftIndex, found.raftTerm)
@@ -98,17 +98,17 @@ class MemberClient(BaseClient):
         return [Alarm(each.alarm, each.memberID) for each in self._call(self.maintenancestub.Alarm, request).alarms]
 
     def create_alarm(self, member_id: int = 0) -> list[Alarm]:
-        """Say that a member, or with 0 the whole cluster, has no space; return the alarms."""
+        """Raise a NOSPACE alarm for a member, or with 0 for the whole cluster. Return the alarms."""
         return self._alarms("activate", member_id, "no space")
 
     def list_alarms(self, member_id: int = 0, alarm_type: str = "none") -> Iterator[Alarm]:
         return iter(self._alarms("get", member_id, alarm_type))
 
     def disarm_alarm(self, member_id: int = 0) -> list[Alarm]:
-        """Take the alarm of a member back; return it."""
+        """Clear a member's NOSPACE alarm. Return the cleared alarms."""
         return self._alarms("deactivate", member_id, "no space")
 
 
 def new_member(member: pb.Member, client: MemberClient) -> Member:
-    """Return a member of the cluster's list."""
+    """Convert an entry of the member list."""
     return Member(member.ID, member.name, list(member.peerURLs), list(member.clientURLs), client)

@@ -1,8 +1,8 @@
-"""The services' stubs, as grpcio makes them of etcd's definitions, and the errors that they raise; over our client.
+"""Service stubs with the interface of grpcio's generated ones, built on `quorate.client`.
 
     KVStub(channel).Range(request, timeout) -> RangeResponse        channel: quorate.client.BlockingClient
 
-A failed call raises an `exceptions.RpcError`.
+A failed call raises `exceptions.RpcError`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from quorate.proto import rpc_pb2 as pb
 Answer = TypeVar("Answer")
 
 CONNECT_S: Final = 3.0
-"""After so long without a connection a call fails. What is sent waits for its answer as long as the caller wants."""
+"""A call fails after this long without a connection. Once it is sent, only the caller's timeout applies."""
 
 UNLIMITED_S: Final = 86_400.0
 HASH: Final = Method("/etcdserverpb.Maintenance/Hash", pb.HashResponse.FromString, read=True)
@@ -36,19 +36,19 @@ def _error_class(grpc: Any) -> type[RpcError]:
 
 
 def rpc_error(error: EtcdError) -> RpcError:
-    """Return our client's error as grpcio would raise it."""
+    """Convert an EtcdError to the error that grpcio would raise."""
     return _error_class(sys.modules.get("grpc"))(error.code, error.text, error.maybe_applied)
 
 
 class Rpc(Generic[Answer]):
-    """A method that answers one message with one."""
+    """A unary method."""
 
     def __init__(self, channel: BlockingClient, method: Method[Answer]) -> None:
         self._channel = channel
         self._method = method
 
     def __call__(self, request: Message, timeout: float | None = None, **_: object) -> Answer:
-        """Make the call; `credentials` and `metadata` are the client's business. Raises RpcError."""
+        """Make the call. `credentials` and `metadata` are ignored, because the channel logs in. Raises RpcError."""
         try:
             return self._channel._runner.run(_unary(self._channel, self._method, request, timeout))
         except EtcdError as error:
@@ -84,7 +84,7 @@ class WatchStub:
         self._channel = channel
 
     def Watch(self, request: pb.WatchCreateRequest) -> BlockingWatcher:  # noqa: N802
-        """Return a watch of our client's: unlike grpcio's stream it has one watch, and outlives its connection."""
+        """Return a watcher. Unlike grpcio's stream, it carries a single watch and survives reconnects."""
         return BlockingWatcher(self._channel._runner, Watcher(self._channel._inner.channel, request))
 
 
@@ -101,7 +101,7 @@ class LeaseStub:
     def LeaseKeepAlive(  # noqa: N802
         self, requests: Iterable[pb.LeaseKeepAliveRequest], timeout: float | None = None, **_: object
     ) -> Iterator[pb.LeaseKeepAliveResponse]:
-        """Answer request by request."""
+        """Yield one response per request."""
         for request in requests:
             yield self._keep_alive(request, timeout)
 
@@ -130,7 +130,7 @@ class MaintenanceStub:
 
 
 class AuthStub:
-    """Logins and the switch; users and roles are in `quorate.client`."""
+    """Login, and enabling or disabling authentication. To manage users and roles, use `quorate.client`."""
 
     def __init__(self, channel: BlockingClient) -> None:
         self.Authenticate = Rpc(channel, methods.AUTHENTICATE)

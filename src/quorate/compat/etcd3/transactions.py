@@ -24,7 +24,7 @@ _OPERATORS = {
 
 
 class BaseCompare:
-    """A comparison of something of a key, or of every key of [key, range_end). The operators complete it."""
+    """A comparison on a key, or on every key in [key, range_end). Applying an operator completes it."""
 
     target: pb.Compare.CompareTarget
     field: str
@@ -59,7 +59,7 @@ class BaseCompare:
         return f"{type(self)}: {keys!r} {_OPERATORS.get(self.op) if self.op is not None else None} {self.value!r}"
 
     def build_message(self) -> pb.Compare:
-        """Return it in etcd's form. Raises ValueError when it has no operator."""
+        """Return the comparison as a protobuf message. Raises ValueError if it has no operator."""
         if self.op is None:
             raise ValueError("op must be one of =, !=, < or >")
         end = b"" if self.range_end is None else as_bytes(self.range_end)
@@ -80,13 +80,13 @@ class Value(BaseCompare):
 
 
 class Version(BaseCompare):
-    """How often the key was written since its creation; 0 when it is not there."""
+    """The number of writes since the key's creation, or 0 if it does not exist."""
 
     target, field = pb.Compare.VERSION, "version"
 
 
 class Create(BaseCompare):
-    """The revision that created the key; 0 when it is not there."""
+    """The revision that created the key, or 0 if it does not exist."""
 
     target, field = pb.Compare.CREATE, "create_revision"
 
@@ -126,7 +126,7 @@ class Delete:
 
 @dataclass(eq=False)
 class Txn:
-    """A transaction within the transaction."""
+    """A nested transaction."""
 
     compare: Sequence[BaseCompare]
     success: Sequence[Op] | None = None

@@ -11,5 +11,5 @@ increment_last_byte = prefix_end
 
 
 def lease_to_id(lease: Lease | int | None) -> int:
-    """Return the id of a lease that is given as itself or by its id; 0 for none."""
+    """Return the ID of a lease that is given as an object or an ID, or 0 for None."""
     return lease.id if isinstance(lease, Lease) else int(lease or 0)

@@ -1,7 +1,7 @@
-"""Watches. Callbacks run one after the other, each watch's in the order of its events.
+"""Watches. Callbacks run one at a time, and each watch's callbacks run in event order.
 
-Unlike the original's, a watch goes on through broken connections and other members: a callback gets an error only when
-the watch has ended for good, and it is the last thing it gets.
+Unlike in python-etcd3, a watch survives broken connections. A callback gets an exception only when its watch has ended
+permanently, and is not called again after that.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _log = logging.getLogger(__name__)
 
 @dataclass(eq=False)
 class WatchResponse:
-    """What came together: `events`, none for a notification of progress, and `header.revision`."""
+    """One watch response: `events`, which is empty for a progress notification, and `header.revision`."""
 
     header: pb.ResponseHeader
     events: list[Event]
@@ -42,7 +42,7 @@ Callback = Callable[[WatchResponse | Exception], object]
 
 
 class WatchOptions(TypedDict, total=False):
-    """What may be said of a watch: `filters` are of etcdrpc.WatchCreateRequest, NOPUT and NODELETE."""
+    """The options of a watch. `filters` takes NOPUT and NODELETE of etcdrpc.WatchCreateRequest."""
 
     range_end: Data | None
     start_revision: int | None
@@ -53,7 +53,7 @@ class WatchOptions(TypedDict, total=False):
 
 @dataclass(eq=False)
 class _Watch:
-    """A watch and who is told."""
+    """A watch and its callback."""
 
     inner: BlockingWatcher
     callback: Callback
@@ -83,7 +83,7 @@ class Watcher:
         filters: Sequence[pb.WatchCreateRequest.FilterType] | None = None,
         prev_kv: bool = False,
     ) -> int:
-        """Watch, and return the id to cancel by once the server has the watch. Raises WatchTimedOut, RpcError."""
+        """Start a watch, and return its ID once the server has created it. Raises WatchTimedOut, RpcError."""
         request = pb.WatchCreateRequest(
             key=as_bytes(key),
             range_end=b"" if range_end is None else as_bytes(range_end),
@@ -113,12 +113,12 @@ class Watcher:
             except BaseException:
                 watch.canceled = True
                 self._watches.pop(watch_id, None)
-                _close(watch)  # its thread would wait for as long as the server is away
+                _close(watch)  # otherwise its thread would wait for as long as the server is unreachable
                 raise
         return watch_id
 
     def cancel(self, watch_id: int) -> None:
-        """End a watch; one that is unknown or has ended is no error."""
+        """Cancel a watch. An unknown or finished watch is not an error."""
         with self._new_watch_cond:
             watch = self._watches.pop(watch_id, None)
         if watch is not None:
@@ -126,7 +126,7 @@ class Watcher:
             _close(watch)
 
     def close(self) -> None:
-        """End all watches; their callbacks hear of it."""
+        """Close all watches. Each callback gets a final exception."""
         for watch in list(self._watches.values()):
             _close(watch)
 
@@ -148,7 +148,7 @@ class Watcher:
         _close(watch)
 
     def _serve(self, watch: _Watch) -> Exception:
-        """Hand out what comes, and return why no more will."""
+        """Deliver responses until the watch ends, and return the reason."""
         try:
             for batch in watch.inner:
                 header = pb.ResponseHeader(revision=batch.revision)
@@ -173,33 +173,33 @@ class Watcher:
 
 def _close(watch: _Watch) -> None:
     with suppress(RuntimeError):  # the client is closed
-        if watch.inner is not None:  # as what stands in for a stub in tests may give
+        if watch.inner is not None:  # a mocked stub may return None
             watch.inner.close()
 
 
 class WatchClient(BaseClient):
-    """What a client can watch: with iterators, by callback, or for one event."""
+    """The client's watch methods: by iterator, by callback, or for a single event."""
 
     @cached_property
     def watcher(self) -> Watcher:
-        """The watches by callback, on which the others are built."""
+        """The callback-based watcher, on which the other methods are built."""
         made: Watcher = vars(self).setdefault("watcher", Watcher(WatchStub(self.channel), self.timeout))
-        return made  # the same for all threads that come at once
+        return made  # setdefault gives concurrent threads the same instance
 
     def close(self) -> None:
         self.watcher.close()
         super().close()
 
     def add_watch_callback(self, key: Data, callback: Callback, **options: Unpack[WatchOptions]) -> int:
-        """Call back with every WatchResponse, or the exception that ends the watch; return the id to cancel it by.
+        """Call `callback` with each WatchResponse, or with the exception that ends the watch. Return the watch ID.
 
-        Raises WatchTimedOut when the watch is not made within the client's timeout.
+        Raises WatchTimedOut if the watch is not created within the client's timeout.
         """
         with translated():
             return self.watcher.add_callback(key, callback, **options)
 
     def add_watch_prefix_callback(self, key_prefix: Data, callback: Callback, **options: Unpack[WatchOptions]) -> int:
-        """Do the same for all keys with a prefix."""
+        """Like `add_watch_callback`, for all keys with a prefix."""
         start, options["range_end"] = span(key_prefix, None, True)
         return self.add_watch_callback(start, callback, **options)
 
@@ -209,7 +209,7 @@ class WatchClient(BaseClient):
     def watch_response(
         self, key: Data, **options: Unpack[WatchOptions]
     ) -> tuple[Iterator[WatchResponse], Callable[[], None]]:
-        """Watch a key; return an iterator of responses, and what to call to end it."""
+        """Watch a key. Return an iterator of responses, and a function that cancels the watch."""
         responses: queue.SimpleQueue[WatchResponse | Exception | None] = queue.SimpleQueue()
         watch_id = self.add_watch_callback(key, responses.put, **options)
         canceled = threading.Event()
@@ -232,21 +232,21 @@ class WatchClient(BaseClient):
         return iterate(), cancel
 
     def watch(self, key: Data, **options: Unpack[WatchOptions]) -> tuple[Iterator[Event], Callable[[], None]]:
-        """Watch a key; return an iterator of events, and what to call to end it."""
+        """Watch a key. Return an iterator of events, and a function that cancels the watch."""
         responses, cancel = self.watch_response(key, **options)
         return (event for response in responses for event in response.events), cancel
 
     def watch_prefix_response(
         self, key_prefix: Data, **options: Unpack[WatchOptions]
     ) -> tuple[Iterator[WatchResponse], Callable[[], None]]:
-        """Do as `watch_response` for all keys with a prefix."""
+        """Like `watch_response`, for all keys with a prefix."""
         start, options["range_end"] = span(key_prefix, None, True)
         return self.watch_response(start, **options)
 
     def watch_prefix(
         self, key_prefix: Data, **options: Unpack[WatchOptions]
     ) -> tuple[Iterator[Event], Callable[[], None]]:
-        """Do as `watch` for all keys with a prefix."""
+        """Like `watch`, for all keys with a prefix."""
         start, options["range_end"] = span(key_prefix, None, True)
         return self.watch(start, **options)
 
@@ -274,13 +274,13 @@ class WatchClient(BaseClient):
     def watch_prefix_once_response(
         self, key_prefix: Data, timeout: float | None = None, **options: Unpack[WatchOptions]
     ) -> WatchResponse:
-        """Do as `watch_once_response` for all keys with a prefix."""
+        """Like `watch_once_response`, for all keys with a prefix."""
         start, options["range_end"] = span(key_prefix, None, True)
         return self.watch_once_response(start, timeout, **options)
 
     def watch_prefix_once(
         self, key_prefix: Data, timeout: float | None = None, **options: Unpack[WatchOptions]
     ) -> Event:
-        """Do as `watch_once` for all keys with a prefix."""
+        """Like `watch_once`, for all keys with a prefix."""
         start, options["range_end"] = span(key_prefix, None, True)
         return self.watch_once(start, timeout, **options)
