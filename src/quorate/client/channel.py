@@ -32,19 +32,21 @@ from typing import Any, TypeVar
 from quorate import errors
 from quorate.client import methods
 from quorate.client.errors import ClosedError, EtcdError, Unprocessed, deadline_error, public
-from quorate.client.link import STAGGER_S, Link, Stream, connect, one_answer, race
+from quorate.client.link import Link, Stream, connect, one_answer, race
 from quorate.client.method import Message, Method
 from quorate.client.policy import (
+    FAIL,
+    FAIL_OVER,
     GRACE_S,
-    LOGINS_MAX,
+    LOG_IN,
+    NO_RESPONSE,
+    STAGGER_S,
+    Picker,
+    Retry,
     backoff_s,
     client_limits,
-    from_learner,
-    gave_up,
-    may_retry,
     stale_credentials,
     stale_reason,
-    users_changed,
 )
 from quorate.client.target import Target, TlsOptions, parse_targets, split_endpoints
 from quorate.errors import RpcError
@@ -54,7 +56,6 @@ from quorate.wire.headers import Field
 
 Answer = TypeVar("Answer")
 
-GIVES_UP = (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
 NO_FIELDS: list[Field] = []
 REQUIRE_LEADER: list[Field] = [(b"hasleader", b"true")]
 DRAINING_PING_NS = 5_000_000_000  # the shortest ping interval that servers allow by default
@@ -78,9 +79,8 @@ class Channel:
         limits: Limits,
         token: str = "",
     ) -> None:
-        self.targets = parse_targets(split_endpoints(endpoints), tls is not None)
-        if not self.targets:
-            raise ValueError("etcdclient: no available endpoints")
+        targets = _parse(split_endpoints(endpoints), tls)
+        self.picker = Picker(targets, random.randrange(len(targets)))
         if tls is not None:
             tls.context()  # report unusable files now, not at the first call
         self.timeout_s = timeout_s
@@ -94,7 +94,6 @@ class Channel:
         self._draining_limits = client_limits(
             min(limits.keepalive_ns, DRAINING_PING_NS), min(limits.keepalive_timeout_ns, DRAINING_PING_TIMEOUT_NS)
         )
-        self._at = random.randrange(len(self.targets))
         self._dial_error: OSError | None = None
         self.closing = False  # no new work that needs cleanup may start
         self._closed = False
@@ -144,17 +143,17 @@ class Channel:
     # Connections
 
     @property
+    def targets(self) -> list[Target]:
+        return self.picker.endpoints
+
+    @property
     def endpoint(self) -> str:
         """The endpoint that is in use or will be tried next."""
-        return self.targets[self._at].name
+        return str(self.picker.current.name)
 
     def set_endpoints(self, endpoints: Sequence[str]) -> None:
         """Replace the endpoints. The current connection stays in use while it works."""
-        targets = parse_targets(endpoints, self._tls is not None)
-        if not targets:
-            raise ValueError("etcdclient: no available endpoints")
-        self.targets = targets
-        self._at %= len(targets)
+        self.picker.replace(_parse(endpoints, self._tls))
 
     @property
     def has_credentials(self) -> bool:
@@ -172,7 +171,7 @@ class Channel:
                 each.http.limits = self._draining_limits  # ping sooner, so that a dead connection closes quickly
                 if each is self._link:
                     self._link = None
-                    self._at = (self._at + 1) % len(self.targets)
+                    self.picker.advance()
                     each.http.retire()
 
     async def _connect(self, target: Target) -> Link:
@@ -228,11 +227,10 @@ class Channel:
         """Dial until there is a connection or no call waits for one. Return an error that retrying cannot fix."""
         if self._link is not None and not self._link.usable:
             self._link = None
-            self._at = (self._at + 1) % len(self.targets)
+            self.picker.advance()
         attempt = 0
         while self._waiters:
-            targets = self.targets[self._at :] + self.targets[: self._at]
-            link, failures = await race([partial(self._connect, target) for target in targets])
+            link, failures = await race([partial(self._connect, target) for target in self.picker.in_order()])
             if link is not None:
                 self._dial_error = None
                 if self._link is not None:
@@ -240,7 +238,7 @@ class Channel:
                         self._token_from = link  # same cluster; this avoids one login per extra connection
                     self._link.http.retire()  # its open streams continue
                 self._link = link
-                self._at = self.targets.index(link.target) if link.target in self.targets else 0
+                self.picker.select(link.target)
                 return None
             self._dial_error = failures[-1]
             if all(isinstance(failure, ssl.SSLCertVerificationError) for failure in failures):
@@ -264,7 +262,7 @@ class Channel:
         self._enter()
         data = request.SerializeToString()
         local: bool = method.read and getattr(request, "serializable", True)  # a member can serve it without quorum
-        attempt = logins = 0
+        retry = Retry(self.picker, method.read, bool(self._user))
         own: Link | None = None
         try:
             while True:
@@ -286,29 +284,25 @@ class Channel:
                         # Not `maybe_applied`: an earlier attempt is retried only if it was a read or had no effect.
                         raise self.unreachable() from None
                     sent_s = loop.time()
+                    link.silence.sent(local, sent_s)
                     left_s = max(until_s - sent_s, 0.001)
                     answer = await one_answer(link, method.path, headers, data, left_s, method.pieces)
-                    if not local:
-                        link.answered_s[False] = loop.time()
+                    link.silence.responded(local)
                     return method.decode(answer)
-                except Unprocessed as refused:
-                    error, again = refused.error, True
-                except RpcError as failed:
-                    error, again = failed, may_retry(failed, method.read) or gave_up(failed, until_s - loop.time())
-                    again = again or (link is not None and self.strayed(failed, link))
-                if self.stale(error) and logins < LOGINS_MAX:
-                    logins += 1
+                except (Unprocessed, RpcError) as failure:
+                    assert link is not None
+                    error, step = retry.decide(failure, link.target, until_s - loop.time())
+                if step == LOG_IN:
                     self.forget_token(headers)
-                elif endpoint is None and (again or (not self._user and users_changed(error))):
-                    if link is not None and again:
-                        self.leave(link)
-                    attempt += 1
-                    if attempt > 1:
-                        await _pause(attempt - 2)
-                else:
-                    if link is not None and error.code in GIVES_UP and link.answered_s[local] < sent_s:
+                elif step == FAIL or endpoint is not None:
+                    if error.code in NO_RESPONSE and link.silence.since(local, sent_s):
                         self._unanswered(error, link, headers)
                     raise public(error, not method.read)
+                else:
+                    if step == FAIL_OVER:
+                        self.leave(link)
+                    if retry.failures > 1:
+                        await _pause(retry.failures - 2)
                 if loop.time() >= until_s:
                     raise public(error, False)
         finally:
@@ -350,10 +344,6 @@ class Channel:
             else:
                 if not link.near_stream_limit:  # other streams that waited for the same login may have filled it
                     return link, Stream(link, method.path, headers + fields)
-
-    def strayed(self, error: RpcError, link: Link) -> bool:
-        """Tell whether a learner has refused what another endpoint may take."""
-        return from_learner(error) and self.targets != [link.target]
 
     # Credentials
 
@@ -408,7 +398,7 @@ class Channel:
         except Unprocessed as refused:
             return refused
         except RpcError as error:
-            if error.code in GIVES_UP or self.strayed(error, link):
+            if error.code in NO_RESPONSE or self.picker.learner_refused(error, link.target):
                 return Unprocessed(error)
             if error.text != errors.AUTH_NOT_ENABLED.text:
                 return public(error, False)
@@ -440,6 +430,12 @@ class Channel:
             for link in links:
                 link.abort()
         await asyncio.sleep(0)
+
+
+def _parse(endpoints: Sequence[str], tls: TlsOptions | None) -> list[Target]:
+    if not endpoints:
+        raise ValueError("etcdclient: no available endpoints")
+    return parse_targets(endpoints, tls is not None)
 
 
 def _start_task(work: Coroutine[Any, Any, Answer], known: set[asyncio.Task[Any]]) -> asyncio.Task[Answer]:

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final, cast
 
 from quorate.client.errors import GreetingError, Unprocessed
-from quorate.client.policy import GRACE_S
+from quorate.client.policy import GRACE_S, STAGGER_S, Silence
 from quorate.client.target import Target, TlsOptions
 from quorate.errors import RpcError
 from quorate.sched.limits import Limits
@@ -23,7 +23,6 @@ from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.headers import Field
 
 TICK_S: Final = 1.0
-STAGGER_S: Final = 0.3  # if an address is silent for this long, the next one is dialed in parallel
 QUEUE_HIGH: Final = 64  # unread messages of a stream before flow control stops the server
 QUEUE_BYTES: Final = 4 << 20  # the same limit in bytes
 
@@ -37,8 +36,7 @@ class Link(asyncio.Protocol):
         self.greeted: asyncio.Future[None] = loop.create_future()
         self.gone: asyncio.Future[None] = loop.create_future()
         self.lasting = 0  # number of open long-lived streams
-        self.answered_s = {True: 0.0, False: 0.0}
-        """The loop's time of the last answer to a unary call, and to one that a member cannot answer alone."""
+        self.silence = Silence()
         self.heard_s = loop.time()  # when data last arrived
         self._loop = loop
         self._transport: asyncio.Transport | None = None
@@ -306,10 +304,12 @@ class Stream:
 
 
 async def one_answer(
-    link: Link, path: bytes, headers: list[Field], request: bytes, timeout_s: float, pieces: bool = False
+    link: Link, path: bytes, headers: list[Field], request: bytes, timeout_s: float | None, pieces: bool = False
 ) -> bytes:
     """Make a unary call, whose response may come in `pieces`. Raises Unprocessed if a retry is safe, else RpcError."""
-    stream = Stream(link, path, [*headers, (b"grpc-timeout", grpc.format_timeout(int(timeout_s * 1e9)))], False)
+    if timeout_s is not None:
+        headers = [*headers, (b"grpc-timeout", grpc.format_timeout(int(timeout_s * 1e9)))]
+    stream = Stream(link, path, headers, False)
     stream.send_last(request)
     try:
         # Not wait_for: before Python 3.12 it loses a cancellation that arrives together with the response.
@@ -318,7 +318,7 @@ async def one_answer(
             while (pieces or len(parts) < 2) and (part := await stream.next()) is not None:
                 parts.append(part)
             if pieces or len(parts) == 1:
-                link.answered_s[True] = asyncio.get_running_loop().time()
+                link.silence.responded(local=True)
                 return b"".join(parts)
     except TimeoutError:
         raise grpc.DEADLINE.with_traceback(None) from None

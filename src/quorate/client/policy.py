@@ -1,20 +1,29 @@
-"""When a call may be sent again. The asyncio channel and the plain one that etcdctl uses share these rules."""
+"""The failover and retry rules of the asyncio client, etcdctl and the gRPC proxy. This module does no I/O.
+
+`Picker` says which endpoint to use, `Retry` what to do after a failed attempt, and `Silence` whether a member has
+stopped responding. The callers dial, send and sleep. etcdctl imports this module, so it must stay cheap to import.
+"""
 
 from __future__ import annotations
 
 import time
 
 from quorate import errors
+from quorate._typing import Any
+from quorate.client.errors import Unprocessed
 from quorate.errors import RpcError
 from quorate.sched.limits import Limits
 
 GRACE_S = 1.0  # how long cleanup waits for an unresponsive server
 BACKOFF_FIRST_S = 0.025
 BACKOFF_MAX_S = 1.0
+STAGGER_S = 0.3  # parallel dialing: if an address is silent for this long, the next one is dialed too
+FIRST_DIAL_S = 0.25  # sequential dialing: the time that each endpoint gets in the first round
 KEEPALIVE_NS = 10_000_000_000
 KEEPALIVE_TIMEOUT_NS = 6_000_000_000
 NEARLY_OVER_S = 0.5
 LOGINS_MAX = 2  # per call: enough to survive a concurrent change of users, without looping forever
+NO_RESPONSE = (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)  # codes that do not show that a member works
 BREAKS = (errors.UNAVAILABLE, errors.INTERNAL, errors.UNKNOWN, errors.CANCELED, errors.RESOURCE_EXHAUSTED)
 STALE_CREDENTIALS = (
     errors.INVALID_AUTH_TOKEN.text,
@@ -24,7 +33,7 @@ STALE_CREDENTIALS = (
     "auth: revision of auth store is old",
     "auth: user name is empty",
 )
-
+FAIL, LOG_IN, RESEND, FAIL_OVER = "fail", "log in", "resend", "fail over"  # the results of Retry.decide
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
@@ -39,22 +48,90 @@ def backoff_s(attempt: int) -> float:
     return min(BACKOFF_MAX_S, BACKOFF_FIRST_S * (1 << min(attempt, 10)))
 
 
-def may_retry(error: RpcError, read: bool) -> bool:
-    """Tell whether another connection may be given the same request, although this one may have done it."""
-    return read and error.code == errors.UNAVAILABLE
+class Picker:
+    """A ring of endpoints, and the position of the one in use. Endpoints are opaque, and compared with `==`."""
+
+    def __init__(self, endpoints: list[Any], first: int = 0) -> None:
+        self.endpoints = endpoints
+        self._index = first
+
+    @property
+    def current(self) -> Any:
+        """The endpoint that is in use, or that will be dialed next."""
+        return self.endpoints[self._index]
+
+    def in_order(self) -> list[Any]:
+        """Return all endpoints in dialing order, starting with the current one."""
+        return self.endpoints[self._index :] + self.endpoints[: self._index]
+
+    def advance(self) -> None:
+        """Move on from an endpoint that has failed."""
+        self._index = (self._index + 1) % len(self.endpoints)
+
+    def select(self, endpoint: Any) -> None:
+        """Record which endpoint accepted a connection. It may have been replaced in the meantime."""
+        self._index = self.endpoints.index(endpoint) if endpoint in self.endpoints else 0
+
+    def replace(self, endpoints: list[Any]) -> None:
+        self.endpoints = endpoints
+        self._index %= len(endpoints)
+
+    def dial_limit_s(self, failures: int, limit_s: float) -> float:
+        """Return the timeout of a sequential dial. It starts short, so that a hung member leaves time for others."""
+        count = len(self.endpoints)
+        return limit_s if count == 1 else min(limit_s, FIRST_DIAL_S * 4.0 ** min(failures // count, 20))
+
+    def learner_refused(self, error: RpcError, endpoint: Any) -> bool:
+        """Tell whether a learner rejected a call, without executing it, and there is another endpoint to try."""
+        return error.text == errors.NOT_SUPPORTED_FOR_LEARNER.text and self.endpoints != [endpoint]
 
 
-def from_learner(error: RpcError) -> bool:
-    """Tell whether a learner has refused a call, which members that vote may take. It has done nothing for it."""
-    return error.text == errors.NOT_SUPPORTED_FOR_LEARNER.text
+class Retry:
+    """The retry decisions for one call. A write is retried only if the server cannot have executed it."""
+
+    def __init__(self, picker: Picker, read: bool, has_user: bool = False) -> None:
+        self._picker = picker
+        self._read = read
+        self._has_user = has_user
+        self._logins = 0
+        self.failures = 0  # not counting stale tokens
+
+    def decide(self, failure: RpcError | Unprocessed, endpoint: Any, left_s: float = 0.0) -> tuple[RpcError, str]:
+        """Return the error of a failed attempt, and the next step. `left_s` is the time until the call's deadline."""
+        error = failure.error if isinstance(failure, Unprocessed) else failure
+        if self._has_user and stale_credentials(error) and self._logins < LOGINS_MAX:
+            self._logins += 1
+            return error, LOG_IN
+        self.failures += 1
+        if (
+            isinstance(failure, Unprocessed)
+            or (self._read and error.code == errors.UNAVAILABLE)
+            # Well before the deadline, this is the server's own timeout: it found no leader, and did nothing.
+            or (error.code == errors.DEADLINE_EXCEEDED and left_s > NEARLY_OVER_S)
+            or self._picker.learner_refused(error, endpoint)
+        ):
+            return error, FAIL_OVER
+        # The auth store changed during the call, which did nothing. Without a user, there is no token to renew.
+        return error, RESEND if not self._has_user and error.text == errors.AUTH_OLD_REVISION.text else FAIL
 
 
-def gave_up(error: RpcError, left_s: float) -> bool:
-    """Tell whether a server has found no leader for a request within its own limit, and so has done nothing.
+class Silence:
+    """Detects a hung or partitioned member. A `local` call is one that a member can serve without quorum."""
 
-    `left_s` is what is left of the caller's time: shortly before its end that may be what has ended the call.
-    """
-    return error.code == errors.DEADLINE_EXCEEDED and left_s > NEARLY_OVER_S
+    def __init__(self) -> None:
+        self._since_s: dict[bool, float] = {}  # by `local`: when the first call after the last response was sent
+
+    def sent(self, local: bool, now_s: float) -> None:
+        self._since_s.setdefault(local, now_s)
+
+    def responded(self, local: bool) -> None:
+        """Record a response. A local one does not show that the member has quorum."""
+        self._since_s.pop(True, None)
+        self._since_s.pop(local, None)
+
+    def since(self, local: bool, time_s: float) -> bool:
+        """Tell whether calls of this kind have been waiting without any response since `time_s`, or longer."""
+        return local in self._since_s and self._since_s[local] <= time_s
 
 
 def can_resume_watch(error: RpcError) -> bool:
@@ -70,11 +147,6 @@ def stale_credentials(error: RpcError) -> bool:
 def stale_reason(reason: str) -> bool:
     """Tell whether the cancel reason of a watch means that the server requires a new token."""
     return any(text in reason for text in STALE_CREDENTIALS)
-
-
-def users_changed(error: RpcError) -> bool:
-    """Tell whether users changed under a call, which then did nothing: who has no token just makes it again."""
-    return error.text == errors.AUTH_OLD_REVISION.text
 
 
 def client_limits(

@@ -169,7 +169,11 @@ class Watcher:
             return
         if error is not None:
             stale = self._channel.stale(error)
-            if not can_resume_watch(error) and not stale and not self._channel.strayed(error, self._link):
+            if (
+                not can_resume_watch(error)
+                and not stale
+                and not self._channel.picker.learner_refused(error, self._link.target)
+            ):
                 raise public(error, False)
             if stale and stream is not None:
                 self._channel.forget_token(stream.headers)

@@ -15,14 +15,12 @@ from functools import partial
 from typing import Final
 
 from quorate import errors
-from quorate.client.channel import GIVES_UP, Channel
+from quorate.client.channel import Channel
 from quorate.client.errors import EtcdError, Unprocessed
-from quorate.client.link import Link, Stream
-from quorate.client.policy import backoff_s, may_retry
+from quorate.client.link import Link, Stream, one_answer
+from quorate.client.policy import FAIL_OVER, NO_RESPONSE, Retry, Silence, backoff_s
 from quorate.errors import RpcError
 from quorate.interfaces import Log
-from quorate.wire import grpc
-from quorate.wire.client import ClientCall
 from quorate.wire.headers import Field
 from quorate.wire.rpc import ServerCall, StreamHandler, UnaryHandler
 
@@ -95,9 +93,7 @@ class Upstream:
         self.log = log
         self._max_send_bytes = max_send_bytes
         self._waiting_bytes = 0
-        self._silent_since_s = {True: 0.0, False: 0.0}
-        """When the first call was made that has had no answer since, 0: there was one. By whether a member that has
-        lost the others can answer; one that answers what needs them does both."""
+        self._silence = Silence()
         self._tasks: set[asyncio.Task[None]] = set()
 
     def spawn(self, work: Coroutine[object, object, None]) -> asyncio.Task[None]:
@@ -174,45 +170,37 @@ class Upstream:
             self._waiting_bytes -= size
 
     async def _unary(self, path: bytes, fields: list[Field], request: bytes, read: bool, local: bool) -> bytes:
-        attempt = 0
+        retry = Retry(self.channel.picker, read)
         while True:
             link = await self.link()
             try:
                 return await self._ask(link, path, fields, request, local)
-            except Unprocessed as refused:
-                error, again = refused.error, True
-            except RpcError as failed:
-                error, again = failed, may_retry(failed, read) or self.channel.strayed(failed, link)
-            attempt += 1
-            if not again or attempt >= ATTEMPTS:
+            except (Unprocessed, RpcError) as failure:
+                error, step = retry.decide(failure, link.target)
+            if step != FAIL_OVER or retry.failures >= ATTEMPTS:
                 raise once(error)
             self.leave(link)
-            if attempt > 1:
-                await asyncio.sleep(backoff_s(attempt - 2))
+            if retry.failures > 1:
+                await asyncio.sleep(backoff_s(retry.failures - 2))
 
     async def _ask(self, link: Link, path: bytes, fields: list[Field], request: bytes, local: bool) -> bytes:
         """Make one attempt. If it is canceled or fails while the member is silent, fail over."""
         loop = asyncio.get_running_loop()
-        self._silent_since_s[local] = self._silent_since_s[local] or loop.time()
+        self._silence.sent(local, loop.time())
         try:
-            answer = await _Answer(link, path, fields, request).wait()
+            answer = await one_answer(link, path, fields, request, None)
         except BaseException as error:
-            if isinstance(error, RpcError) and error.code not in GIVES_UP:
-                self._answered(local)
-            elif (since_s := self._silent_since_s[local]) and loop.time() - since_s >= SILENT_S:
+            if isinstance(error, RpcError) and error.code not in NO_RESPONSE:
+                self._silence.responded(local)
+            elif self._silence.since(local, loop.time() - SILENT_S):
                 self.leave(link)
             raise
-        self._answered(local)
+        self._silence.responded(local)
         return answer
-
-    def _answered(self, local: bool) -> None:
-        self._silent_since_s[True] = 0.0
-        if not local:
-            self._silent_since_s[False] = 0.0
 
     def leave(self, link: Link) -> None:
         """Fail over from `link` to the next endpoint."""
-        self._answered(False)
+        self._silence = Silence()
         self.channel.leave(link)
 
     async def keep_stream(
@@ -241,8 +229,8 @@ class Upstream:
                         attempt = 0
                         await received(raw)
                 except RpcError as error:
-                    strayed = link is not None and self.channel.strayed(error, link)
-                    if not strayed and not can_resume(error):
+                    by_learner = link is not None and self.channel.picker.learner_refused(error, link.target)
+                    if not by_learner and not can_resume(error):
                         return error
                     if link is not None:
                         self.leave(link)
@@ -272,44 +260,6 @@ class Upstream:
         return handle
 
 
-class _Answer:
-    """One unary call to the cluster, which lasts as long as somebody waits for it."""
-
-    def __init__(self, link: Link, path: bytes, fields: list[Field], request: bytes) -> None:
-        self._message: bytes | None = None
-        self._future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        self._call: ClientCall | None = None
-        call = link.http.call(path, fields, None, self._received, self._ended)
-        if not call.ended:
-            self._call = call
-            call.send(request)
-            call.half_close()
-
-    async def wait(self) -> bytes:
-        """Return the answer. Raises Unprocessed when the call may be repeated anyhow, else RpcError."""
-        try:
-            return await self._future
-        except RpcError as error:
-            if self._call is None or self._call.unprocessed:
-                raise Unprocessed(error) from None
-            raise
-        except asyncio.CancelledError:
-            if self._call is not None:
-                self._call.cancel()
-            raise
-
-    def _received(self, message: bytes) -> None:
-        self._message = message
-
-    def _ended(self, error: RpcError | None, _: list[Field]) -> None:
-        if self._future.done():
-            return
-        if error is None and self._message is not None:
-            self._future.set_result(self._message)
-        else:
-            self._future.set_exception(once(error if error is not None else grpc.TRUNCATED))
-
-
 async def _relay(
     upstream: Upstream, path: bytes, call: ServerCall, request: bytes, leave: Callable[[bytes], bytes]
 ) -> None:
@@ -328,7 +278,8 @@ async def _relay(
                 await client.wait_writable()
             break
         except RpcError as error:
-            if not (left and request and (stream.unprocessed or upstream.channel.strayed(error, link))):
+            safe = stream.unprocessed or upstream.channel.picker.learner_refused(error, link.target)
+            if not (left and request and safe):
                 raise
             upstream.leave(link)
         finally:

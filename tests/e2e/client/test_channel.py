@@ -234,7 +234,7 @@ def test_both_connections_to_a_member_that_hangs_are_left() -> None:
             present.heard_s = 0
             client.channel.leave(near_stream_limit)
             assert client.channel.present() is None
-            assert present.http.limits is near_stream_limit.http.limits is client.channel._last_limits
+            assert present.http.limits is near_stream_limit.http.limits is client.channel._draining_limits
 
     with played_member({}) as endpoint:
         asyncio.run(run(endpoint))

@@ -17,16 +17,7 @@ from quorate.cli.framework.program import ERROR, ExitError
 from quorate.client import kv_codec
 from quorate.client.direct import DirectCall, DirectConnection
 from quorate.client.errors import GreetingError, Unprocessed
-from quorate.client.policy import (
-    LOGINS_MAX,
-    backoff_s,
-    clock_s,
-    from_learner,
-    gave_up,
-    may_retry,
-    stale_credentials,
-    users_changed,
-)
+from quorate.client.policy import FAIL, FAIL_OVER, LOG_IN, Picker, Retry, backoff_s, clock_s, stale_credentials
 from quorate.client.target import TlsOptions, parse_target, uses_tls
 from quorate.errors import RpcError
 from quorate.sched.limits import Limits
@@ -40,7 +31,6 @@ if TYPE_CHECKING:
 Answer = TypeVar("Answer")
 
 SEND_BYTES = 2 << 20
-FIRST_DIAL_S = 0.25
 KNOWN = frozenset(each.text for each in vars(errors).values() if isinstance(each, RpcError))
 
 
@@ -136,7 +126,7 @@ class Session:
         self._limits = limits
         self._log_name = log_name
         self._conn: DirectConnection | None = None
-        self._at = 0
+        self._picker = Picker(endpoints)
         self._user = ""
         self._password = ""
         self._headers: list[Field] = []
@@ -157,13 +147,13 @@ class Session:
             if conn is not None:
                 self.leave()
             try:
-                self._conn = self._connect(self.endpoints[self._at % len(self.endpoints)], until_s, attempt)
+                self._conn = self._connect(self._picker.current, until_s, attempt)
                 self.dial_error = None
                 continue
             except (OSError, ValueError) as error:
                 self.dial_error = error
-                self._dialled = self.endpoints[self._at % len(self.endpoints)]
-                self._at += 1
+                self._dialled = self._picker.current
+                self._picker.advance()
                 attempt += 1
             pause_s = 0.0 if attempt < len(self.endpoints) else backoff_s(attempt - len(self.endpoints))
             if until_s is not None:
@@ -178,9 +168,7 @@ class Session:
         target.tls = self._with_tls
         if endpoint != self.endpoints[0]:
             target.first = parse_target(self.endpoints[0], self._with_tls)
-        limit_s = self._dial_timeout_s
-        if len(self.endpoints) > 1:  # a member that hangs must not cost the time that the next one would need
-            limit_s = min(limit_s, FIRST_DIAL_S * 4 ** (attempt // len(self.endpoints)))
+        limit_s = self._picker.dial_limit_s(attempt, self._dial_timeout_s)
         if until_s is not None:
             limit_s = max(min(limit_s, until_s - time.monotonic()), 0.001)
         return DirectConnection(target, self._tls, self._limits, limit_s)
@@ -189,7 +177,7 @@ class Session:
         """Close the connection, and use the next endpoint from now on."""
         if self._conn is not None:
             self.close()
-            self._at += 1
+            self._picker.advance()
 
     def close(self) -> None:
         if self._conn is not None:
@@ -230,25 +218,21 @@ class Session:
     def call(self, method: Method[Answer], request: Message, limit_s: float | None = None) -> Answer:
         """Make a unary call, with retries. Without `limit_s` it has no deadline. Raises CallError."""
         until_s = None if limit_s is None else time.monotonic() + limit_s
-        attempt = logins = 0
+        retry = Retry(self._picker, method.read, bool(self._user))
+        attempt = 0
         while True:
             try:
                 return self._once(method, request, until_s)
-            except Unprocessed as refused:
-                error, again = refused.error, True
-            except RpcError as failed:
+            except (Unprocessed, RpcError) as failure:
                 left_s = math.inf if until_s is None else until_s - time.monotonic()
-                error = failed
-                again = may_retry(error, method.read) or gave_up(error, left_s) or self.strayed(error)
+                error, step = retry.decide(failure, self._picker.current, left_s)
             self._warn(error, method.path, attempt)
-            is_login = method.path.endswith(b"/Authenticate")
-            if self._user and stale_credentials(error) and logins < LOGINS_MAX and not is_login:
-                logins += 1
+            if step == LOG_IN and not method.path.endswith(b"/Authenticate"):
                 self._authenticate(until_s)
-            elif error is grpc.DEADLINE or not (again or (not self._user and users_changed(error))):
+            elif step in (FAIL, LOG_IN) or error is grpc.DEADLINE:
                 raise CallError(error)
             else:
-                if again:
+                if step == FAIL_OVER:
                     self.leave()
                 time.sleep(backoff_s(attempt))
             attempt += 1
@@ -306,7 +290,7 @@ class Session:
 
     def strayed(self, error: RpcError) -> bool:
         """Tell whether a learner rejected a call that another endpoint may accept."""
-        return from_learner(error) and len(self.endpoints) > 1
+        return self._picker.learner_refused(error, self._picker.current)
 
     def forget_token(self) -> None:
         """Log in again before the next stream."""
