@@ -106,7 +106,7 @@ class Client(KeyClient):
         otherwise the lease stays until its TTL expires.
         """
         lease = await grant(self.channel, ttl_s, lease_id, timeout_s)
-        self.channel.leaving.discard(lease.leave)  # it outlives the client unless it is used in a `with` block
+        self.channel.on_close.discard(lease.leave)  # it outlives the client unless it is used in a `with` block
         return lease
 
     async def lease_grant(

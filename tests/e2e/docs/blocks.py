@@ -1,4 +1,4 @@
-"""Code blocks of Markdown pages, and what their prints are said to print."""
+"""Extracts the Python blocks of a Markdown page, with the output that their comments promise."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 
 
 class Block:
-    """One block: where it stands, its text, and the lines it must print."""
+    """One code block: its page and heading, its text, and the lines that it must print."""
 
     def __init__(self, page: str, name: str, text: str) -> None:
         self.page = page

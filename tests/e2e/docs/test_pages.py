@@ -1,7 +1,8 @@
-"""The pages for users: their code runs, prints what they say, and is well typed."""
+"""The Python pages: their examples run, print the documented output and type-check, and the reference is current."""
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -32,6 +33,18 @@ def execute(block: Block, endpoint: str, folder: Path, monkeypatch: pytest.Monke
     text = block.text.replace(DEFAULT, endpoint).replace("port=2379", f"port={endpoint.partition(':')[2]}")
     code = compile(text, f"docs/{block.page}", "exec")
     exec(code, {"__name__": "page"})
+
+
+def test_the_api_reference_is_current() -> None:
+    subprocess.run([sys.executable, "tools/gen_client_doc.py", "--check"], cwd=ROOT, check=True)
+
+
+def test_the_api_reference_covers_the_released_client_and_testing_api() -> None:
+    page = (ROOT / "docs" / "client-api.md").read_text()
+    listing = (ROOT / "tests/compat/released/surface.txt").read_text()
+    names = re.findall(r"^quorate\.(?:client|testing)\.(?!Blocking)([\w.]+): ", listing, re.MULTILINE)
+    assert len(names) > 100
+    assert [each for each in names if f"# {each}\n" not in page] == []
 
 
 def test_there_is_something_to_run() -> None:
@@ -76,7 +89,7 @@ def test_tests(block: Block, pytester: pytest.Pytester) -> None:
 def test_all_blocks_are_well_typed(tmp_path: Path) -> None:
     for number, block in enumerate(PAGES):
         (tmp_path / f"block_{number}.py").write_text(block.text)
-    # As for an installed package: what is reported is the blocks' own.
+    # Report only errors in the blocks, as mypy does when the package is installed.
     config = tmp_path / "mypy.ini"
     config.write_text("[mypy]\nstrict = True\n[mypy-quorate.*]\nignore_errors = True\n")
     done = subprocess.run(

@@ -98,6 +98,7 @@ class BaseClient:
         self.call_credentials = EtcdTokenCallCredentials(token)
 
     def close(self) -> None:
+        """Close the connection."""
         self.channel.close()
 
     def __enter__(self) -> Self:

@@ -18,7 +18,11 @@ __all__ = ["Alarm", "Etcd3Client", "EtcdTokenCallCredentials", "KVMetadata", "St
 
 
 class Etcd3Client(LockClient, MemberClient):
-    """A client of one endpoint, with all methods of python-etcd3."""
+    """A client of one endpoint, with all methods of python-etcd3. As a context manager, it is closed on exit.
+
+    `timeout` limits every call, in seconds. `ca_cert` enables TLS. `grpc_options` is accepted and ignored. The
+    attribute `channel` is the underlying `BlockingClient`, and `transactions` builds the parts of a transaction.
+    """
 
     def defragment(self) -> None:
         """Defragment the member's database, to free disk space."""

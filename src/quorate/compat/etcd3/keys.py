@@ -35,7 +35,10 @@ class RangeOptions(TypedDict, total=False):
 
 
 class Transactions:
-    """The builders of comparisons and operations, available as `client.transactions`."""
+    """The builders of a transaction, available as `client.transactions`.
+
+    The comparisons are `value`, `version`, `create` and `mod`. The operations are `put`, `get`, `delete` and `txn`.
+    """
 
     def __init__(self) -> None:
         self.value = transactions.Value
@@ -49,7 +52,7 @@ class Transactions:
 
 
 class KVMetadata:
-    """The metadata of a key."""
+    """A key's `key`, `create_revision`, `mod_revision`, `version`, `lease_id` and `response_header`."""
 
     def __init__(self, keyvalue: kv_pb2.KeyValue, header: pb.ResponseHeader) -> None:
         self.key = keyvalue.key
@@ -102,6 +105,7 @@ class KeyClient(BaseClient):
         )
 
     def get_response(self, key: Data, serializable: bool = False) -> pb.RangeResponse:
+        """Like `get`, but return the full response."""
         return self._call(self.kvstub.Range, self._build_get_range_request(key, serializable=serializable))
 
     def get(self, key: Data, serializable: bool = False) -> Found | tuple[None, None]:
@@ -110,6 +114,7 @@ class KeyClient(BaseClient):
         return next(_found(response), (None, None))
 
     def get_prefix_response(self, key_prefix: Data, **options: Unpack[RangeOptions]) -> pb.RangeResponse:
+        """Like `get_prefix`, but return the full response."""
         if {"key", "range_end"} & options.keys():
             raise TypeError("Don't use key or range_end with prefix")
         return self.get_range_response(*span(key_prefix, None, True), **options)
@@ -121,6 +126,7 @@ class KeyClient(BaseClient):
     def get_range_response(
         self, range_start: Data, range_end: Data, **options: Unpack[RangeOptions]
     ) -> pb.RangeResponse:
+        """Like `get_range`, but return the full response."""
         return self._call(self.kvstub.Range, self._build_get_range_request(range_start, range_end, **options))
 
     def get_range(self, range_start: Data, range_end: Data, **options: Unpack[RangeOptions]) -> Iterator[Found]:
@@ -128,6 +134,7 @@ class KeyClient(BaseClient):
         return _found(self.get_range_response(range_start, range_end, **options))
 
     def get_all_response(self, **options: Unpack[RangeOptions]) -> pb.RangeResponse:
+        """Like `get_all`, but return the full response."""
         return self.get_range_response(b"\0", b"\0", **options)
 
     def get_all(self, **options: Unpack[RangeOptions]) -> Iterator[Found]:
@@ -179,6 +186,7 @@ class KeyClient(BaseClient):
         return response if return_response else response.deleted >= 1
 
     def delete_prefix(self, prefix: Data) -> pb.DeleteRangeResponse:
+        """Delete all keys with a prefix."""
         return self._call(self.kvstub.DeleteRange, self._build_delete_request(*span(prefix, None, True)))
 
     def compact(self, revision: int, physical: bool = False) -> None:

@@ -17,6 +17,7 @@ class Lease:
         self.etcd_client = etcd_client
 
     def revoke(self) -> None:
+        """Revoke the lease and delete its keys."""
         self.etcd_client.revoke_lease(self.id)
 
     def refresh(self) -> list[pb.LeaseKeepAliveResponse]:
@@ -35,6 +36,7 @@ class Lease:
 
     @property
     def keys(self) -> list[bytes]:
+        """The keys that are attached to the lease."""
         return list(self.etcd_client.get_lease_info(self.id).keys)
 
 
@@ -42,6 +44,7 @@ class LeaseClient(BaseClient):
     """The client's lease methods."""
 
     def lease(self, ttl: int, lease_id: int | None = None) -> Lease:
+        """Grant a lease for `ttl` seconds. It is not renewed automatically."""
         granted = self._call(self.leasestub.LeaseGrant, pb.LeaseGrantRequest(TTL=ttl, ID=lease_id or 0))
         return Lease(granted.ID, granted.TTL, self)
 

@@ -103,4 +103,5 @@ class LockClient(KeyClient, LeaseClient, WatchClient):
     """The client's lock method."""
 
     def lock(self, name: Data, ttl: int = 60) -> Lock:
+        """Return a lock that is not acquired yet."""
         return Lock(name, ttl, etcd_client=self)

@@ -33,19 +33,22 @@ class Member:
         return f"Member {self.id}: peer urls: {self.peer_urls}, client urls: {self.client_urls}"
 
     def remove(self) -> None:
+        """Remove this member from the cluster."""
         self._etcd_client.remove_member(self.id)
 
     def update(self, peer_urls: Sequence[str]) -> None:
+        """Replace this member's peer URLs."""
         self._etcd_client.update_member(self.id, peer_urls)
 
     @property
     def active_alarms(self) -> Iterator[Alarm]:
+        """The active alarms, as `list_alarms` returns them for this member."""
         return self._etcd_client.list_alarms(member_id=self.id)
 
 
 @dataclass(eq=False)
 class Status:
-    """A member's state; `leader` is None when there is none."""
+    """A member's `version`, `db_size`, `raft_index`, `raft_term` and `leader`, which is None without a leader."""
 
     version: str
     db_size: int
@@ -56,7 +59,7 @@ class Status:
 
 @dataclass(eq=False)
 class Alarm:
-    """An alarm that a member has raised: etcdrpc.NOSPACE, etcdrpc.CORRUPT."""
+    """An active alarm: its `member_id`, and its `alarm_type`, etcdrpc.NOSPACE or etcdrpc.CORRUPT."""
 
     alarm_type: int
     member_id: int
@@ -67,6 +70,7 @@ class MemberClient(BaseClient):
 
     @property
     def members(self) -> Iterator[Member]:
+        """The members of the cluster."""
         response = self._call(self.clusterstub.MemberList, pb.MemberListRequest())
         return iter([new_member(each, self) for each in response.members])
 
@@ -75,9 +79,11 @@ class MemberClient(BaseClient):
         return new_member(self._call(self.clusterstub.MemberAdd, pb.MemberAddRequest(peerURLs=urls)).member, self)
 
     def remove_member(self, member_id: int) -> None:
+        """Remove a member from the cluster."""
         self._call(self.clusterstub.MemberRemove, pb.MemberRemoveRequest(ID=member_id))
 
     def update_member(self, member_id: int, peer_urls: Sequence[str]) -> None:
+        """Replace a member's peer URLs."""
         self._call(self.clusterstub.MemberUpdate, pb.MemberUpdateRequest(ID=member_id, peerURLs=peer_urls))
 
     def status(self) -> Status:
@@ -102,6 +108,7 @@ class MemberClient(BaseClient):
         return self._alarms("activate", member_id, "no space")
 
     def list_alarms(self, member_id: int = 0, alarm_type: str = "none") -> Iterator[Alarm]:
+        """Return the active alarms."""
         return iter(self._alarms("get", member_id, alarm_type))
 
     def disarm_alarm(self, member_id: int = 0) -> list[Alarm]:

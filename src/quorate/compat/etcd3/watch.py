@@ -187,6 +187,7 @@ class WatchClient(BaseClient):
         return made  # setdefault gives concurrent threads the same instance
 
     def close(self) -> None:
+        """Close all watches and the connection."""
         self.watcher.close()
         super().close()
 
@@ -204,6 +205,7 @@ class WatchClient(BaseClient):
         return self.add_watch_callback(start, callback, **options)
 
     def cancel_watch(self, watch_id: int) -> None:
+        """Cancel a watch by the ID that `add_watch_callback` returned."""
         self.watcher.cancel(watch_id)
 
     def watch_response(
