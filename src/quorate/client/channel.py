@@ -242,7 +242,7 @@ class Channel:
                 return None
             self._dial_error = failures[-1]
             if all(isinstance(failure, ssl.SSLCertVerificationError) for failure in failures):
-                return EtcdError(errors.UNAVAILABLE, f"authentication handshake failed: {self._trouble}")
+                return EtcdError(errors.UNAVAILABLE, f"authentication handshake failed: {self._dial_error}")
             await _pause(attempt)
             attempt += 1
         return None
