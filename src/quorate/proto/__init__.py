@@ -1,14 +1,15 @@
-"""The wire schema: our .proto files for etcd's public and internal messages, and the modules generated from them.
+"""The .proto files for etcd's public and internal messages, and the modules generated from them.
 
-Reading order: kv.proto (what is stored), rpc.proto (the public API), raft_internal.proto (what a log entry holds),
-raft.proto, wal.proto and snap.proto (what is on disk), membership.proto, lease.proto, v3lock.proto, v3election.proto.
-`tools/gen_proto.py` regenerates the *_pb2 modules; `make lint` fails when they are stale.
+Reading order: kv.proto (stored keys and events), rpc.proto (the public API), raft_internal.proto (Raft log entries),
+raft.proto, wal.proto and snap.proto (on-disk formats), membership.proto, lease.proto, v3lock.proto, v3election.proto,
+insight.proto (Quorate's diagnostics API). `pool` holds the descriptor pool, and `fields` hides differences between
+protobuf versions. `tools/gen_proto.py` regenerates the *_pb2 modules; `make lint` fails when they are stale.
 """
 
 from typing import Final
 
 TIMES_OF_MAX: Final = 10_000
-"""How many revisions a TimesOfRequest may have."""
+"""Maximum number of revisions in a TimesOfRequest."""
 
 LEVEL_NAME_MAX: Final = 1024
-"""How many bytes the name of a Level may have; what has further slashes counts for the level above."""
+"""Maximum length of a Level's name in bytes. Deeper prefixes are counted in the level above."""

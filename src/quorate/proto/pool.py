@@ -1,4 +1,4 @@
-"""The descriptor pool that holds our message types, apart from protobuf's default pool."""
+"""The descriptor pool for Quorate's message types, separate from protobuf's default pool."""
 
 from google.protobuf.descriptor_pool import DescriptorPool
 

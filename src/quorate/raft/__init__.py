@@ -1,9 +1,16 @@
-"""The consensus state machine, sans-IO and deterministic: messages and ticks go in, a `Ready` comes out.
+"""The Raft state machine. It is deterministic and does no I/O: messages and ticks go in, a `Ready` comes out.
 
-Reading order: `node` shows how it is used (`RawNode`, `Ready`). Then from the ground up: `types` (entries, messages,
-configurations), `codec` (their bytes), `describe` (their text), `logger`; `storage` (the stable log, in memory) and
-`log` (with the tail that is not durable yet); `quorum` (votes and commit arithmetic), `tracker` (what a leader knows of
-each peer), `confchange` (from one configuration to the next), `read_only`. On these stands `core` (one member's state),
-and on that what messages do to it: `election`, `follower`, `candidate`, `replication`, `leader`, and `step`, which
-dispatches.
+Reading order:
+
+- `node`: the interface for callers (`RawNode`, `Ready`)
+- `types`, `codec`, `describe`: entries, messages and configurations, their encoding, and their text form
+- `logger`: log output
+- `storage`, `log`: the durable part of the Raft log, and the whole log including its unstable tail
+- `quorum`, `tracker`, `confchange`: vote counting, each peer's progress, and configuration changes
+- `read_only`: the ReadIndex queue
+- `core`: one member's state
+- `election`, `follower`, `candidate`, `replication`, `leader`: the message handlers
+- `step`: term checks, dispatch to the handlers, and ticks
+
+"Paper" refers to the Raft paper by Ongaro and Ousterhout, and "thesis" to Ongaro's dissertation.
 """

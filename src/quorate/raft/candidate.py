@@ -1,4 +1,4 @@
-"""What messages do to a candidate or pre-candidate."""
+"""Message handlers of a candidate or pre-candidate."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def _snapshot(raft: Raft, message: Message) -> None:
 
 
 def _vote_response(raft: Raft, message: Message) -> None:
-    # A candidate may still get answers to its pre-votes: they do not count.
+    # A candidate may still receive responses to its pre-votes. They do not count.
     wanted = MSG_PRE_VOTE_RESP if raft.role == PRE_CANDIDATE else MSG_VOTE_RESP
     if message.type != wanted:
         return
@@ -56,7 +56,7 @@ def _vote_response(raft: Raft, message: Message) -> None:
             become_leader(raft)
             broadcast_append(raft)
     elif result == VOTE_LOST:
-        # For a pre-candidate the answer may be of the term it asked about, but its own has not changed.
+        # A pre-vote response may carry the future term, so keep the current term.
         raft.become_follower(raft.term, NONE)
 
 

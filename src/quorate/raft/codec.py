@@ -1,4 +1,4 @@
-"""The bytes of raft's types: protobuf exactly as etcd writes it (etcd-io/raft v3.6: raftpb/raft.pb.go).
+"""The protobuf encoding of Raft's types, exactly as etcd writes it (etcd-io/raft v3.6: raftpb/raft.pb.go).
 
     Entry      | 08 type | 10 term | 18 index | 22 len data |
     HardState  | 08 term | 10 vote | 18 commit |
@@ -11,9 +11,9 @@
 
 Example, the entry of type 1, term 1, index 1 with the two data bytes 08 00: `08 01 10 01 18 01 22 02 08 00`.
 
-The writer (gogo, proto2, fields that cannot be null) emits every scalar even when it is zero, omits byte fields only
-when they are nil, and omits a message's snapshot when it is nil; writers before 3.6 sent an empty one, and protobuf-go
-(3.7) omits unset scalars: the decoders take all of these. They also take fields in any order, unknown fields, packed
+The encoder (gogo, proto2, non-nullable fields) emits every scalar even when it is zero, omits byte fields only
+when they are nil, and omits a message's snapshot when it is nil. Versions before 3.6 sent an empty one, and protobuf-go
+(3.7) omits unset scalars. The decoders accept all of these, as well as fields in any order, unknown fields, packed
 lists, and the last of repeated scalars. Anything malformed (bad length, wrong wire type, overlong varint) is a
 ValueError, never another exception; nesting deeper than MAX_DEPTH is malformed.
 """
@@ -34,7 +34,7 @@ from quorate.raft.types import (
     Snapshot,
 )
 
-MAX_ENTRIES: Final = 1 << 18  # of a message; those of a MsgApp have a megabyte, and none is shorter than six bytes
+MAX_ENTRIES: Final = 1 << 18  # per message; a MsgApp carries 1 MB of entries, and an entry takes at least six bytes
 
 
 # ---------------------------------------------------------------------------------------------------- encoders
@@ -113,7 +113,7 @@ def encode_message(message: Message) -> bytes:
 
 
 def encode_conf_change(change: ConfChange) -> bytes:
-    """Return the bytes of a single change."""
+    """Encode a ConfChange."""
     head = b"\x08" + varint(change.id) + b"\x10" + varint(change.type) + b"\x18" + varint(change.node_id)
     if change.context is None:
         return head
@@ -121,7 +121,7 @@ def encode_conf_change(change: ConfChange) -> bytes:
 
 
 def encode_conf_change_v2(change: ConfChangeV2) -> bytes:
-    """Return the bytes of a general change."""
+    """Encode a ConfChangeV2."""
     parts: list[bytes] = [b"\x08" + varint(change.transition)]
     for single in change.changes:
         parts.append(message_field(2, b"\x08" + varint(single.type) + b"\x10" + varint(single.node_id)))
@@ -134,7 +134,7 @@ def encode_conf_change_v2(change: ConfChangeV2) -> bytes:
 
 
 def _enum(fields: FieldScanner) -> int:
-    # An enum is an int32 on the wire; what lies outside must not pass for one of the known values.
+    # An enum is an int32 on the wire. A larger value must not be mistaken for a known one.
     value = fields.unsigned()
     if value > 0x7FFFFFFF:
         raise ValueError(f"raft codec: enum value {value} out of range")
@@ -279,7 +279,7 @@ def decode_message(data: bytes) -> Message:
 
 
 def decode_conf_change(data: bytes) -> ConfChange:
-    """Return the single change in `data`. Raises ValueError."""
+    """Decode a ConfChange. Raises ValueError."""
     fields = FieldScanner(data)
     change = ConfChange()
     while fields.next():
@@ -295,7 +295,7 @@ def decode_conf_change(data: bytes) -> ConfChange:
 
 
 def decode_conf_change_v2(data: bytes) -> ConfChangeV2:
-    """Return the general change in `data`. Raises ValueError."""
+    """Decode a ConfChangeV2. Raises ValueError."""
     fields = FieldScanner(data)
     change = ConfChangeV2()
     while fields.next():

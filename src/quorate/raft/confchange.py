@@ -1,9 +1,9 @@
-"""From one configuration to the next (thesis chapter 4; etcd-io/raft: confchange/).
+"""Configuration changes (thesis chapter 4; etcd-io/raft: confchange/).
 
-A simple change alters at most one voter, so that any two majorities of the old and the new configuration overlap. All
-other changes go through a joint configuration: enter it (old and new voters must both agree), leave it later. Each
-function returns a new configuration and progress map and leaves the given ones untouched; a refused change raises
-ConfChangeError. A change of member 0 does nothing.
+A simple change alters at most one voter, so that any two quorums of the old and the new configuration overlap. All
+other changes go through a joint configuration, in which both the old and the new voters must agree, and which a later
+change leaves. A change produces a new configuration and progress map and does not modify the given ones. An invalid
+change raises ConfChangeError. A change of member 0 does nothing.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from quorate.raft.types import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_N
 
 
 class ConfChangeError(Exception):
-    """The change cannot be made from the present configuration."""
+    """The change is invalid in the current configuration."""
 
 
 class Changer:
-    """One change in the making, on copies of a tracker's configuration and progress map."""
+    """Applies one change to copies of a tracker's configuration and progress map."""
 
     def __init__(self, tracker: Tracker, last_index: int) -> None:
         self.tracker: Tracker = tracker
@@ -36,7 +36,7 @@ class Changer:
         check(self.config, self.progress)
 
     def enter_joint(self, auto_leave: bool, changes: list[ConfChangeSingle]) -> None:
-        """Keep the present voters as the outgoing half and make the changes in the incoming one."""
+        """Keep the current voters as the outgoing half, and apply the changes to the incoming half."""
         config = self.config
         if config.is_joint():
             raise ConfChangeError("config is already joint")
@@ -48,7 +48,7 @@ class Changer:
         check(config, self.progress)
 
     def leave_joint(self) -> None:
-        """Drop the outgoing half; members of it that have no role left are forgotten."""
+        """Drop the outgoing half, and the progress of members that are no longer voters or learners."""
         config = self.config
         if not config.is_joint():
             raise ConfChangeError("can't leave a non-joint config")
@@ -114,8 +114,8 @@ class Changer:
             del self.progress[member]
 
     def _admit(self, member: int, is_learner: bool) -> None:
-        # Probing starts at the end of the leader's log. A member counts as active until the first quorum check has
-        # passed, or the leader would step down before it could answer.
+        # Probing starts at the end of the leader's log. A new member counts as active until the first quorum check.
+        # Otherwise the leader could step down before the member has had time to respond.
         next_index = max(self.last_index, 1)
         self.progress[member] = Progress(0, next_index, self.tracker.new_inflights(), is_learner, True)
 

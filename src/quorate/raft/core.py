@@ -1,13 +1,16 @@
-"""One member's state, and what every role may do with it: change role, send, switch configuration.
+"""One member's Raft state, and the operations that all roles share: change role, send, switch configuration.
 
-`Raft` holds the data. What a message does in a role is in `follower`, `election` and `leader`, one function a message;
-`step` finds the function in a table. Functions at module level, not methods, so that each role has its own file.
+`Raft` holds the data. The handlers are in `follower`, `candidate`, `election` and `leader`, one function per message
+type, and `step` looks them up in a table. They are functions instead of methods so that each role has its own file.
 
-Invariants: the term never decreases; the vote changes only with the term, or from nobody to somebody; commit and match
-indexes never decrease within a term; messages that promise something (votes, acknowledgements) wait in
-`msgs_after_append` until everything they rest upon is durable (paper 5.1, figure 2; thesis 3.8).
+Invariants (paper 5.1, figure 2; thesis 3.8):
 
-Left out: quiescing, and the tracing hooks of etcd-io/raft.
+- The term never decreases.
+- The vote changes only when the term changes, or from NONE to a member.
+- Commit and match indexes never decrease within a term.
+- Votes and append acknowledgements wait in `msgs_after_append` until the state that they depend on is durable.
+
+Not implemented: quiescing, and the tracing hooks of etcd-io/raft.
 """
 
 from __future__ import annotations
@@ -50,7 +53,7 @@ READ_ONLY_LEASE_BASED: Final = 1
 
 
 class ProposalDropped(Exception):  # noqa: N818 - etcd's word for it
-    """The proposal was not taken: no leader, a transfer under way, or a limit reached. It may be proposed again."""
+    """The proposal was dropped: no leader, a leadership transfer in progress, or a size limit. It may be retried."""
 
     def __init__(self) -> None:
         super().__init__("raft proposal dropped")
@@ -59,7 +62,7 @@ class ProposalDropped(Exception):  # noqa: N818 - etcd's word for it
 class Config:
     """The parameters of one member. Ticks are the caller's unit of time; sizes are bytes, 0 meaning "no limit"."""
 
-    # A plain record, with the fields of raft's own Config: hence so many parameters.
+    # Long: a plain record with the fields of etcd-io/raft's Config.
     def __init__(
         self,
         id: int,
@@ -85,7 +88,7 @@ class Config:
         self.id: int = id
         self.storage: MemoryStorage = storage
         self.random: Callable[[int], int] = random
-        """Returns an evenly spread integer in [0, n): elections are randomized by it, and by nothing else."""
+        """Returns a uniform integer in [0, n). It is the only source of randomness for elections."""
         self.election_tick: int = election_tick
         self.heartbeat_tick: int = heartbeat_tick
         self.applied: int = applied
@@ -93,7 +96,7 @@ class Config:
         self.max_size_per_msg: int = max_size_per_msg
         """The encoded size of the entries in one append; here 0 means one entry at a time."""
         self.max_committed_size_per_ready: int = max_committed_size_per_ready or max_size_per_msg or 1
-        """The encoded size of the entries that are handed out and not yet applied, save that one is always let out."""
+        """Limit on the encoded size of entries handed out but not yet applied. One entry is always allowed."""
         self.max_uncommitted_size: int = max_uncommitted_size or NO_LIMIT
         """The data size of a leader's uncommitted entries beyond which proposals are dropped."""
         self.max_inflight_msgs: int = max_inflight_msgs
@@ -141,18 +144,18 @@ class Raft:
         self.lead: int = NONE
         self.is_learner: bool = False
         self.removed: bool = False
-        """This member was in the configuration and is out of it, for good: etcd never gives an id twice."""
+        """This member was removed from the configuration. That is permanent, because etcd never reuses an ID."""
         self.msgs: list[Message] = []
-        """To other members; may leave at once."""
+        """Messages to other members that may be sent immediately."""
         self.msgs_after_append: list[Message] = []
-        """To other members or to this one; may leave once all that is unstable now is durable."""
+        """Messages to any member, including this one, that may be sent once the unstable state is durable."""
         self.read_states: list[ReadState] = []
         self.read_only: ReadOnly = ReadOnly()
         self.postponed_reads: list[Message] = []
         """Reads that came before the leader had committed an entry of its own term."""
         self.lead_transferee: int = NONE
         self.pending_conf_index: int = 0
-        """No configuration change stands in the log behind this index, and only one may be unapplied at a time."""
+        """The log has no configuration change after this index. Only one change may be unapplied at a time."""
         self.uncommitted_size: int = 0
         """An estimate of the data size of the leader's uncommitted entries; kept only when it is limited."""
         self.election_elapsed: int = 0
@@ -196,7 +199,7 @@ class Raft:
     # -- roles
 
     def become_follower(self, term: int, lead: int) -> None:
-        """Follow `lead` (or nobody yet) in `term`."""
+        """Become a follower of `lead` (NONE if unknown) in `term`."""
         self.reset(term)
         self.lead = lead
         self.role = FOLLOWER
@@ -204,7 +207,7 @@ class Raft:
             self.logger.info(f"{self.id:x} became follower at term {self.term}")
 
     def become_pre_candidate(self) -> None:
-        """Ask whether an election could be won, without disturbing anybody's term (thesis 9.6)."""
+        """Start a pre-vote, which tests whether an election could be won without changing any term (thesis 9.6)."""
         assert self.role != LEADER, "invalid transition [leader -> pre-candidate]"
         self.tracker.votes = {}
         self.lead = NONE
@@ -222,7 +225,7 @@ class Raft:
             self.logger.info(f"{self.id:x} became candidate at term {self.term}")
 
     def reset(self, term: int) -> None:
-        """Forget what belongs to the role, and, when the term is new, to the term."""
+        """Clear the state of the current role. If the term changes, also clear the vote."""
         assert term >= self.term, (term, self.term)
         if term != self.term:
             self.term = term
@@ -245,14 +248,14 @@ class Raft:
         self.postponed_reads = []
 
     def promotable(self) -> bool:
-        """Tell whether this member may become leader: a voter, and no snapshot on its way into storage or state."""
+        """Return whether this member may become leader: it is a voter and is not storing or restoring a snapshot."""
         own = self.tracker.progress.get(self.id)
         return own is not None and not own.is_learner and self.log.snapshot is None and not self.log.restoring
 
     # -- configuration
 
     def set_configuration(self, config: Configuration, progress: dict[int, Progress]) -> ConfState:
-        """Count by this configuration from now on; returns its stored form."""
+        """Switch to this configuration and return its stored form."""
         self.removed = self.id not in progress and (self.removed or self.id in self.tracker.progress)
         self.tracker.switch(config, progress)
         if self.logger.level <= INFO:
@@ -264,10 +267,10 @@ class Raft:
     # -- sending
 
     def send(self, message: Message) -> None:
-        """Queue a message; sender and term are filled in.
+        """Queue a message, filling in the sender and the term.
 
-        Votes carry the term that they are about, which the caller sets. Forwarded proposals and reads carry none: they
-        are as good as if the leader's own clients had sent them.
+        For vote messages the caller sets the term of the election. Forwarded proposals and reads carry no term, because
+        the leader treats them like requests of its own clients.
         """
         kind = message.type
         if message.frm == NONE:
@@ -293,19 +296,19 @@ class Raft:
             self.send(Message(MSG_READ_INDEX_RESP, to=request.frm, index=index, entries=request.entries))
 
     def warn(self, text: str) -> None:
-        """Write a rare line at level warning."""
+        """Log an infrequent warning."""
         if self.logger.level <= WARN:
             self.logger.warn(text)
 
     def info(self, text: str) -> None:
-        """Write a rare line at level info. Lines of the hot path ask for the level before they are put together."""
+        """Log an infrequent info line. Hot paths check the level themselves before they format a line."""
         if self.logger.level <= INFO:
             self.logger.info(text)
 
 
 Handler = Callable[[Raft, Message], None]
-"""What a message of one type does to a member in one role."""
+"""Handles one message type in one role."""
 
 
 def ignore(raft: Raft, message: Message) -> None:
-    """Do nothing: the role does not know the message."""
+    """Ignore a message that has no meaning in this role."""

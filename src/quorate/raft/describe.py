@@ -1,4 +1,4 @@
-"""Raft's types as text, in the forms that etcd prints: for log lines, for the scripts, and for people."""
+"""Format Raft types as etcd prints them, for log lines and for etcd-io/raft's test scripts."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ def _ids(ids: list[int]) -> str:
 
 
 def describe_hard_state(state: HardState) -> str:
-    """Return such as "Term:1 Vote:2 Commit:3"."""
+    """Return text such as "Term:1 Vote:2 Commit:3"."""
     vote = f" Vote:{state.vote}" if state.vote != 0 else ""
     return f"Term:{state.term}{vote} Commit:{state.commit}"
 
 
 def describe_conf_state(state: ConfState) -> str:
-    """Return such as "Voters:[1 2] VotersOutgoing:[] Learners:[] LearnersNext:[] AutoLeave:false"."""
+    """Return text such as "Voters:[1 2] VotersOutgoing:[] Learners:[] LearnersNext:[] AutoLeave:false"."""
     return (
         f"Voters:{_ids(state.voters)} VotersOutgoing:{_ids(state.voters_outgoing)} Learners:{_ids(state.learners)} "
         f"LearnersNext:{_ids(state.learners_next)} AutoLeave:{'true' if state.auto_leave else 'false'}"
@@ -55,12 +55,12 @@ def describe_conf_state(state: ConfState) -> str:
 
 
 def describe_snapshot(snapshot: Snapshot) -> str:
-    """Return such as "Index:5 Term:1 ConfState:Voters:[1] ..."."""
+    """Return text such as "Index:5 Term:1 ConfState:Voters:[1] ..."."""
     return f"Index:{snapshot.index} Term:{snapshot.term} ConfState:{describe_conf_state(snapshot.conf_state)}"
 
 
 def describe_changes(changes: list[ConfChangeSingle]) -> str:
-    """Return such as "v1 l2 r3 u4"."""
+    """Return text such as "v1 l2 r3 u4"."""
     letters = {ADD_NODE: "v", ADD_LEARNER_NODE: "l", REMOVE_NODE: "r", UPDATE_NODE: "u"}
     return " ".join([f"{letters.get(change.type, 'unknown')}{change.node_id}" for change in changes])
 
@@ -76,7 +76,7 @@ def describe_conf_change(change: ConfChangeV2) -> str:
 
 
 def describe_entry(entry: Entry, data_format: DataFormat = quote) -> str:
-    """Return such as "1/5 EntryNormal \\"data\\"" (term/index)."""
+    """Return text such as "1/5 EntryNormal \\"data\\"" (term/index)."""
     data = entry.data or b""
     if entry.type == ENTRY_CONF_CHANGE:
         text = describe_changes(codec.decode_conf_change(data).as_v2().changes)
@@ -99,7 +99,7 @@ def _target(member: int) -> str:
 
 
 def describe_message(message: Message, data_format: DataFormat = quote, indent: str = "") -> str:
-    """Return such as "1->2 MsgApp Term:1 Log:1/4 Commit:3 Entries:[1/5 EntryNormal \\"data\\"]"."""
+    """Return text such as "1->2 MsgApp Term:1 Log:1/4 Commit:3 Entries:[1/5 EntryNormal \\"data\\"]"."""
     text = (
         f"{indent}{_target(message.frm)}->{_target(message.to)} {_name(MESSAGE_NAMES, message.type)} "
         f"Term:{message.term} Log:{message.log_term}/{message.index}"

@@ -1,4 +1,4 @@
-"""How a leader is elected: asking for votes, giving them, counting them (paper 5.2, 5.4.1; thesis 3.10, 9.6)."""
+"""Leader election: requesting, granting and counting votes (paper 5.2, 5.4.1; thesis 3.10, 9.6)."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ ELECTION: Final = 1
 TRANSFER: Final = 2
 
 TRANSFER_CONTEXT: Final = b"CampaignTransfer"
-"""Marks vote requests that the present leader itself has asked for: they count although it is alive."""
+"""Marks the vote requests of a leadership transfer. Voters consider them even though the leader is alive."""
 
 
 def start_election(raft: Raft, kind: int) -> None:
-    """Campaign, unless this member leads already, may not lead, or does not know the configuration for sure."""
+    """Campaign, unless this member is the leader, is not promotable, or has unapplied configuration changes."""
     if raft.role == LEADER:
         if raft.logger.level <= DEBUG:
             raft.logger.debug(f"{raft.id:x} ignoring MsgHup because already leader")
@@ -45,7 +45,7 @@ def start_election(raft: Raft, kind: int) -> None:
 
 
 def campaign(raft: Raft, kind: int) -> None:
-    """Become (pre-)candidate and ask all voters for their vote; the own one comes back once it is durable."""
+    """Become (pre-)candidate and request votes from all voters. The member's own vote counts once it is durable."""
     if kind == PRE_ELECTION:
         raft.become_pre_candidate()
         request = MSG_PRE_VOTE
@@ -72,12 +72,12 @@ def campaign(raft: Raft, kind: int) -> None:
 
 
 def in_lease(raft: Raft) -> bool:
-    """Tell whether a leader was heard of so lately that nobody may be elected over it (thesis 4.2.3)."""
+    """Return whether the leader was active so recently that vote requests must be ignored (thesis 4.2.3)."""
     return raft.config.check_quorum and raft.lead != NONE and raft.election_elapsed < raft.config.election_tick
 
 
 def ignore_vote_request(raft: Raft, message: Message) -> None:
-    """Say that a vote request was ignored because of the lease."""
+    """Log that a vote request was ignored because of the leader lease."""
     if raft.logger.level <= INFO:
         remaining = raft.config.election_tick - raft.election_elapsed
         raft.logger.info(
@@ -95,10 +95,10 @@ def _vote_line(raft: Raft, message: Message, verb: str, preposition: str) -> str
 
 
 def answer_vote_request(raft: Raft, message: Message) -> None:
-    """Vote, or refuse to, whatever the role: also as a learner, which may have become a voter without knowing it.
+    """Grant or reject a vote in any role. A learner votes too, because it may not know yet that it was promoted.
 
-    A grant carries the request's term, because a pre-vote is about a term that is not ours yet; a refusal carries our
-    own, to bring a candidate that is behind up to date.
+    A grant carries the request's term, because a pre-vote is about a term that this member has not entered yet. A
+    rejection carries this member's term, so that a lagging candidate learns it.
     """
     is_pre_vote = message.type == MSG_PRE_VOTE
     can_vote = (
@@ -119,10 +119,10 @@ def answer_vote_request(raft: Raft, message: Message) -> None:
 
 
 def _left_alone(raft: Raft, candidate: int) -> bool:
-    """Tell whether this member's removal has left the candidate as the only voter.
+    """Return whether this member's removal has left the candidate as the only voter.
 
-    That one has everything that is committed, being part of every majority. It may not know yet that the removal is
-    committed, and need our vote for that, while our log is longer than its own.
+    That candidate has every committed entry, because it is part of every quorum. If it does not know yet that the
+    removal is committed, it needs this member's vote, even when this member's log is longer.
     """
     return raft.removed and raft.tracker.config.all_voters() == [candidate]
 
@@ -136,7 +136,7 @@ def reject_vote_request(raft: Raft, message: Message) -> None:
 
 
 def count_vote(raft: Raft, message: Message) -> int:
-    """Take a ballot and return the outcome so far."""
+    """Record a vote and return the result of the election so far."""
     tracker = raft.tracker
     tracker.record_vote(message.frm, not message.reject)
     result = tracker.vote_result(tracker.votes)

@@ -1,4 +1,4 @@
-"""What messages do to a follower. A candidate that finds a leader of its term becomes one, and goes on here."""
+"""Message handlers of a follower. A candidate also uses them after it finds a leader of its term."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from quorate.raft.types import (
     Snapshot,
 )
 
-# ---------------------------------------------------------------------------------------------------- the leader's word
+# ---------------------------------------------------------------------------------------------------- from the leader
 
 
 def handle_append(raft: Raft, message: Message) -> None:
-    """Take the leader's entries, or say where the logs may agree (paper 5.3)."""
+    """Append the leader's entries, or reject them with a hint at where the logs may match (paper 5.3)."""
     log = raft.log
     if message.index < log.committed:
         raft.send(Message(MSG_APP_RESP, to=message.frm, index=log.committed))
@@ -44,8 +44,8 @@ def handle_append(raft: Raft, message: Message) -> None:
             f"{raft.id:x} [logterm: {max(log.term(message.index), 0)}, index: {message.index}] rejected MsgApp "
             f"[logterm: {message.log_term}, index: {message.index}] from {message.frm:x}"
         )
-    # No entry of ours with a later term than the leader's at that place can be in the leader's log there; the hint is
-    # the last one that can. It saves the leader a probe for each entry of a diverging tail.
+    # Local entries with a later term than the leader's entry at this index cannot match the leader's log. The hint is
+    # the last entry that can. It saves the leader one probe for each entry of a diverging tail.
     hint = min(message.index, log.last_index())
     hint, hint_term = log.find_conflict_by_term(hint, message.log_term)
     raft.send(
@@ -54,13 +54,13 @@ def handle_append(raft: Raft, message: Message) -> None:
 
 
 def handle_heartbeat(raft: Raft, message: Message) -> None:
-    """Take the leader's commit index, and echo its context."""
+    """Advance to the leader's commit index, and echo the heartbeat's context."""
     raft.log.commit_to(message.commit)
     raft.send(Message(MSG_HEARTBEAT_RESP, to=message.frm, context=message.context))
 
 
 def handle_snapshot(raft: Raft, message: Message) -> None:
-    """Take a snapshot in place of the log, unless the log reaches as far (paper 7)."""
+    """Replace the log with a snapshot, unless the log already reaches the snapshot's index (paper 7)."""
     snapshot = Snapshot() if message.snapshot is None else message.snapshot
     log = raft.log
     if restore(raft, snapshot):
@@ -177,13 +177,13 @@ def _timeout_now(raft: Raft, message: Message) -> None:
         f"{raft.id:x} [term {raft.term}] received MsgTimeoutNow from {message.frm:x} "
         "and starts an election to get leadership."
     )
-    # No pre-vote: nobody needs to be asked whether the leader is gone when it says so itself.
+    # Skip the pre-vote, because the leader itself has requested this election.
     start_election(raft, TRANSFER)
 
 
 def _forget_leader(raft: Raft, _message: Message) -> None:
     if raft.config.read_only == READ_ONLY_LEASE_BASED:
-        # The leader's lease rests on its followers refusing to vote while they know it.
+        # The leader's lease depends on followers refusing to vote while they know a leader.
         if raft.logger.level <= ERROR:
             raft.logger.error("ignoring MsgForgetLeader due to ReadOnlyLeaseBased")
         return

@@ -1,4 +1,4 @@
-"""What messages do to a leader."""
+"""Message handlers of a leader."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ from quorate.raft.types import (
 )
 
 MAX_POSTPONED_READS: Final = 65_536
-"""Reads that wait for the first commit of a term, beyond which more are dropped; whoever asked asks again."""
+"""Maximum number of reads that wait for the first commit of a term. Further reads are dropped, and callers retry."""
 
 
 def become_leader(raft: Raft) -> None:
-    """Take the lead of the term that was won, and append its first entry (paper 5.4.2, 8)."""
+    """Become leader and append the first entry of the term (paper 5.4.2, 8)."""
     assert raft.role == CANDIDATE, f"invalid transition [{raft.role} -> leader]"
     raft.reset(raft.term)
     raft.lead = raft.id
@@ -52,8 +52,8 @@ def become_leader(raft: Raft) -> None:
     own = raft.tracker.progress[raft.id]
     own.become_replicate()
     own.recent_active = True
-    # There may be a change in the uncommitted tail. Until that is applied, no other may be proposed; asking the log
-    # whether there really is one would not be worth it.
+    # The uncommitted tail may contain a configuration change, and no other may be proposed until that is applied.
+    # Assume that it does, because scanning the log is not worth the cost.
     last = raft.log.last_index()
     raft.pending_conf_index = last
     accepted = append_entries(raft, [Entry(ENTRY_NORMAL, raft.term, last + 1)])
@@ -65,7 +65,7 @@ def become_leader(raft: Raft) -> None:
 
 
 def check_proposable(raft: Raft) -> None:
-    """Raise ProposalDropped when the leader must not append: it was removed, or hands over."""
+    """Raise ProposalDropped if the leader was removed or is transferring leadership."""
     if raft.id not in raft.tracker.progress:
         raise ProposalDropped
     if raft.lead_transferee != NONE:
@@ -93,8 +93,7 @@ def propose_data(raft: Raft, data: list[bytes]) -> None:
 
 def _propose(raft: Raft, message: Message) -> None:
     check_proposable(raft)
-    # The message's entries may be shared with others (it may have been forwarded, or duplicated on the way): ours are
-    # new ones.
+    # Copy the entries. They may be shared with other messages if this one was forwarded or duplicated.
     index = raft.log.last_index()
     pending = raft.pending_conf_index
     entries: list[Entry] = []
@@ -122,8 +121,8 @@ def decode_change(entry: Entry) -> ConfChangeV2:
 
 
 def _refuse_conf_change(raft: Raft, entry: Entry) -> bool:
-    # What the checks see is the applied configuration, not the last one in the log; with at most one change unapplied
-    # they are the same.
+    # The checks use the applied configuration, not the last one in the log. The two are the same unless a change is
+    # unapplied, which the first check rejects.
     change = decode_change(entry)
     config = raft.tracker.config
     leaves = not change.changes
@@ -166,13 +165,13 @@ def _read_index(raft: Raft, message: Message) -> None:
     if committed_in_term(raft):
         _answer_reads(raft, [message])
     elif len(raft.postponed_reads) < MAX_POSTPONED_READS:
-        # The commit index may be behind what was committed in an earlier term (paper 8, thesis 6.4). That holds for a
-        # sole voter too, which etcd's raft overlooks: after a restart its stored commit index may be an old one.
+        # The commit index may lag behind entries committed in an earlier term (paper 8, thesis 6.4). This also holds
+        # for a sole voter, which etcd-io/raft overlooks: after a restart its stored commit index may be stale.
         raft.postponed_reads.append(message)
 
 
 def _answer_reads(raft: Raft, messages: list[Message]) -> None:
-    # A leader that was removed from the group may lead on for a while, but it cannot decide alone.
+    # A removed leader may keep leading for a while, but it cannot confirm reads alone.
     config = raft.tracker.config
     alone = config.is_singleton() and config.voters[0] == raft.id
     if alone or raft.config.read_only == READ_ONLY_LEASE_BASED:
@@ -189,7 +188,7 @@ def _answer_reads(raft: Raft, messages: list[Message]) -> None:
 
 
 def release_reads(raft: Raft) -> None:
-    """Go on with the reads that waited for the first commit of the term."""
+    """Resume the reads that waited for the first commit of the term."""
     if raft.postponed_reads and committed_in_term(raft):
         messages = raft.postponed_reads
         raft.postponed_reads = []
@@ -224,7 +223,7 @@ def _rejected(raft: Raft, message: Message, progress: Progress) -> None:
             f"{raft.id:x} received MsgAppResp(rejected, hint: (index {message.reject_hint}, "
             f"term {message.log_term})) from {message.frm:x} for index {message.index}"
         )
-    # The follower named the last entry of its log that may match; its term lets us skip all of ours that cannot.
+    # The follower named its last entry that may match. Skip the leader's entries that have a later term.
     hint = message.reject_hint
     if message.log_term > 0:
         hint, _ = raft.log.find_conflict_by_term(hint, message.log_term)
@@ -238,14 +237,14 @@ def _rejected(raft: Raft, message: Message, progress: Progress) -> None:
 
 def _accepted(raft: Raft, message: Message, progress: Progress) -> None:
     index = message.index
-    # In probe, an acknowledgement of what was known already is news too: the logs agree at `next`.
+    # In probe state, even a repeated acknowledgement is useful: it shows that the logs match before `next`.
     if not progress.maybe_update(index) and not (progress.match == index and progress.state == PROBE):
         return
     log = raft.log
     if progress.state == PROBE:
         progress.become_replicate()
     elif progress.state == SNAPSHOT:
-        # Not only the snapshot that was sent will do: the peer may have got another one, or the entries.
+        # The peer may have caught up through another snapshot or through entries, which is just as good.
         if progress.match + 1 >= log.first_index():
             if raft.logger.level <= DEBUG:
                 raft.logger.debug(
@@ -263,7 +262,7 @@ def _accepted(raft: Raft, message: Message, progress: Progress) -> None:
         send_append(raft, message.frm)
     if message.frm == raft.id:
         return
-    # Room was made in the inflights, or probing ended: send all that fits.
+    # Inflight capacity was freed, or probing ended: send as many appends as fit.
     while maybe_send_append(raft, message.frm, progress, False):
         pass
     if message.frm == raft.lead_transferee and progress.match == log.last_index():
@@ -300,7 +299,7 @@ def _snapshot_status(raft: Raft, message: Message) -> None:
             f"{raft.id:x} snapshot {outcome}, resumed sending replication messages to {message.frm:x} "
             f"[{progress.describe()}]"
         )
-    # Sent is not applied: the next append waits for the peer's answer to the snapshot, or to a heartbeat.
+    # The peer may not have applied the snapshot yet. Wait for its response to the snapshot or to a heartbeat.
     progress.paused_flow = True
 
 
@@ -342,7 +341,7 @@ def _transfer_leader(raft: Raft, message: Message) -> None:
             logger.debug(f"{raft.id:x} is already leader. Ignored transferring leadership to self")
         return
     raft.info(f"{raft.id:x} [term {raft.term}] starts to transfer leadership to {to:x}")
-    # The transfer has one election timeout; then the leader takes proposals again.
+    # The transfer may take one election timeout. After that the leader accepts proposals again.
     raft.election_elapsed = 0
     raft.lead_transferee = to
     if progress.match == raft.log.last_index():

@@ -1,14 +1,14 @@
-"""The log as raft sees it: the stable storage, and a tail that is not durable yet.
+"""The Raft log: the durable storage, followed by an unstable tail.
 
-      storage                     unstable
+            storage                     unstable
     | first ... offset-1 | offset ... in_progress-1 | in_progress ... last |
                            handed out to be written   not handed out yet
 
     applied <= applying <= committed <= last
 
-Entries in [applied+1, applying] were handed out to be applied. The tail may overlap the end of the storage: then it
-replaces it, and the storage will be told. A snapshot that was received stands before the tail, while it is not durable
-yet; then the storage is not asked at all.
+Entries in [applied+1, applying] were handed out to be applied. If the tail overlaps the end of the storage, the tail
+takes precedence and later overwrites those entries. A received snapshot that is not durable yet precedes the tail, and
+the storage is not read until the snapshot is durable.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def payload_size(entries: list[Entry]) -> int:
 
 
 def log_corrupt(text: str) -> CorruptError:
-    """Return the error for a log that contradicts what was promised to others; the member must stop."""
+    """Return the fatal error for a log that contradicts what this member has acknowledged."""
     return CorruptError("raft log", -1, text)
 
 
@@ -64,7 +64,7 @@ class Log:
         """The encoded size of the entries that were handed out and not yet reported as applied."""
         self.applying_paused: bool = False
         self.restoring: bool = False
-        """The snapshot is durable, but the state machine is not at it yet: nothing is handed out to be applied."""
+        """The snapshot is durable but is still being restored. Meanwhile no entries are handed out to be applied."""
 
     # -- reading
 
@@ -92,7 +92,7 @@ class Log:
         return self.storage.term(index)
 
     def match(self, index: int, term: int) -> bool:
-        """Tell whether the log holds this entry."""
+        """Return whether the log holds this entry."""
         return self.term(index) == term
 
     def slice(self, low: int, high: int, max_size: int) -> list[Entry]:
@@ -117,15 +117,15 @@ class Log:
         return entries
 
     def is_up_to_date(self, index: int, term: int) -> bool:
-        """Tell whether a log that ends with this entry is at least as complete as ours (paper 5.4.1)."""
+        """Return whether a log that ends with this entry is at least as up to date as this log (paper 5.4.1)."""
         own_term = self.last_term()
         return term > own_term or (term == own_term and index >= self.last_index())
 
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
         """Return the last (index, term) at or below `index` whose term does not exceed `term`.
 
-        All entries behind it are of later terms and so cannot be in a log whose entry at `index` is of `term`. The
-        term is 0 when it is not known, because the log does not reach there.
+        The entries after it have later terms, so they cannot match a log whose entry at `index` has `term`. The
+        returned term is 0 if it is unknown because the index is outside the log.
         """
         while index > 0:
             own = self.term(index)
@@ -137,7 +137,7 @@ class Log:
         return 0, 0
 
     def has_conf_change(self, low: int, high: int) -> bool:
-        """Tell whether a configuration change stands in [low, high)."""
+        """Return whether [low, high) contains a configuration change."""
         while low < high:
             entries = self.slice(low, high, self.max_applying_size)
             for entry in entries:
@@ -149,7 +149,7 @@ class Log:
     # -- appending
 
     def append(self, entries: list[Entry]) -> None:
-        """Put entries behind, or in place of, the uncommitted part of the log."""
+        """Append entries, replacing any uncommitted entries from their first index on."""
         first = entries[0].index
         assert first > self.committed, f"after({first - 1}) is out of range [committed({self.committed})]"
         offset = self.offset
@@ -170,10 +170,10 @@ class Log:
             self.in_progress = min(self.in_progress, first)
 
     def maybe_append(self, index: int, term: int, entries: list[Entry], commit: int) -> int:
-        """Take a leader's entries behind (index, term), and its commit index; return the last index that agrees.
+        """Append a leader's entries after (index, term), advance the commit index, and return the last matching index.
 
-        Returns -1, and changes nothing, when the log does not hold (index, term). Entries that are there already are
-        kept, together with what follows them: the message may be older than what came after it.
+        Returns -1 and changes nothing if the log does not contain (index, term). Entries that are already present are
+        kept, and so are their successors, because the message may be stale.
         """
         if not self.match(index, term):
             return -1
@@ -224,7 +224,7 @@ class Log:
         return self.unstable[self.in_progress - self.offset :]
 
     def has_next_unstable(self) -> bool:
-        """Tell whether `next_unstable` has any."""
+        """Return whether `next_unstable` has any."""
         return self.in_progress - self.offset < len(self.unstable)
 
     def next_snapshot(self) -> Snapshot | None:
@@ -232,16 +232,16 @@ class Log:
         return None if self.snapshot_in_progress else self.snapshot
 
     def accept_unstable(self) -> None:
-        """Take note that everything has been handed out to be written."""
+        """Record that all unstable state has been handed out to be written."""
         self.in_progress = self.offset + len(self.unstable)
         if self.snapshot is not None:
             self.snapshot_in_progress = True
 
     def stable_to(self, index: int, term: int) -> None:
-        """Take note that the storage holds the log up to this entry.
+        """Record that the storage holds the log up to this entry.
 
-        The entry may have been replaced since it was handed out; the report is then of no use. Its term tells: two
-        writes of the same index and term are of the same log.
+        The report is ignored if the entry has been replaced since it was handed out. The term shows this, because two
+        entries with the same index and term belong to the same log.
         """
         if index < self.offset or index > self.last_index():
             if self.snapshot is not None and index == self.snapshot.index:
@@ -269,7 +269,7 @@ class Log:
             self.logger.info(text)
 
     def stable_snapshot_to(self, index: int) -> None:
-        """Take note that the storage holds the snapshot at `index`."""
+        """Record that the storage holds the snapshot at `index`."""
         if self.snapshot is not None and self.snapshot.index == index:
             self.snapshot = None
             self.snapshot_in_progress = False
@@ -298,7 +298,7 @@ class Log:
         return self.committed if allow_unstable else min(self.committed, self.offset - 1)
 
     def has_next_committed(self, allow_unstable: bool) -> bool:
-        """Tell whether `next_committed` has any."""
+        """Return whether `next_committed` has any."""
         if self.applying_paused or self.restoring or self.snapshot is not None:
             return False
         return self.applying < self._max_appliable(allow_unstable)
@@ -307,24 +307,24 @@ class Log:
         """Return committed entries to apply, as far as the size limit allows; none while a snapshot is pending."""
         if not self.has_next_committed(allow_unstable):
             return []
-        room = NO_LIMIT
+        budget = NO_LIMIT
         if self.max_applying_size < NO_LIMIT:
-            room = self.max_applying_size - self.applying_size
-            assert room > 0, (self.max_applying_size, self.applying_size)
-        return self.slice(self.applying + 1, self._max_appliable(allow_unstable) + 1, room)
+            budget = self.max_applying_size - self.applying_size
+            assert budget > 0, (self.max_applying_size, self.applying_size)
+        return self.slice(self.applying + 1, self._max_appliable(allow_unstable) + 1, budget)
 
     def accept_applying(self, index: int, size: int, allow_unstable: bool) -> None:
-        """Take note that entries up to `index`, of `size` encoded bytes, were handed out to be applied."""
+        """Record that entries up to `index`, of `size` encoded bytes, were handed out to be applied."""
         assert self.applying <= index <= self.committed, (self.applying, index, self.committed)
         self.applying = index
         self.applying_size += size
-        # When the last ones did not fit, the next would not either: wait until some are applied.
+        # If the size limit cut this batch short, pause until some entries are applied.
         self.applying_paused = self.applying_size >= self.max_applying_size or index < self._max_appliable(
             allow_unstable
         )
 
     def applied_to(self, index: int, size: int) -> None:
-        """Take note that entries up to `index`, of `size` encoded bytes, are applied."""
+        """Record that entries up to `index`, of `size` encoded bytes, are applied."""
         assert self.applied <= index <= self.committed, (
             f"applied({index}) is out of range [prevApplied({self.applied}), committed({self.committed})]"
         )

@@ -1,6 +1,6 @@
-"""Where raft's log lines go. Their texts are etcd's, word for word, because people and scripts search for them.
+"""The sink for Raft's log lines. The texts equal etcd's, because people and scripts search for them.
 
-A line is put together only when its level is wanted: callers write `if logger.level <= INFO: logger.info(f"...")`.
+To avoid formatting unwanted lines, callers write `if logger.level <= INFO: logger.info(f"...")`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Logger:
         self.level: int = level
 
     def write(self, level: int, text: str) -> None:
-        """Take one line at a level."""
+        """Write one line at a level."""
 
     def debug(self, text: str) -> None:
         """Write a line at level debug."""

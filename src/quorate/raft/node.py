@@ -1,20 +1,21 @@
-"""RawNode: raft as its owner uses it. Messages, ticks, proposals go in; `Ready` says what to do; `advance` says done.
+"""RawNode, the interface to Raft. The caller passes in messages, ticks and proposals, and processes each `Ready`.
 
     node.step(message) / node.tick() / node.propose([...])
     while node.has_ready():
         ready = node.ready()
-        send(ready.messages[:ready.early])       # may leave before anything is written
-        write(ready.snapshot, ready.hard_state, ready.entries), and sync if ready.must_sync
+        send(ready.messages[:ready.early])       # may be sent before anything is written
+        write(ready.snapshot, ready.hard_state, ready.entries), and fsync if ready.must_sync
         storage.append(ready.entries)
-        send(ready.messages[ready.early:])       # promises: only now
+        send(ready.messages[ready.early:])       # votes and acknowledgements: only after the write
         apply(ready.committed_entries), calling apply_conf_change for configuration changes
         node.advance(ready)
 
-Between `ready` and `advance` the owner may step, tick and propose, but not ask for another `ready`. Applying may run
-beside writing: what is committed is either durable here already, or durable on a quorum.
+Between `ready` and `advance` the caller may step, tick and propose, but must not call `ready` again. Applying may run
+in parallel with writing, because committed entries are already durable on this member or on a quorum.
 
-With asynchronous storage writes there is no `advance`. Instead `messages` hold MsgStorageAppend and MsgStorageApply for
-the member's own storage; each carries the responses to deliver (to this member or to others) when its work is done.
+With asynchronous storage writes there is no `advance`. Instead, `messages` contains MsgStorageAppend and
+MsgStorageApply for the member's own storage. Each carries the responses to deliver, to this member or to others, when
+its work is done.
 """
 
 from __future__ import annotations
@@ -68,18 +69,18 @@ _LOCAL = frozenset([
 ])  # fmt: skip
 _RESPONSES = frozenset([MSG_APP_RESP, MSG_VOTE_RESP, MSG_HEARTBEAT_RESP, MSG_READ_INDEX_RESP, MSG_PRE_VOTE_RESP])
 _TERMLESS = frozenset([MSG_PROP, MSG_READ_INDEX])
-# What may come back to its own sender: forwarded by one who thought that another leads, or a transfer to the sender.
+# Messages that may name this member as their sender: requests forwarded back to it, or a transfer to it.
 _OF_SELF = frozenset([MSG_PROP, MSG_READ_INDEX, MSG_TRANSFER_LEADER])
-# What this member's own storage answers, when it is asynchronous.
-_PROMISES = frozenset([MSG_APP_RESP, MSG_VOTE_RESP, MSG_PRE_VOTE_RESP])
+# Responses that this member's own storage delivers when writes are asynchronous.
+_AFTER_APPEND = frozenset([MSG_APP_RESP, MSG_VOTE_RESP, MSG_PRE_VOTE_RESP])
 
 
 class StepError(Exception):
-    """A message that must not be stepped: it is not for others to send, from a stranger, or makes no sense."""
+    """The message is rejected: its type is local only, its sender is unknown, or it is malformed."""
 
 
 class SoftState:
-    """What need not be stored: who leads, and this member's role."""
+    """Volatile state: the current leader and this member's role."""
 
     def __init__(self, lead: int, role: int) -> None:
         self.lead: int = lead
@@ -87,7 +88,7 @@ class SoftState:
 
 
 class Ready:
-    """What there is to do. Lists and their entries are shared with raft: read them, do not change them."""
+    """The work for the caller to do. The lists and their entries are shared with Raft and must not be modified."""
 
     def __init__(self) -> None:
         self.soft_state: SoftState | None = None
@@ -96,14 +97,14 @@ class Ready:
         """Set when it has changed: write it with the entries."""
         self.read_states: list[ReadState] = []
         self.entries: list[Entry] = []
-        """To be made durable before the later messages leave. They replace what stands at their indexes."""
+        """Must be durable before `messages[early:]` are sent. They replace existing entries at their indexes."""
         self.snapshot: Snapshot | None = None
         """To be made durable, and the state machine replaced by it, before anything else."""
         self.committed_entries: list[Entry] = []
         """To be applied, in order."""
         self.messages: list[Message] = []
         self.early: int = 0
-        """So many of the messages may leave before the entries and the hard state are durable."""
+        """Number of leading messages that may be sent before the entries and the hard state are durable."""
         self.must_sync: bool = False
         """Entries, term or vote have to be synced. A new commit index alone need not be."""
 
@@ -140,8 +141,8 @@ class RawNode:
         self._term = raft.term
         self._vote = raft.vote
         self._commit = raft.log.committed
-        # What `advance` reports back: messages to this member itself, the last unstable entry, the snapshot, and the
-        # committed entries, which stay in `_applying` until they are applied.
+        # State that `advance` reports back: messages to this member itself, the last unstable entry, the snapshot, and
+        # the committed entries, which stay in `_applying` until they are applied.
         self._conf_state = raft.tracker.config.conf_state()  # as of the last entry or snapshot that is applied
         self._open = False
         self._own_messages: list[Message] = []
@@ -183,14 +184,14 @@ class RawNode:
         step(self.raft, Message(MSG_PROP, frm=self.raft.id, entries=[entry]))
 
     def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
-        """Switch to the configuration that a committed change leads to, and return it.
+        """Apply a committed configuration change and return the resulting configuration.
 
-        The change may be older than a snapshot that raft has taken meanwhile: then that one's configuration stays in
-        force, and what is returned is only of the entry.
+        Call this for every committed change, in order. If the caller rejects a change, it must still apply it with
+        member ID 0. If Raft has meanwhile accepted a newer snapshot, the snapshot's configuration stays in force, and
+        the result only describes the configuration at the entry.
 
-        To be called for every committed change, in order, when it is applied. A change that the owner refuses is still
-        to be applied as one of member 0. Raises CorruptError when the change is impossible: the log is not to be
-        trusted, as the members would come to different configurations.
+        Raises CorruptError if the change is invalid. The log cannot be trusted then, because members would arrive at
+        different configurations.
         """
         v2 = change.as_v2()
         raft = self.raft
@@ -216,11 +217,11 @@ class RawNode:
         return self._conf_state
 
     def step(self, message: Message) -> None:
-        """Take a message from a peer, or a response of the own storage.
+        """Process a message from a peer, or a response from this member's storage.
 
-        Raises StepError, without any effect, when the message must not come from there or makes no sense, and
-        ProposalDropped when it is a forwarded proposal that cannot be taken. Neither is a reason to stop. Raises
-        CorruptError when the message shows that this member's log cannot be trusted: it was lost or altered.
+        Raises StepError, without any effect, if the message is malformed or not allowed from its sender, and
+        ProposalDropped if a forwarded proposal cannot be accepted. Neither is fatal. Raises CorruptError if the message
+        shows that this member's log was lost or altered.
         """
         if self._async and (message.frm == LOCAL_APPEND_THREAD or message.frm == LOCAL_APPLY_THREAD):
             step(self.raft, message)
@@ -232,17 +233,17 @@ class RawNode:
             raise StepError("raft: cannot step raft local message")
         if kind in _RESPONSES and message.frm not in self.raft.tracker.progress:
             raise StepError("raft: cannot step as peer not found")
-        if message.frm == self.raft.id and kind not in _OF_SELF and not (self._async and kind in _PROMISES):
+        if message.frm == self.raft.id and kind not in _OF_SELF and not (self._async and kind in _AFTER_APPEND):
             raise StepError(f"raft: {MESSAGE_NAMES[kind]} from this member itself")
         _check(message, self.raft.term)
         step(self.raft, message)
 
     def read_index(self, context: bytes) -> None:
-        """Ask for a commit index that is safe to read at; it comes as a ReadState with the same context, or never."""
+        """Request a commit index for a linearizable read. A ReadState with this context follows, unless it is lost."""
         step(self.raft, Message(MSG_READ_INDEX, entries=[Entry(ENTRY_NORMAL, 0, 0, context)]))
 
     def transfer_leader(self, to: int) -> None:
-        """Ask the leader to hand over to `to`."""
+        """Ask the leader to transfer leadership to `to`."""
         step(self.raft, Message(MSG_TRANSFER_LEADER, frm=to))
 
     def forget_leader(self) -> None:
@@ -250,17 +251,17 @@ class RawNode:
         step(self.raft, Message(MSG_FORGET_LEADER))
 
     def report_unreachable(self, member: int) -> None:
-        """Say that the last messages to a member were probably lost."""
+        """Report that the last messages to a member were probably lost."""
         step(self.raft, Message(MSG_UNREACHABLE, frm=member))
 
     def report_snapshot(self, member: int, ok: bool) -> None:
-        """Say whether a snapshot reached a member. To be called for each MsgSnap, or replication stays paused."""
+        """Report whether a snapshot reached a member. Call this for each MsgSnap, or replication stays paused."""
         step(self.raft, Message(MSG_SNAP_STATUS, frm=member, reject=not ok))
 
     # -- output
 
     def has_ready(self) -> bool:
-        """Tell whether `ready` would say anything."""
+        """Return whether `ready` has any work."""
         raft = self.raft
         log = raft.log
         return (
@@ -278,7 +279,7 @@ class RawNode:
         )
 
     def ready(self) -> Ready:
-        """Return what there is to do, and take it as being done; without asynchronous writes `advance` must follow."""
+        """Return the pending work and mark it as in progress. With synchronous writes, `advance` must follow."""
         assert not self._open, "two accepted Ready structs without call to Advance"
         raft = self.raft
         log = raft.log
@@ -292,8 +293,8 @@ class RawNode:
             self._conf_state = ready.snapshot.conf_state
         ready.committed_entries = log.next_committed(not self._async)
         ready.messages = raft.msgs
-        # Of a leader only: a candidate that asks for votes before its own is durable may come back with a shorter log,
-        # ask again in the same term, and be elected by those first votes.
+        # Only a leader sends early. If a candidate requested votes before its own vote was durable, it could restart
+        # with a shorter log, campaign again in the same term, and be elected by the earlier votes.
         ready.early = len(ready.messages) if raft.role == LEADER else 0
         if self._async:
             self._add_storage_messages(ready)
@@ -338,10 +339,10 @@ class RawNode:
         self._applied = ready.committed_entries
 
     def advance(self, ready: Ready, applied: bool = True) -> None:
-        """Report that all of `ready`, the one handed out last, is durable, applied and sent.
+        """Report that the most recent `ready` is durable, applied and sent.
 
-        Without `applied` its committed entries are still being applied: no others are handed out until `applied_to`
-        has told of the last one.
+        If `applied` is False, its committed entries are still being applied. No further entries are handed out until
+        `applied_to` has reported the last of them.
         """
         assert self._open, "advance without ready"
         assert not self._async, "Advance must not be called when using AsyncStorageWrites"
@@ -367,7 +368,7 @@ class RawNode:
             raft.log.applying_paused = True
 
     def applied_to(self, index: int) -> None:
-        """Report that of the entries that were handed out, and whose Ready is over, those up to `index` are applied."""
+        """Report that entries up to `index` are applied, after their Ready was advanced with `applied=False`."""
         entries = self._applying
         if entries:
             count = min(max(index + 1 - entries[0].index, 0), len(entries))
@@ -383,9 +384,9 @@ class RawNode:
             reduce_uncommitted_size(self.raft, applied)
 
     def restoring(self, under_way: bool) -> None:
-        """Say whether the state machine is still being replaced by a snapshot that is durable already.
+        """Report whether the state machine is still being restored from a snapshot that is already durable.
 
-        Meanwhile all goes on, but no entries are handed out to be applied, and this member does not stand for election.
+        Meanwhile Raft keeps running, but hands out no entries to be applied, and this member does not campaign.
         """
         self.raft.log.restoring = under_way
 
@@ -446,7 +447,7 @@ def bootstrap_entries(peers: list[tuple[int, bytes | None]]) -> list[Entry]:
 def _check(message: Message, own_term: int) -> None:
     kind = message.type
     if message.frm == NONE and kind not in _TERMLESS:
-        raise StepError(f"raft: {MESSAGE_NAMES[kind]} from nobody")
+        raise StepError(f"raft: {MESSAGE_NAMES[kind]} without a sender")
     if message.term == 0:
         if kind not in _TERMLESS and kind != MSG_TRANSFER_LEADER:
             raise StepError(f"raft: {MESSAGE_NAMES[kind]} without a term")
@@ -461,7 +462,7 @@ def _check(message: Message, own_term: int) -> None:
         if len(message.entries) != 1:
             raise StepError("raft: MsgReadIndex without its context")
     elif kind == MSG_SNAP and (message.snapshot is None or message.snapshot.term > message.term):
-        raise StepError("raft: MsgSnap without a possible snapshot")
+        raise StepError("raft: MsgSnap without a valid snapshot")
 
 
 def _check_append(message: Message) -> None:
@@ -471,7 +472,7 @@ def _check_append(message: Message) -> None:
     for entry in message.entries:
         index += 1
         if entry.index != index or entry.term < term:
-            raise StepError(f"raft: MsgApp with {entry.term}/{entry.index} behind {term}/{index - 1}")
+            raise StepError(f"raft: MsgApp with {entry.term}/{entry.index} after {term}/{index - 1}")
         if entry.type != ENTRY_NORMAL:
             _check_change(entry)
         term = entry.term

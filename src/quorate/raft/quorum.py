@@ -1,6 +1,6 @@
-"""Votes and commit arithmetic: what a majority, or two majorities at once, have decided (paper 5.3, 5.4, 6).
+"""Election results and commit indexes for simple and joint configurations (paper 5.3, 5.4, 6).
 
-A joint configuration decides only what both of its halves decide. An empty half agrees to everything, so that a simple
+A joint configuration needs a quorum in both of its halves. An empty half agrees to everything, so a simple
 configuration is a joint one whose outgoing half is empty.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 INFINITY: Final = 0xFFFFFFFFFFFFFFFF
-"""The commit index of an empty half: it holds nothing back."""
+"""The commit index of an empty half, which never limits the result."""
 
 VOTE_PENDING: Final = 1
 VOTE_LOST: Final = 2
@@ -39,7 +39,7 @@ def joint_committed(incoming: list[int], outgoing: list[int]) -> int:
 
 
 def majority_vote(voters: list[int], votes: dict[int, bool]) -> int:
-    """Return whether the voters' ballots so far win, lose or leave the vote open."""
+    """Return whether the election is won, lost or pending."""
     count = len(voters)
     if count == 0:
         return VOTE_WON

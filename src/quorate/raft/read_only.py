@@ -1,9 +1,9 @@
-"""Reads without log entries: a leader answers with its commit index once it knows that it still leads (thesis 6.4).
+"""ReadIndex: a leader responds with its commit index after confirming that it is still the leader (thesis 6.4).
 
-Requests wait in a queue and are numbered from 1 on. Every heartbeat carries the number of the newest request, as eight
-little-endian bytes; a follower echoes it. When a quorum has echoed number n (the leader counts as one), all requests up
-to n are confirmed: the leader was the leader after each of them had arrived. So one heartbeat round confirms any number
-of reads. Members before raft 3.7 carry other contexts in their own heartbeats, but echo ours all the same.
+Requests wait in a queue and are numbered from 1. Every heartbeat carries the number of the newest request as eight
+little-endian bytes, and followers echo it. When a quorum, counting the leader, has echoed number n, all requests up to
+n are confirmed, because the leader was still in office after they arrived. So one heartbeat round confirms any number
+of reads. Members with etcd-io/raft before 3.7 use other contexts in their own heartbeats, but echo these unchanged.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class ReadOnly:
         return self.newest().to_bytes(8, "little")
 
     def acknowledge(self, member: int, context: bytes) -> None:
-        """Take an echo. A context that is not ours says nothing."""
+        """Record an echoed context. Contexts that this leader cannot have sent are ignored."""
         if len(context) == 8:
             number = int.from_bytes(context, "little")
             if self._acks.get(member, 0) < number <= self.newest():

@@ -1,4 +1,4 @@
-"""What a leader sends to bring its followers' logs up to its own, and how it learns what is committed (paper 5.3)."""
+"""Log replication: the leader's appends, snapshots and heartbeats, and how it advances the commit index (paper 5.3)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def append_entries(raft: Raft, entries: list[Entry]) -> bool:
             return False
         raft.uncommitted_size += size
     raft.log.append(entries)
-    # The leader acknowledges to itself, as everybody else does: once the entries are durable.
+    # Like a follower, the leader acknowledges the entries only when they are durable.
     raft.send(Message(MSG_APP_RESP, to=raft.id, index=raft.log.last_index()))
     return True
 
@@ -55,8 +55,8 @@ def maybe_send_append(raft: Raft, to: int, progress: Progress, if_empty: bool) -
     if previous_term < 0:
         return _maybe_send_snapshot(raft, to, progress)
     entries: list[Entry] = []
-    # A throttled pipeline still gets empty appends, after heartbeats: if all that was in flight is lost, the answer to
-    # one of them gets the pipeline going again.
+    # A throttled pipeline still gets empty appends after heartbeats. If all inflight appends were lost, the response to
+    # an empty one restarts the pipeline.
     if progress.state != REPLICATE or not progress.inflights.full():
         last = log.last_index()
         if progress.next <= last:
@@ -107,7 +107,7 @@ def broadcast_append(raft: Raft) -> None:
 def broadcast_heartbeat(raft: Raft) -> None:
     """Send a heartbeat to every peer, with the context that confirms waiting reads.
 
-    It must not commit what the peer may not have: its commit index is bounded by what is known to match.
+    Its commit index is capped at the peer's match index, so that the peer does not commit entries that it may lack.
     """
     context = raft.read_only.heartbeat_context()
     tracker = raft.tracker
@@ -120,9 +120,9 @@ def broadcast_heartbeat(raft: Raft) -> None:
 
 
 def maybe_commit(raft: Raft) -> bool:
-    """Commit what a quorum holds; True when the commit index moved.
+    """Commit the entries that a quorum has. Return True if the commit index advanced.
 
-    Only an entry of the leader's own term commits by counting, and all before it with it (paper 5.4.2).
+    Only entries of the leader's own term are committed by counting. Earlier ones commit with them (paper 5.4.2).
     """
     return raft.log.maybe_commit(raft.tracker.committed(), raft.term)
 
@@ -133,5 +133,5 @@ def send_timeout_now(raft: Raft, to: int) -> None:
 
 
 def committed_in_term(raft: Raft) -> bool:
-    """Tell whether the leader has committed an entry of its own term, and so knows what is committed."""
+    """Return whether the leader has committed an entry of its own term, and so knows what is committed."""
     return raft.log.term(raft.log.committed) == raft.term

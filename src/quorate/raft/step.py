@@ -1,7 +1,6 @@
-"""The way of one message through a member: the term first, then the role's handler. And the clock's ticks.
+"""Message dispatch and ticks. `step` checks a message's term, then calls the handler for the member's role.
 
-Everything that happens to a member is a message, also its own timeouts and the reports of its storage; so one function
-sees it all.
+Timeouts and storage reports are messages too, so they pass through the same function.
 """
 
 from __future__ import annotations
@@ -58,7 +57,7 @@ _HANDLERS: list[list[Handler]] = _by_role()
 
 
 def step(raft: Raft, message: Message) -> None:
-    """Let a message act. Raises ProposalDropped for proposals that were not taken."""
+    """Process a message. Raises ProposalDropped if it is a proposal that was not accepted."""
     kind = message.type
     if message.term != 0:
         if message.term > raft.term:
@@ -85,13 +84,13 @@ def step(raft: Raft, message: Message) -> None:
 
 
 def _newer_term(raft: Raft, message: Message) -> bool:
-    # Returns whether the message goes on to its handler.
+    # Returns whether the message should be passed to its handler.
     kind = message.type
     if kind in (MSG_VOTE, MSG_PRE_VOTE) and message.context != TRANSFER_CONTEXT and in_lease(raft):
         ignore_vote_request(raft, message)
         return False
     if kind == MSG_PRE_VOTE or (kind == MSG_PRE_VOTE_RESP and not message.reject):
-        # These are about a term that nobody has entered yet.
+        # These refer to a future term, so they do not change the current one.
         return True
     if raft.logger.level <= INFO:
         raft.logger.info(
@@ -107,15 +106,16 @@ def _older_term(raft: Raft, message: Message) -> None:
     kind = message.type
     config = raft.config
     if (config.check_quorum or config.pre_vote) and kind in (MSG_HEARTBEAT, MSG_APP):
-        # A leader of an older term is alive, and we, having moved on, would never vote it back nor be elected while
-        # the others keep to it. Our term makes it step down.
+        # The sender leads an older term. This member can neither follow it nor win an election while the others follow
+        # it. Responding with the newer term makes the sender step down.
         raft.send(Message(MSG_APP_RESP, to=message.frm))
     elif kind == MSG_PRE_VOTE:
-        # Before pre-votes were switched on everywhere, a candidate may be stuck behind; our term frees it.
+        # While pre-vote is being enabled across a cluster, a candidate may be stuck in an old term. The rejection gives
+        # it the newer term.
         reject_vote_request(raft, message)
     elif kind == MSG_STORAGE_APPEND_RESP:
-        # The report may be about entries that a newer leader has replaced (in pathological orders even with the same
-        # index and term on disk); a report of the present term will follow. A snapshot cannot have been replaced.
+        # A newer leader may have replaced the reported entries, in pathological orders even with the same index and
+        # term on disk. A report for the current term will follow. A snapshot cannot have been replaced.
         if message.index != 0:
             raft.info(
                 f"{raft.id:x} [term: {raft.term}] ignored entry appends from a {MESSAGE_NAMES[kind]} message with "
@@ -140,14 +140,14 @@ def _snapshot_stored(raft: Raft, message: Message) -> None:
 
 
 def applied_to(raft: Raft, index: int, size: int) -> None:
-    """Take note of what is applied; a leader then leaves a joint configuration that is to be left automatically."""
+    """Record the applied index. A leader then proposes to leave a joint configuration that has `auto_leave`."""
     log = raft.log
     log.applied_to(max(index, log.applied), size)
     config = raft.tracker.config
     if not config.auto_leave or raft.role != LEADER or log.applied < raft.pending_conf_index:
         return
-    # An entry without data is a change without steps, which leaves the joint configuration; and no size limit can
-    # refuse it. While a transfer is under way it is dropped, and proposed again when something more is applied.
+    # An entry without data is an empty change, which leaves the joint configuration and passes every size limit. During
+    # a leadership transfer it is dropped, and it is proposed again when the next entry is applied.
     change = Message(MSG_PROP, entries=[Entry(ENTRY_CONF_CHANGE_V2)])
     try:
         step(raft, change)
@@ -161,19 +161,19 @@ def applied_to(raft: Raft, index: int, size: int) -> None:
 
 
 def reduce_uncommitted_size(raft: Raft, entries: list[Entry]) -> None:
-    """Take note that entries of the leader are applied, and so no longer uncommitted."""
+    """Subtract applied entries from the leader's uncommitted size."""
     if raft.config.max_uncommitted_size < NO_LIMIT:
-        # Entries that were in the log before this term were never counted: hence not below zero.
+        # Entries from earlier terms were never counted, so clamp at zero.
         raft.uncommitted_size = max(raft.uncommitted_size - payload_size(entries), 0)
 
 
 def configuration_changed(raft: Raft, state: ConfState) -> None:
-    """Do what a new configuration calls for: step down, commit what its quorum holds, greet new members."""
+    """On the leader, react to a new configuration: step down, commit under the new quorum, or probe new members."""
     if raft.role != LEADER:
         return
     if raft.is_learner or raft.id not in raft.tracker.progress:
-        # A leader that was removed goes on until it is told to stop, or a quorum check fails: what it has appended
-        # may still be committed by the others.
+        # By default a removed leader continues until it is stopped or a quorum check fails, because the other members
+        # may still commit its entries.
         if raft.config.step_down_on_removal:
             raft.become_follower(raft.term, NONE)
         return
@@ -211,7 +211,7 @@ def _tick_leader(raft: Raft) -> None:
             step(raft, Message(MSG_CHECK_QUORUM, frm=raft.id))
         if raft.role != LEADER:
             return
-        # A transfer that was not over in one election timeout has failed; proposals are taken again.
+        # Abort a transfer that has not completed within one election timeout, and accept proposals again.
         raft.lead_transferee = NONE
     if raft.heartbeat_elapsed >= raft.config.heartbeat_tick:
         raft.heartbeat_elapsed = 0

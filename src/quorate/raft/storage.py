@@ -1,11 +1,11 @@
-"""The stable part of the log, in memory: what the write-ahead log holds on disk, from the last compaction on.
+"""The durable part of the Raft log, in memory: a copy of the WAL's entries since the last log compaction.
 
     compacted ...  | offset | entries[0] entries[1] ...
                      term is   index offset+1
                      known
 
-Entries are contiguous. The entry at `offset` itself is gone, only its term is kept, so that an append behind it can be
-checked. The snapshot stands for what is compacted; it may lie anywhere in [offset, last].
+Entries are contiguous. Only the term of the entry at `offset` is kept, so that an append after it can be checked. The
+snapshot covers the compacted entries. Its index may be anywhere in [offset, last].
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def limited(entries: list[Entry], start: int, stop: int, max_size: int) -> list[
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MemoryStorage:
-    """The stable log of one member. Everything in it must be on disk before raft is told so."""
+    """The durable log of one member. Entries must be on disk before they are reported to Raft as stored."""
 
     def __init__(self) -> None:
         self._hard_state = HardState()
@@ -57,9 +57,9 @@ class MemoryStorage:
         self._offset_term = 0
         self._entries: list[Entry] = []
         self.appended_bytes: int = 0
-        """The data of all entries that were ever appended here."""
+        """Total data size of all entries ever appended."""
         self.held_bytes: int = 0
-        """The data of those that are here."""
+        """Data size of the entries currently held."""
 
     def hard_state(self) -> HardState:
         """Return what `set_hard_state` stored last."""
@@ -102,7 +102,7 @@ class MemoryStorage:
         self._hard_state = state
 
     def append(self, entries: list[Entry]) -> None:
-        """Store entries that are on disk. They replace what stands at and behind the first of them."""
+        """Store entries that are on disk, replacing any existing entries from their first index on."""
         if not entries:
             return
         skip = self._offset + 1 - entries[0].index
@@ -123,9 +123,9 @@ class MemoryStorage:
                 self.held_bytes += len(data)
 
     def create_snapshot(self, index: int, conf_state: ConfState | None, data: bytes | None) -> Snapshot:
-        """Store and return the snapshot at `index`; without `conf_state` the previous one goes on.
+        """Store and return the snapshot at `index`. Without `conf_state`, the previous configuration is kept.
 
-        The log stays as it is until `compact`. Raises StorageError when a newer snapshot is there.
+        The log is unchanged until `compact`. Raises StorageError unless `index` is newer than the current snapshot.
         """
         if index <= self._snapshot.index:
             raise StorageError("requested index is older than the existing snapshot")
@@ -146,7 +146,7 @@ class MemoryStorage:
         self.held_bytes = 0
 
     def compact(self, index: int) -> None:
-        """Drop the entries up to and including `index`; costs what is kept and dropped. Raises CompactedError."""
+        """Drop the entries up to and including `index`, in time linear in the log's length. Raises CompactedError."""
         if index <= self._offset:
             raise CompactedError
         assert index <= self.last_index(), f"compact {index} is out of bound lastindex({self.last_index()})"

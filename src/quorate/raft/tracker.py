@@ -1,12 +1,12 @@
-"""What a leader knows of each peer, and the configuration that all members count votes by (etcd-io/raft: design.md).
+"""Each peer's replication progress, and the configuration that defines the quorum (etcd-io/raft: design.md).
 
 A peer is in one of three states:
 
-    probe      one append at a time, to find out where its log and ours agree
-    replicate  appends are pipelined: `next` runs ahead of `match`, as far as the inflights' limits allow
-    snapshot   entries that it needs are compacted away; nothing is sent until the snapshot has arrived or failed
+    probe      one append at a time, to find where the peer's log matches the leader's
+    replicate  appends are pipelined: `next` runs ahead of `match`, as far as the inflight limits allow
+    snapshot   the entries that the peer needs are compacted; nothing is sent until the snapshot arrives or fails
 
-Invariant: match < next. `match` never decreases while the leader's term lasts.
+Invariants: match < next, and `match` never decreases during the leader's term.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ class Inflights:
         self._bytes = 0
 
     def count(self) -> int:
-        """Return how many appends are under way."""
+        """Return the number of appends in flight."""
         return len(self._indexes) - self._start
 
     def full(self) -> bool:
-        """Tell whether another append has to wait."""
+        """Return whether another append has to wait."""
         return len(self._indexes) - self._start >= self.max_count or self._bytes >= self.max_bytes
 
     def add(self, last_index: int, size: int) -> None:
@@ -59,7 +59,7 @@ class Inflights:
         while start < end and self._indexes[start] <= index:
             self._bytes -= self._sizes[start]
             start += 1
-        # Forgotten places are given back once they outnumber the rest, which keeps every call O(1) amortized.
+        # Delete freed slots once they are half of the list, which keeps every call O(1) amortized.
         if start * 2 >= end:
             del self._indexes[:start]
             del self._sizes[:start]
@@ -74,7 +74,7 @@ class Inflights:
 
 
 class Progress:
-    """One peer as the leader sees it; followers keep the map too, unused but for the membership."""
+    """The leader's view of one peer. Followers also keep these objects, but only to track membership."""
 
     def __init__(self, match: int, next: int, inflights: Inflights, is_learner: bool, recent_active: bool) -> None:
         self.match: int = match
@@ -87,7 +87,7 @@ class Progress:
         """A message came from the peer since the last quorum check."""
         self.state: int = PROBE
         self.paused_flow: bool = False
-        """In probe: the one append is under way. In replicate: the inflights were full after the last one."""
+        """In probe state: an append is in flight. In replicate state: the inflights are full."""
         self.pending_snapshot: int = 0
         """In snapshot: the index of the snapshot that was sent."""
         self.sent_commit: int = 0
@@ -109,7 +109,7 @@ class Progress:
         self.inflights.reset()
 
     def become_probe(self) -> None:
-        """Probe from behind what is known to match, or from behind the snapshot that was being sent."""
+        """Probe after the match index, or after the snapshot that was being sent."""
         next_index = self.match + 1
         if self.state == SNAPSHOT and self.pending_snapshot + 1 > next_index:
             next_index = self.pending_snapshot + 1
@@ -118,7 +118,7 @@ class Progress:
         self.sent_commit = min(self.sent_commit, next_index - 1)
 
     def become_replicate(self) -> None:
-        """Pipeline from behind what is known to match."""
+        """Pipeline appends after the match index."""
         self._enter(REPLICATE)
         self.next = self.match + 1
 
@@ -141,11 +141,11 @@ class Progress:
             self.paused_flow = True
 
     def can_bump_commit(self, commit: int) -> bool:
-        """Tell whether an append without entries would teach the peer a higher commit index."""
+        """Return whether an append without entries would teach the peer a higher commit index."""
         return commit > self.sent_commit and self.sent_commit < self.next - 1
 
     def maybe_update(self, index: int) -> bool:
-        """Take an acknowledgement up to `index`; False when it says nothing new."""
+        """Record an acknowledgement up to `index`. Return False if it is stale."""
         if index <= self.match:
             return False
         self.match = index
@@ -155,9 +155,9 @@ class Progress:
         return True
 
     def maybe_decrease(self, rejected: int, hint: int) -> bool:
-        """Take a rejection of the append behind index `rejected`; False when it is stale.
+        """Record that the append after index `rejected` was rejected. Return False if the rejection is stale.
 
-        `hint` is where the peer's log may agree with ours.
+        `hint` is the index at which the peer's log may match the leader's.
         """
         if self.state == REPLICATE:
             if rejected <= self.match:
@@ -172,7 +172,7 @@ class Progress:
         return True
 
     def is_paused(self) -> bool:
-        """Tell whether no append with entries may be sent now."""
+        """Return whether no append with entries may be sent now."""
         return self.state == SNAPSHOT or self.paused_flow
 
     def describe(self) -> str:
@@ -198,7 +198,7 @@ def _describe_ids(ids: list[int]) -> str:
 
 
 class Configuration:
-    """Who votes and who only listens. All lists ascend. `outgoing` is empty unless the configuration is joint."""
+    """The voters and learners, in ascending order. `outgoing` is empty unless the configuration is joint."""
 
     def __init__(self) -> None:
         self.voters: list[int] = []
@@ -220,11 +220,11 @@ class Configuration:
         return other
 
     def is_joint(self) -> bool:
-        """Tell whether two majorities are needed."""
+        """Return whether two majorities are needed."""
         return len(self.outgoing) > 0
 
     def is_singleton(self) -> bool:
-        """Tell whether one voter decides alone."""
+        """Return whether one voter decides alone."""
         return len(self.voters) == 1 and not self.outgoing
 
     def all_voters(self) -> list[int]:
@@ -234,7 +234,7 @@ class Configuration:
         return sorted(set(self.voters) | set(self.outgoing))
 
     def is_voter(self, member: int) -> bool:
-        """Tell whether a member votes in either half."""
+        """Return whether a member votes in either half."""
         return member in self.voters or member in self.outgoing
 
     def conf_state(self) -> ConfState:
@@ -266,11 +266,11 @@ class Tracker:
         self.config: Configuration = Configuration()
         self.progress: dict[int, Progress] = {}
         self.ids: list[int] = []
-        """The members, ascending: the order in which they are written to."""
+        """Member IDs in ascending order, which is the order in which messages are sent."""
         self.votes: dict[int, bool] = {}
 
     def switch(self, config: Configuration, progress: dict[int, Progress]) -> None:
-        """Count by another configuration from now on."""
+        """Switch to another configuration."""
         self.config = config
         self.progress = progress
         self.ids = sorted(progress)
@@ -293,7 +293,7 @@ class Tracker:
         return 0 if progress is None else progress.match
 
     def quorum_active(self) -> bool:
-        """Tell whether enough voters were heard of since the last check to decide anything."""
+        """Return whether a quorum of voters has been active since the last check."""
         active: dict[int, bool] = {}
         for member, progress in self.progress.items():
             if not progress.is_learner:
@@ -305,7 +305,7 @@ class Tracker:
         return joint_vote(self.config.voters, self.config.outgoing, votes)
 
     def record_vote(self, member: int, granted: bool) -> None:
-        """Take a ballot; only a member's first one counts."""
+        """Record a vote. Only a member's first vote counts."""
         if member not in self.votes:
             self.votes[member] = granted
 

@@ -1,9 +1,10 @@
-"""What raft speaks of: entries, messages, hard state, configurations and their changes (raftpb/raft.proto).
+"""Raft's data types: entries, messages, hard state, configurations and their changes (raftpb/raft.proto).
 
-Plain native classes, not protobuf messages: the log holds hundreds of thousands of entries, and every turn makes some.
-Field names follow the .proto, with `frm` for `from`. Values are treated as immutable once they have been handed over,
-so that lists of entries may share them. `bytes | None` keeps protobuf's difference between an empty field and an absent
-one, because etcd's writer omits only the latter. Ids, terms and indexes are unsigned 64-bit; 0 stands for "none".
+They are plain native classes instead of protobuf messages, because the log holds hundreds of thousands of entries and
+every event-loop iteration creates more. Field names follow the .proto file, with `frm` for `from`. Values are treated
+as immutable once they have been passed on, so that lists can share them. `bytes | None` keeps protobuf's difference
+between an empty field and an absent one, because etcd's encoder omits only the latter. IDs, terms and indexes are
+unsigned 64-bit integers, and 0 means "none".
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 NONE: Final = 0
-"""The id of nobody: no leader, no vote."""
+"""The ID that means "no leader" or "no vote"."""
 
 LOCAL_APPEND_THREAD: Final = 0xFFFFFFFFFFFFFFFF
 """The address of the member's own append thread, when storage writes are asynchronous."""
@@ -92,7 +93,7 @@ class Entry:
 
 
 class HardState:
-    """What must be durable before a vote or an acknowledgement leaves: term, vote and (for convenience) commit."""
+    """State that must be durable before a vote or acknowledgement is sent: term, vote and, for convenience, commit."""
 
     def __init__(self, term: int = 0, vote: int = 0, commit: int = 0) -> None:
         self.term: int = term
@@ -100,11 +101,11 @@ class HardState:
         self.commit: int = commit
 
     def same(self, other: HardState) -> bool:
-        """Tell whether all three values agree."""
+        """Return whether all three values agree."""
         return self.term == other.term and self.vote == other.vote and self.commit == other.commit
 
     def is_empty(self) -> bool:
-        """Tell whether nothing was ever stored."""
+        """Return whether nothing was ever stored."""
         return self.term == 0 and self.vote == 0 and self.commit == 0
 
     def __repr__(self) -> str:
@@ -129,7 +130,7 @@ class ConfState:
         self.auto_leave: bool = auto_leave
 
     def same(self, other: ConfState) -> bool:
-        """Tell whether both mean the same configuration, whatever the order of their lists."""
+        """Return whether both mean the same configuration, whatever the order of their lists."""
         return (
             sorted(self.voters) == sorted(other.voters)
             and sorted(self.learners) == sorted(other.learners)
@@ -157,7 +158,7 @@ class Snapshot:
         self.conf_state: ConfState = ConfState() if conf_state is None else conf_state
 
     def is_empty(self) -> bool:
-        """Tell whether this is the absence of a snapshot."""
+        """Return whether this is the absence of a snapshot."""
         return self.index == 0
 
     def __repr__(self) -> str:
@@ -167,7 +168,7 @@ class Snapshot:
 class Message:
     """One message, from a peer, to a peer, or from the member to itself. The type says which fields mean something."""
 
-    # A plain record, with the fields of raftpb.Message: hence so many parameters.
+    # Long: a plain record with the fields of raftpb.Message.
     def __init__(
         self,
         type: int = 0,
@@ -210,7 +211,7 @@ class Message:
 
 
 class ConfChange:
-    """The change of one member, as etcd proposes it. `id` is the proposer's own mark."""
+    """A change of one member, as etcd proposes it. `id` is the proposer's request ID."""
 
     def __init__(self, id: int = 0, type: int = 0, node_id: int = 0, context: bytes | None = None) -> None:
         self.id: int = id
@@ -254,15 +255,15 @@ class ConfChangeV2:
         return self
 
     def leaves_joint(self) -> bool:
-        """Tell whether this asks to leave a joint configuration."""
+        """Return whether this asks to leave a joint configuration."""
         return self.transition == TRANSITION_AUTO and not self.changes
 
     def enters_joint(self) -> bool:
-        """Tell whether this needs, or asks for, a joint configuration."""
+        """Return whether this needs, or asks for, a joint configuration."""
         return self.transition != TRANSITION_AUTO or len(self.changes) > 1
 
     def auto_leave(self) -> bool:
-        """Tell whether the leader leaves the joint configuration by itself."""
+        """Return whether the leader leaves the joint configuration by itself."""
         return self.transition != TRANSITION_JOINT_EXPLICIT
 
     def __repr__(self) -> str:
