@@ -1,7 +1,7 @@
-"""The build step: mypyc makes C code of the modules that tools/compiled.py names, and all cores compile it.
+"""The build step: mypyc translates the modules listed by tools/compiled.py to C, which is compiled on all cores.
 
-With QUORATE_PURE=1 the package is built without them and runs interpreted. QUORATE_OPT sets the C compiler's level for
-all modules; else only those in which time is spent are optimized, which halves the wait.
+With QUORATE_PURE=1 nothing is compiled and the package runs interpreted. QUORATE_OPT sets the C optimization level for
+all modules. By default only the hot modules are optimized, which halves the build time.
 """
 
 import os
@@ -22,10 +22,10 @@ from compiled import client_modules, compiled_modules, hot_modules  # noqa: E402
 
 CORES = os.cpu_count() or 1
 TARGET = Path("build/c")
-UNITS = 8  # C files of each kind, hot and cold: each costs the compiler a second for 900 kB of declarations
+UNITS = 8  # C files per kind (hot and cold); each costs the compiler a second for 900 kB of declarations
 LEVELS = {"hot": "-O2", "cold": "-O0"}
 
-# What a shim needs of Python.h, which would take longer to read than all shims to compile.
+# The parts of Python.h that a shim needs. Parsing the full header would take longer than compiling all shims.
 SHIM_HEADER = """
 typedef struct _object PyObject;
 #define NULL ((void *)0)
@@ -64,13 +64,13 @@ def extensions() -> list[Extension]:
         separate=groups,
         target_dir=str(TARGET),
     )
-    # The same paths in each build, wherever mypyc is, let ccache find its files again.
+    # Use the same paths in every build, wherever mypyc is installed, so that ccache gets hits.
     shutil.copytree(include_dir(), TARGET / "runtime", dirs_exist_ok=True)
     for extension in made:
         if extension.name.endswith("__mypyc"):
             extension.include_dirs = [str(TARGET / name) for name in ("runtime", ".", "quorate")]
             extension.sources = joined(extension)
-            extension.extra_compile_args.append("-fcommon")  # each C file has the table of what it takes from others
+            extension.extra_compile_args.append("-fcommon")  # every C file defines the table of its imports
         else:
             path = Path(extension.sources[0])
             path.write_text(path.read_text().replace("#include <Python.h>", SHIM_HEADER))
@@ -78,7 +78,7 @@ def extensions() -> list[Extension]:
 
 
 def joined(library: Extension) -> list[str]:
-    """Let a few C files of the library's own include all that it is made of, and return them."""
+    """Write a few C files that together include all of the library's sources, and return them."""
     title = library.name.removeprefix("quorate.").removesuffix("__mypyc")
     hot = {f"__native_{name.replace('.', '___')}.c" for name in hot_modules(ROOT)}
     units: dict[str, list[str]] = {}
@@ -96,10 +96,10 @@ def joined(library: Extension) -> list[str]:
 
 
 class ParallelBuild(build_ext):
-    """Compiles on all cores and tells how far it is; setuptools takes the files of one extension one by one."""
+    """Compiles on all cores and prints progress. setuptools would compile an extension's files one at a time."""
 
     def finalize_options(self) -> None:
-        """Let the extensions be built beside each other."""
+        """Build the extensions in parallel."""
         super().finalize_options()
         self.parallel = CORES
 
@@ -127,6 +127,6 @@ class ParallelBuild(build_ext):
             super().build_extensions()
 
 
-# pip runs this file for the metadata as well, and what makes an sdist does, too.
+# pip also runs this file to read the metadata, and so does an sdist build.
 compiling = os.environ.get("QUORATE_PURE") != "1" and not {"egg_info", "dist_info", "sdist"} & set(sys.argv)
 setup(ext_modules=extensions() if compiling else [], cmdclass={"build_ext": ParallelBuild})

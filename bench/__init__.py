@@ -1,1 +1,1 @@
-"""The side-by-side benchmark: real etcd and ours on the same machine, in turn, printed as ratios (`make bench`)."""
+"""The side-by-side benchmark (`make bench`): alternate upstream etcd and Quorate on one machine and print ratios."""

@@ -1,10 +1,10 @@
-"""Run the benchmark rows against real etcd and ours in turn and print the ratios.
+"""Run the benchmark rows against upstream etcd and Quorate, and print the ratios.
 
     python -m bench [--rounds 3] [--scale 1.0] [ROW ...]
 
-A row's figure is the median of its rounds; real and ours take turns within a round, each on a fresh member. Ratios
-above 1 mean that ours is better (more per second, less time, less memory). Only ratios are quotable: absolute figures
-depend on the machine.
+A row's result is the median of its rounds. Each round measures both servers, on fresh members and in alternating order.
+A ratio above 1 means that Quorate is better (more throughput, less time or less memory). Compare ratios, because
+absolute figures depend on the machine.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
-"""Compare `benchmark` with h2load: the same requests, connections and streams to the same member, in turn.
+"""Compare the `benchmark` command with h2load, using the same requests, connections, streams and member.
 
     python -m bench.agreement [--rounds 12] [--total 40000] [--conns 10] [--streams 20]
 
-The figure is the median of benchmark's calls a second as a part of h2load's just before or after, for unary put and
-range, real etcd and ours. Without a core for each of the two the dearer tool, which is ours, falls behind.
+The result is the median ratio of benchmark's throughput to that of an adjacent h2load run, for unary put and range,
+against upstream etcd and Quorate. `benchmark` needs more CPU than h2load, so it falls behind unless the load generator
+and the member each have a core.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Count the instructions that builds of ours take for the rows of the benchmark, to tell whether a change costs speed.
+"""Count the instructions that Quorate builds execute for benchmark rows, to see whether a change costs speed.
 
     python -m bench.instructions OLD/.venv/bin/etcd NEW/.venv/bin/etcd [--rows put-distinct,txn] [--scale 0.05]
 
-Times of the same build differ by 15% from run to run on a machine that others use, these counts by 2%. Each build runs
-under callgrind, on a clock that is slowed down as much as the program, so that it commits and ticks as often for a
-request as it does otherwise. What disks, caches and the kernel cost does not show. Needs valgrind and libfaketime
-(Debian: valgrind, faketime).
+On a shared machine, timings of one build vary by 15% between runs, and these counts by 2%. Each build runs under
+callgrind with a clock that is slowed down as much as the program, so the number of commits and ticks per request stays
+realistic. Disk, CPU cache and kernel costs are not measured. Needs valgrind and libfaketime (Debian: valgrind,
+faketime).
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("builds", nargs="+", metavar="ETCD", help="path of a build's etcd command")
     parser.add_argument("--rows", default=",".join(name for name in rows.ROWS if name not in ("restart", "memory")))
-    parser.add_argument("--scale", type=float, default=0.05, help="how much of the benchmark's requests are sent")
+    parser.add_argument("--scale", type=float, default=0.05, help="fraction of the benchmark's requests to send")
     options = parser.parse_args()
     rows.fill = fill_uncounted
     for row in options.rows.split(","):

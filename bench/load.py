@@ -1,8 +1,8 @@
-"""A load generator for unary gRPC calls over plaintext HTTP/2, cheap enough not to be what is measured.
+"""A load generator for unary gRPC calls over plaintext HTTP/2, cheap enough not to be the bottleneck.
 
-It is not a client: it sends request frames that were made beforehand and counts the responses by their END_STREAM
-headers. Requests index their headers in HPACK's dynamic table as Go's and nghttp2's clients do. Whether the calls did
-what they should is for the caller to check afterwards (by revision or count); a reset stream or GOAWAY raises.
+It is not a full client: it sends prebuilt request frames and counts responses by their END_STREAM headers. Requests
+index their headers in HPACK's dynamic table, as Go's and nghttp2's clients do. The caller must check afterwards, by
+revision or count, that the calls succeeded. A reset stream or GOAWAY raises an exception.
 """
 
 from __future__ import annotations

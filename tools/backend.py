@@ -1,4 +1,4 @@
-"""The build backend: setuptools, and the compiler's packages only where the package is compiled."""
+"""The build backend: setuptools, plus the compiler's requirements when the package is compiled."""
 
 import os
 import tomllib

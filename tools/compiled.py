@@ -1,5 +1,6 @@
-"""Which modules mypyc compiles, and which of them the C compiler optimizes: the patterns under [tool.quorate] in
-pyproject.toml, expanded.
+"""List the modules that mypyc compiles and those that the C compiler optimizes.
+
+Both lists come from the patterns under [tool.quorate] in pyproject.toml.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
-"""Run python-etcd3's own test suite against quorate.compat.etcd3: only its imports are changed.
+"""Run python-etcd3's test suite against quorate.compat.etcd3, changing only its imports.
 
-    python tools/etcd3_suite.py [--bin FOLDER] [--etcdctl COMMAND] [--examples N] [pytest's words...]
+    python tools/etcd3_suite.py [--bin FOLDER] [--etcdctl COMMAND] [--examples N] [PYTEST ARGUMENT ...]
 
-The suite comes from the PyPI package `etcd3`, for this run alone; where pip cannot fetch it, this says so and succeeds.
-FOLDER holds the `etcd` to test with, ours or a real one; the default is this source tree. The suite wants a cluster of
-three whose members it can find and stop by name, the first of them on port 2379; where we may, they get a network and
-process ids of their own. COMMAND is etcdctl, with which the suite looks behind the client's back (default: 3.5's).
+The suite is downloaded from the PyPI package `etcd3` for this run. If pip cannot fetch it, the script reports that and
+exits with 0. FOLDER contains the `etcd` to test with, either Quorate or upstream etcd; the default is this source tree.
+COMMAND is the etcdctl with which the suite verifies the client's results (default: version 3.5).
+
+The suite needs three members that it can find and stop by name, the first on port 2379. If permitted, they run in their
+own network and PID namespaces.
 """
 
 from __future__ import annotations

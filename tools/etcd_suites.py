@@ -1,14 +1,14 @@
-"""Run etcd's own end-to-end tests with our commands in place of etcd's, and print what fails on ours alone.
+"""Run etcd's end-to-end tests against Quorate, and print the tests that fail only on Quorate.
 
     python tools/etcd_suites.py --bin FOLDER [--run REGEXP] [--jobs N]
 
-FOLDER holds our `etcd`, `etcdctl` and `etcdutl`. `make etcd-suites` builds the tests (tests/e2e and tests/common of
-3.7.4) and real etcd into folders of the user's cache. There each test's output is kept, which is its result, too. Real
-etcd is only asked for what does not pass on ours, and only once: what it did stays in `real`. REGEXP chooses tests
-by their names, as `e2e/TestCtlV3Put`.
+FOLDER contains Quorate's `etcd`, `etcdctl` and `etcdutl`. REGEXP selects tests by name, such as `e2e/TestCtlV3Put`.
+`make etcd-suites` builds the tests (tests/e2e and tests/common of 3.7.4) and upstream etcd in the user's cache
+directory. Each test's output is kept there and serves as its result. A test runs against upstream etcd only if it does
+not pass on Quorate, and that result is cached in the folder `real`.
 
-The tests use fixed ports, so each gets a network and process ids of its own, where we may give it those; otherwise one
-runs at a time. What fails among others is tried once more alone.
+The tests use fixed ports. If permitted, each runs in its own network and PID namespaces; otherwise they run one at a
+time. A test that fails in a parallel run is retried once on its own.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ def main() -> int:
     real.all([test for test in doubtful if not real.output(test).exists()], chosen.jobs)
     failed = [test for test in doubtful if real.outcome(test) == "PASS"]
     report(failed, real, ours)
-    print(f"\n{len(tests) - len(doubtful)} of {len(tests)} tests pass, {len(failed)} only on real etcd")
+    print(f"\n{len(tests) - len(doubtful)} of {len(tests)} tests pass, {len(failed)} pass only on upstream etcd")
     return min(len(failed), 1)
 
 
@@ -123,7 +123,7 @@ def listed() -> list[str]:
 def report(failed: list[str], real: Run, ours: Run) -> None:
     """Print the tests, and their parts, that pass on real etcd and not on ours."""
     for test in failed:
-        print(f"\nfails on ours alone: {test}, see {ours.output(test)}")
+        print(f"\nfails only on Quorate: {test}, see {ours.output(test)}")
         there = real.outcomes(test)
         for part, outcome in ours.outcomes(test).items():
             if "/" in part and outcome == "FAIL" and there.get(part) == "PASS":

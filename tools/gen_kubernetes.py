@@ -1,12 +1,12 @@
-"""Write the table with which stored Kubernetes objects are read, from the Go modules that define them.
+"""Generate the table for decoding stored Kubernetes objects from the Go modules that define them.
 
     python tools/gen_kubernetes.py [VERSION]       needs Go; VERSION is that of k8s.io/api, the newest by default
 
-Objects are stored as protobuf, and shown as JSON. What both need to know stands in the tags of the Go structs:
+Objects are stored as protobuf and shown as JSON. The tags of the Go structs describe both encodings:
 
     NodeName string `json:"nodeName,omitempty" protobuf:"bytes,10,opt,name=nodeName"`
 
-The table is described where it is read: src/quorate/ops/keys/kubernetes.py.
+The table's format is documented in src/quorate/ops/keys/kubernetes.py.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Generate the protobuf modules from our .proto files, or check that the committed ones are current.
+"""Generate the protobuf modules from the .proto files, or check that the committed modules are current.
 
     python tools/gen_proto.py            write src/quorate/proto/*_pb2.py and *_pb2.pyi
-    python tools/gen_proto.py --check    exit 1 when a committed module differs
+    python tools/gen_proto.py --check    exit with 1 if a committed module differs
 
-The generated modules register in a descriptor pool of our own (quorate.proto.pool), so that a program may import
-another etcd client's generated code, which claims the same message names, beside ours.
+The generated modules register in a private descriptor pool (quorate.proto.pool). A program can therefore also import
+another etcd client's generated code, which uses the same message names.
 
 The generator's runtime version check is removed, because it demands a protobuf as new as the generator. The remaining
 code is what the generator of protobuf 5.29 writes; tests/e2e/packaging/test_oldest_protobuf.py runs it with that
@@ -46,7 +46,7 @@ def generate(out: Path) -> dict[str, str]:
         if path.suffix == ".py":
             text, removed = VERSION_CHECK.subn("", text)
             if POOL_FROM not in text or POOL_IMPORT not in text or removed != 3:
-                raise SystemExit(f"{path.name}: the generator's output has changed its shape")
+                raise SystemExit(f"{path.name}: unexpected protoc output; update tools/gen_proto.py")
             text = text.replace(POOL_IMPORT, POOL_OURS).replace(POOL_FROM, "_POOL")
         result[path.name] = text
     return result

@@ -1,12 +1,12 @@
-"""Run etcd-io/raft's data-driven scripts against our raft and compare the output text for text.
+"""Run etcd-io/raft's data-driven test scripts against quorate.raft and compare the output exactly.
 
     python tools/raft_scripts.py DIR [NAME ...]
 
-DIR holds the scripts (*.txt) at any depth, as raft's Go module does; NAMEs restrict the run to scripts whose path
-contains one of them. Prints a diff for each mismatch and a summary; exits 1 on any mismatch.
+DIR contains the scripts (*.txt) at any depth, as in raft's Go module. NAMEs restrict the run to scripts whose path
+contains one of them. Prints a diff for each mismatch and a summary, and exits with 1 on any mismatch.
 
-A script is a list of blocks: comments, a command line, input lines, `----`, the expected output up to a blank line. The
-commands are described by etcd-io/raft's rafttest package; here each is one method, found by its name.
+A script is a list of blocks: comments, a command line, input lines, `----`, and the expected output up to a blank line.
+etcd-io/raft's rafttest package documents the commands. Here each command is a method that is looked up by name.
 """
 
 from __future__ import annotations

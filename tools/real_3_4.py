@@ -2,8 +2,8 @@
 
     python tools/real_3_4.py FOLDER
 
-FOLDER receives bin/etcd and bin/etcdctl; nothing is installed. Where there is no apt, or it finds no such packages,
-this says so and succeeds: the tests then skip and say so, too.
+FOLDER receives bin/etcd and bin/etcdctl; nothing is installed. If apt or the packages are unavailable, the script
+reports that and exits with 0, and the tests are skipped.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ def main() -> int:
         return 2
     target = Path(sys.argv[1]).resolve()
     if not shutil.which("apt-get") or not shutil.which("dpkg"):
-        print("etcd 3.4 comes from Debian's packages, and there is no apt here: its tests will skip")
+        print("cannot fetch etcd 3.4 because apt is not available; its tests will be skipped")
         return 0
     with tempfile.TemporaryDirectory() as scratch:
         done = subprocess.run(
@@ -30,7 +30,7 @@ def main() -> int:
         )  # fmt: skip
         packages = sorted(Path(scratch).glob("*.deb"))
         if done.returncode or len(packages) != 2:
-            print("apt finds no etcd 3.4: its tests will skip")
+            print("apt could not download etcd 3.4; its tests will be skipped")
             return 0
         for package in packages:
             subprocess.run(["dpkg", "-x", str(package), f"{scratch}/all"], check=True)
@@ -38,7 +38,7 @@ def main() -> int:
             [f"{scratch}/all/usr/bin/etcd", "--version"], capture_output=True, text=True, check=True
         )
         if not version.stdout.startswith("etcd Version: 3.4."):
-            print("apt's etcd is not 3.4: the tests that want it will skip")
+            print("apt's etcd is not version 3.4; the 3.4 tests will be skipped")
             return 0
         shutil.rmtree(target, ignore_errors=True)
         shutil.copytree(f"{scratch}/all/usr/bin", target / "bin")

@@ -1,4 +1,4 @@
-"""Print the requirements of pyproject.toml's group dev as pip's arguments."""
+"""Print the `dev` dependency group of pyproject.toml as arguments for pip."""
 
 import tomllib
 from pathlib import Path

@@ -1,9 +1,8 @@
-"""Run the test suite: from the source tree, interpreted, but tests that start our server as a process start the
-compiled one.
+"""Run the test suite. Tests import the interpreted source tree, but server subprocesses use the compiled build.
 
-    python tools/test.py [PYTEST ARGUMENT ...]      what `make test` runs: all but the long tests
-    python tools/test.py --long                     what `make check` runs: those, and then the rooms' own tests once
-                                                    more against the compiled modules
+python tools/test.py [PYTEST ARGUMENT ...]      `make test`: all but the long tests
+python tools/test.py --long                     `make check`: the long tests, then the core packages' tests
+                                                again with the compiled modules
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ def main() -> int:
         return pytest("-m", "not long", *words)
     failed = pytest("-m", "long")
     if os.environ.get("QUORATE_PURE") != "1":
-        print("The cores once more, compiled:", flush=True)
+        print("Running the core packages' tests with the compiled modules:", flush=True)
         paths = [f"tests/unit/{package}" for package in CORES]
         failed |= pytest("-o", "pythonpath=.", *paths)
     return failed

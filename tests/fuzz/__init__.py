@@ -1,4 +1,4 @@
-"""Fuzzing of everything that parses what others wrote. `target.py` says what a target is, `__main__.py` how to run."""
+"""Fuzz tests for every parser of external input. `target.py` defines a target, and `__main__.py` runs the fuzzer."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Fuzz: `python -m tests.fuzz [--minutes 10] [--engine atheris|plain] [TARGET...]`; `make fuzz MINUTES=10`.
+"""Run the fuzzer: `python -m tests.fuzz [--minutes 10] [--engine atheris|plain] [TARGET...]`, or `make fuzz`.
 
-The targets share the time. With atheris (`pip install atheris`) mutations are guided by coverage; without it they are
-drawn at random from the seeds and the kept corpus. Inputs that reached something new are kept for the next run in
-`.fuzz/<target>/`; those that belong into the repository are few and small, in `tests/fuzz/corpus/<target>/`. An input
-that fails is written beside them as `crash-...`, and the run ends with status 1.
+The time is divided among the targets. With atheris (`pip install atheris`), coverage guides the mutations. Without it,
+the seeds and the saved corpus are mutated at random. Inputs that add coverage are saved in `.fuzz/<target>/` for the
+next run. A few small ones are committed in `tests/fuzz/corpus/<target>/`. A failing input is saved with the others as
+`crash-...`, and the run exits with 1.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Targets of what is read from disks: the write-ahead log, the database, snapshots, stored records, settings."""
+"""Fuzz targets for data read from disk: the WAL, the database, snapshots, stored records and settings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One target under atheris, guided by the coverage of our modules; `__main__.py` runs this with libFuzzer's options."""
+"""Run one target under atheris, guided by coverage of Quorate's modules. `__main__.py` passes libFuzzer's options."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Choose what to keep of a run: `python -m tests.fuzz.keep [TARGET...]`.
+"""Add a fuzzing run's useful inputs to the committed corpus: `python -m tests.fuzz.keep [TARGET...]`.
 
-From the inputs in `.fuzz/<target>/` it takes, the smallest first, those that make our modules go from one line to
-another as no seed and no kept input does, and copies them to `tests/fuzz/corpus/<target>/`.
+The inputs in `.fuzz/<target>/` are tried from smallest to largest. An input is copied to `tests/fuzz/corpus/<target>/`
+if it covers a line-to-line transition in Quorate that no seed or saved input covers.
 """
 
 from __future__ import annotations

@@ -1,5 +1,4 @@
-"""Targets of what other members send: raft messages, the streams, responses, snapshots; and requests on their way into
-the log."""
+"""Fuzz targets for peer input (Raft messages, streams, responses, snapshots) and for requests proposed to Raft."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a fuzz target is: a check that takes any bytes, and the seeds from which mutations start."""
+"""A fuzz target: a check that accepts arbitrary bytes, and the seed inputs for mutation."""
 
 from __future__ import annotations
 

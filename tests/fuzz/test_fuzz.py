@@ -1,4 +1,4 @@
-"""Every target on its seeds and kept inputs, and on some thousand mutations, the same ones every time."""
+"""Run every fuzz target on its seeds, its saved corpus, and a few thousand deterministic mutations."""
 
 import os
 import random

@@ -1,4 +1,4 @@
-"""Targets of the wire room: frames, header blocks and their cache, gRPC messages, protobuf scanning, HTTP/1."""
+"""Fuzz targets for `quorate.wire`: frames, header blocks and their cache, gRPC messages, protobuf scanning, HTTP/1."""
 
 from __future__ import annotations
 
@@ -178,7 +178,7 @@ def header_blocks(data: bytes) -> None:
         except (hpack.HPACKError, UnicodeDecodeError):
             pass
         if expected is None or found is None:
-            assert found is None, "the library refuses what we take"
+            assert found is None, "Quorate accepts input that the library rejects"
             assert expected is None or text in LIMITS, text
             return
         assert found == expected

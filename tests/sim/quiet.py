@@ -1,4 +1,4 @@
-"""A virtual world in which nothing happens by itself."""
+"""A simulated cluster without random faults or clients, for tests that script every event."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorate.sim.world import World
 def quiet(plan: Plan) -> World:
     """Return the members of a plan, which has no faults then, when they have a leader."""
     plan.faults = []
-    plan.peer_room = False
+    plan.raft_over_connections = False
     plan.links.loss = plan.links.repeat = plan.links.reorder = plan.links.slow = 0.0
     plan.links.buffer_bytes = 0
     plan.tick_ns, plan.election_ticks = 100 * MILLISECOND, 10

@@ -1,7 +1,7 @@
-"""How long a cluster of five cannot write when it loses members: at most two election timeouts, in virtual time.
+"""A five-member cluster that loses members accepts writes again within two election timeouts of virtual time.
 
-Raft does not promise it: members whose timeouts end within a round trip of each other split the votes, and wait for
-another timeout. That is rare, because each member's ticks begin at a random moment.
+Raft does not guarantee this. Members whose timeouts expire within a round trip of each other split the vote and wait
+for another timeout. That is rare, because each member's ticks begin at a random moment.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Members that are slower than the others: they stop when they are told to, and go on answering while they catch up."""
+"""Slow members stop when asked to, and keep responding while they catch up."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Answers(Completion):
 def three_members(**settings: object) -> tuple[World, Node, Node]:
     """Return a world without faults, its leader and a follower."""
     plan = Plan(1, members=3)
-    plan.faults, plan.links, plan.stall, plan.peer_room = [], LinkFaults(), 0.0, False
+    plan.faults, plan.links, plan.stall, plan.raft_over_connections = [], LinkFaults(), 0.0, False
     plan.tick_ns, plan.election_ticks, plan.snapshot_counts_vary = 100 * MILLISECOND, 10, False
     for name, value in settings.items():
         assert hasattr(plan, name)

@@ -1,4 +1,4 @@
-"""Whole histories, a few of them; `make sim` runs many. And that a seed is a history."""
+"""Run a few complete simulations, and check that a seed is deterministic. `make sim` runs more seeds."""
 
 from __future__ import annotations
 

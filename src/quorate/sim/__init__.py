@@ -1,21 +1,29 @@
-"""The same nodes in a virtual world: N unchanged members in one process, under a virtual clock, network and disk.
+"""A deterministic simulator: unmodified members run in one process with a virtual clock, network and disk.
 
-One seed decides everything: the configuration, which faults happen and how often, what the clients do. A run with the
-same seed is the same run, event for event; its trace hash says so.
+The seed determines the configuration, the faults and the clients' requests. The same seed gives the same run, event for
+event, and therefore the same trace hash.
 
-    python -m quorate.sim --seed 7            one history, and a summary; when it fails: what broke, and the last events
-    python -m quorate.sim --seeds 1..1000     many, on all cores (--jobs), and what that was in all
-    python -m quorate.sim --minutes 10        as many as fit
+    python -m quorate.sim --seed 7            run one seed; print a summary, or the failure and the last events
+    python -m quorate.sim --seeds 1..1000     run many seeds on all cores (--jobs) and print totals
+    python -m quorate.sim --minutes 10        run seeds for ten minutes
 
-A run has three phases: faults; then a random quorum is healed and must make progress without the others (liveness);
-then all are healed, come to rest, and everything that was seen is checked (safety).
+A run has three phases:
 
-Between the faults are quiet moments, in which all members must become equal.
+- Faults are injected. The "quiet" fault pauses the workload and requires all members to converge.
+- A random quorum is healed and must make progress without the other members (liveness).
+- All members are healed, the workload stops, and the whole history is checked (safety).
 
-Reading order: clock (time, and one loop a process), disk over platter, network, plan (what the seed decides), history,
-model and membership (etcd's rules in their slowest form), environment (all that together), node (a process that starts,
-stops, crashes, pauses), observer (raft's promises, at each step), world (all members), calls (an RPC between a client
-and a node), wires (members in touch, by real HTTP), messages (the same, but raft's messages by themselves), boot (how a
-process becomes a member), clients, watchers, admin, faults, operators (who change the membership), convergence, then
-the checkers of a finished history: check_kv, check_watch, check_lease, check_end, and run (the phases of a seed).
+Reading order:
+
+- `clock`, `durable_image`, `disk`, `network`: virtual time, storage and links
+- `plan`: the settings derived from the seed
+- `history`, `model`, `membership`: what clients saw, and reference models of etcd's rules
+- `environment`: the state that all of the above share
+- `node`, `observer`, `world`: a member's process, the Raft invariant checks, and the set of all members
+- `calls`, `wires`, `messages`: client RPCs, peer connections, and lossy delivery of single Raft messages
+- `boot`: starting a member in a process
+- `clients`, `watchers`, `admin`: the workload
+- `faults`, `operators`, `convergence`: fault injection, membership changes, and convergence checks
+- `check_kv`, `check_watch`, `check_lease`, `check_end`: the checks of a finished run
+- `run`, `__main__`: the phases of one seed, and the command line
 """

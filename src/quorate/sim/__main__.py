@@ -1,4 +1,4 @@
-"""The command: run seeds on all cores, say what happened, and how fast."""
+"""The simulator's command line: run seeds on all cores and report failures and totals."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from quorate.sim.run import Run, describe
 
 _LAST_LINES = 60
 _PROGRESS_S = 30.0
-_SEEDS_A_PROCESS = 50  # then another takes its place: what a run leaves behind is gone with it
+_SEEDS_A_PROCESS = 50  # a worker process is then replaced, which frees whatever the runs have leaked
 
 
 @dataclass
 class Outcome:
-    """What came of one seed."""
+    """The result of one seed."""
 
     seed: int
     failed: bool
@@ -34,7 +34,7 @@ class Outcome:
 
 @dataclass
 class Runner:
-    """Runs a seed; what it needs to know besides travels with it to the processes."""
+    """Runs one seed. The object is pickled to carry the options to the worker processes."""
 
     members: int
     faults: list[str]
@@ -62,7 +62,7 @@ class Runner:
                 f"  faults so far: {world.nemesis.counts}",
                 *["  " + line[:300] for line in list(world.lines)[-_LAST_LINES:]],
                 *[line[:300] for line in traceback.format_exc(limit=-8).splitlines()],
-                f"again: python -m quorate.sim --seed {seed}{self._options()}",
+                f"to reproduce: python -m quorate.sim --seed {seed}{self._options()}",
             ]
             return Outcome(seed, True, "\n".join(lines), world.counts())
         text = f"seed {seed}: {plan.describe()}\nseed {seed} passed: {world.summary()}, faults {world.nemesis.counts}"
@@ -75,29 +75,35 @@ class Runner:
 
 
 def run_seeds(runner: Runner, seeds: Iterator[int], jobs: int) -> Iterator[Outcome]:
-    """Run seeds, each in one of so many processes, and give what came of them as it comes."""
+    """Run seeds in `jobs` processes and yield each outcome when it is ready."""
     if jobs == 1:
         yield from map(runner, seeds)
         return
     with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=_SEEDS_A_PROCESS) as pool:
-        # Not imap over all: it would take an endless range at once.
+        # Submit in batches, because imap would try to consume an endless range at once.
         while batch := list(islice(seeds, 4 * jobs)):
             yield from pool.imap_unordered(runner, batch)
 
 
 def main(arguments: list[str] | None = None) -> int:
     """Run what the arguments ask for; 1 when any seed fails."""
-    parser = argparse.ArgumentParser(prog="python -m quorate.sim", description="Run members in a virtual world.")
+    parser = argparse.ArgumentParser(prog="python -m quorate.sim", description="Run deterministic cluster simulations.")
     parser.add_argument("--seed", type=int, help="run one seed and print a summary")
     parser.add_argument("--seeds", help="run seeds A..B")
-    parser.add_argument("--minutes", type=float, help="run as many as fit, from --seed (default 1) on")
+    parser.add_argument("--minutes", type=float, help="run seeds for this long, starting at --seed (default 1)")
+    parser.add_argument("--members", type=int, default=0, help="initial cluster size (default: chosen by the seed)")
     parser.add_argument(
-        "--members", type=int, default=0, help="how many there are at first (default: the seed decides)"
+        "--faults", default="", help=f"inject only these faults (comma-separated): {', '.join(NEMESES)}"
     )
-    parser.add_argument("--faults", default="", help=f"these and no others: {','.join(NEMESES)}")
-    parser.add_argument("--without", default="", help="not these; bad-cache: a failed sync ends in a power cut")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one a core)")
-    parser.add_argument("--keep-going", action="store_true", help="go on after a failure")
+    parser.add_argument(
+        "--without",
+        default="",
+        help="faults to exclude (comma-separated); excluding bad-cache cuts the power after every disk error",
+    )
+    parser.add_argument(
+        "--jobs", type=int, default=os.cpu_count() or 1, help="worker processes (default: one per core)"
+    )
+    parser.add_argument("--keep-going", action="store_true", help="continue after a seed fails")
     options = parser.parse_args(arguments)
     faults, without = ([name for name in text.split(",") if name] for text in (options.faults, options.without))
     runner = Runner(options.members, faults, without)
@@ -127,22 +133,22 @@ def _run_many(runner: Runner, seeds: Iterator[int], jobs: int, minutes: float, k
         now = time.monotonic()
         if now - said > _PROGRESS_S:
             said = now
-            print(f"{ran} seeds, {ran * 60 / (now - began):.0f} a minute, {len(failed)} failed")
+            print(f"{ran} seeds, {ran * 60 / (now - began):.0f} per minute, {len(failed)} failed")
         sys.stdout.flush()
         if (failed and not keep_going) or now - began > minutes * 60:
             break
     took = (time.monotonic() - began) / 60
-    print(f"{ran} seeds in {took:.1f} minutes, {ran / took:.0f} a minute; failed: {sorted(failed) or 'none'}")
-    print(f"in all: {totals['virtual seconds'] / 3600:.1f} virtual hours, {describe(totals)}")
+    print(f"{ran} seeds in {took:.1f} minutes, {ran / took:.0f} per minute; failed: {sorted(failed) or 'none'}")
+    print(f"total: {totals['virtual seconds'] / 3600:.1f} virtual hours, {describe(totals)}")
     return 1 if failed else 0
 
 
-def collect_seldom() -> None:
-    """Let the garbage collector look less often, and never at what was imported: a world is garbage only as a whole."""
+def tune_gc() -> None:
+    """Make garbage collection rarer and skip imported objects, because a run becomes garbage only as a whole."""
     gc.freeze()
     gc.set_threshold(100_000, 20, 100)
 
 
 if __name__ == "__main__":
-    collect_seldom()
+    tune_gc()
     raise SystemExit(main())

@@ -1,4 +1,4 @@
-"""Clients that administer: defragment, hash, save snapshots, raise and disarm alarms, ask for the status."""
+"""Simulated maintenance clients: Defragment, HashKV, Snapshot, Alarm and Status."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SNAPSHOT_NS = 10 * SECOND
 
 
 def admin_script(client: Client) -> Script:
-    """Do now one thing, now another."""
+    """Run random maintenance operations."""
     rng, world = client.rng, client.world
     while world.active and world.plan.admin:
         yield int(rng.uniform(0.1, 2.0) * SECOND)
@@ -40,7 +40,7 @@ def admin_script(client: Client) -> Script:
 
 
 def hash_script(client: Client) -> Script:
-    """Ask members for the hash at one revision, and compare it with what others have said."""
+    """Request HashKV from several members and compare hashes of the same revision."""
     history = client.world.history
     rev = max(1, client.seen_rev - client.rng.randrange(10))
     for node in list(client.world.nodes.values()):
@@ -53,12 +53,12 @@ def hash_script(client: Client) -> Script:
             known, other = history.hashes.setdefault(at, (found, node.name))
             if known != found:
                 history.problems.append(
-                    f"HashKV at {at[0]} (compacted {at[1]}): {node.name} says {found}, {other} said {known}"
+                    f"HashKV at {at[0]} (compacted {at[1]}): {node.name} returned {found}, {other} returned {known}"
                 )
 
 
 def _save(client: Client) -> Script:
-    """Save a snapshot of one member, whole or not at all."""
+    """Download one member's snapshot and verify its checksum. An incomplete download is discarded."""
     world = client.world
     node = client.node()
     blobs: list[bytes] = []
@@ -72,7 +72,7 @@ def _save(client: Client) -> Script:
         return
     database = b"".join(blobs[:-1])
     if hashlib.sha256(database).digest() != blobs[-1]:
-        world.history.problems.append(f"snapshot of {node.name}: the checksum does not fit")
+        world.history.problems.append(f"snapshot of {node.name}: SHA-256 checksum mismatch")
     if len(world.history.snapshots) < 3:
         world.history.snapshots.append((node.name, database))
 

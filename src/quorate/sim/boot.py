@@ -1,4 +1,4 @@
-"""How a process becomes a member: the real server, services and lessor on its disk, and a way to the others."""
+"""Start a member in a simulated process: the production server, services and lessor, with a simulated peer network."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from quorate.server.boot.join import Answer, PeerProbe
 from quorate.server.core import Server
 from quorate.sim.messages import PeerNet
 from quorate.sim.node import Node
-from quorate.sim.wires import PeerRoom
+from quorate.sim.wires import WireTransport
 from quorate.sim.world import World
 from quorate.storage.wal import WalOptions
 from quorate.wire.rpc import Router
 
 
 class SimBootstrap(Bootstrap):
-    """A start in the virtual world, with small log segments."""
+    """Bootstrap with small WAL segments."""
 
     segment_bytes = 64 << 10
 
@@ -29,7 +29,7 @@ class SimBootstrap(Bootstrap):
 
 
 class RemoteMembers(PeerProbe):
-    """The other members, as seen by one who has not started."""
+    """Serves the probes that a starting member sends to the other members."""
 
     def __init__(self, world: World, node: Node) -> None:
         self._world = world
@@ -38,7 +38,7 @@ class RemoteMembers(PeerProbe):
     def get(
         self, urls: list[str], _limit_ns: int, _headers: dict[str, str] | None = None, _body: bytes = b""
     ) -> list[Answer | None]:
-        """Answer /members and /version of those that can be reached, and nothing else."""
+        """Respond to /members and /version for reachable members only."""
         return [self._answer(url) for url in urls]
 
     def _answer(self, url: str) -> Answer | None:
@@ -57,7 +57,7 @@ class RemoteMembers(PeerProbe):
 
 
 def boot(world: World, node: Node) -> None:
-    """Start a member in a process, on its loop. It may end at once."""
+    """Start a member on the process's event loop. The process may exit immediately."""
     plan = world.plan
     config = plan.server_config(node.name)
     config.snapshot_count = plan.snapshot_count_at(node.starts, node.rng)
@@ -76,7 +76,7 @@ def boot(world: World, node: Node) -> None:
     try:
         parts = bootstrap.run()
     except StartError as error:
-        # Such as: the member that it asked has not heard of it yet. It is started again (Nemesis.watch_over).
+        # For example, the queried member has not applied the addition yet. Nemesis.supervise restarts the process.
         world.log_line(node.name, "error", str(error), {})
         node.kill()
         return
@@ -85,9 +85,9 @@ def boot(world: World, node: Node) -> None:
             node.loop.fatal(error)
             return
         raise
-    room = PeerRoom(world, node, parts) if plan.peer_room else PeerNet(world, node, parts)
-    room.reset_peers(parts.first_peers or {member.id: member.peer_urls for member in parts.cluster.member_list()})
-    parts.transport = room
+    transport = WireTransport(world, node, parts) if plan.raft_over_connections else PeerNet(world, node, parts)
+    transport.reset_peers(parts.first_peers or {member.id: member.peer_urls for member in parts.cluster.member_list()})
+    parts.transport = transport
     node.member_id = parts.member_id
     world.member_names[node.member_id] = node.name
     node.parts = parts
@@ -97,6 +97,6 @@ def boot(world: World, node: Node) -> None:
     services.register(node.router)
     node.server.on_removed = node.removed
     world.observer.booted(node)
-    room.start(node.server)
-    node.on_end = room.port.die
+    transport.start(node.server)
+    node.on_end = transport.port.die
     node.server.start()

@@ -1,12 +1,12 @@
-"""An RPC between a client and a node, over the virtual network, down to the method in the node's router.
+"""A simulated RPC from a client, over the virtual network, to the method in a node's router.
 
     client                     network                     node
     Rpc.start  ----------------- request ----------------> ServerEnd, router.methods[path]
     on_message, on_end <-------- messages, status -------- ServerEnd.send / complete / fail
 
-Messages of one call keep their order and are not lost singly: a cut link or a dead process ends the call, as a broken
-connection does, and the client hears UNAVAILABLE after a while, or its own deadline comes first. A client that reads
-slowly is one whose `queued_bytes` stay high until it takes what has arrived.
+The messages of one call stay in order and are never lost individually. A cut link or a dead process breaks the whole
+call, and the client gets UNAVAILABLE after a delay, unless its deadline expires first. For a slow client,
+`queued_bytes` stays high until the client reads what has arrived.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from quorate.wire.rpc import ServerCall
 BROKEN: Final = RpcError(UNAVAILABLE, "connection lost")
 REFUSED: Final = RpcError(UNAVAILABLE, "connection refused")
 EXPIRED: Final = RpcError(DEADLINE_EXCEEDED, "context deadline exceeded")
-_SLOW_BYTES: Final = 400 << 10  # what each message weighs for a slow client: three of them, and it has no room
+_SLOW_BYTES: Final = 400 << 10  # the size counted per message for a slow client; three messages fill its buffer
 _PORTION_BYTES: Final = 100
 _READ_NS: Final = 2_000_000
 _NOTICE_NS: Final = 200 * MILLISECOND  # until a client notices that a connection is gone
@@ -87,19 +87,19 @@ class Rpc:
         self.end(EXPIRED)
 
     def take(self) -> None:
-        """Read what has arrived: a slow client's room is free again."""
+        """Read what has arrived, which empties a slow client's buffer."""
         end = self._server_end
         if end is not None and not self.done:
             end.node.loop.call(end.drain)
 
-    def hurry(self) -> None:
-        """Read at once from now on."""
+    def stop_throttling(self) -> None:
+        """Stop being a slow client."""
         if self._server_end is not None:
             self._server_end.slow = False
         self.take()
 
     def end(self, error: RpcError | None) -> None:
-        """The call is over for the client."""
+        """Complete the call on the client's side."""
         if self.done:
             return
         self.done = True
@@ -211,7 +211,7 @@ class ServerEnd(ServerCall):
             self._respond(answer)
 
     def portion(self) -> int:
-        """Take anything but the shortest responses in parts."""
+        """Return a small chunk size, so that all but the shortest responses are sent in chunks."""
         return _PORTION_BYTES
 
     def start_response(self, length: int) -> None:

@@ -1,4 +1,4 @@
-"""The end of a run: all members hold the same, which is what the log says, and their directories open again."""
+"""Final checks: every member's state equals the model's, and every data directory can be opened again."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from quorate.storage.bolt.db import Db
 
 
 def check_end(world: World) -> list[str]:
-    """Return what is wrong. Stops all members."""
+    """Return the problems found. Stops all members."""
     problems = []
     members = [node for node in world.members() if node.server is not None]
     for node in members:
@@ -25,11 +25,11 @@ def check_end(world: World) -> list[str]:
     indexes = _stop(world, members)
     for node in members:
         if node.gone:
-            continue  # an operator's last command was under way, and has removed it
+            continue  # removed by an operator's request that was still in flight
         if node.name in indexes:
             problems += _check_disk(world, node, indexes[node.name])
         else:
-            problems.append(f"{node.name} does not stop")
+            problems.append(f"{node.name} did not stop")
     for name, database in world.history.snapshots:
         disk = SimDisk()
         disk.write("db", database)
@@ -43,15 +43,15 @@ def _check_state(world: World, node: Node) -> list[str]:
     found = [KeyValue.FromString(kv) for kv in parts.store.range(b"\0", FROM_KEY, 0, 0, False).kvs]
     expected = list(model.range(RangeRequest(key=b"\0", range_end=b"\0"), model.rev).kvs)
     if found != expected:
-        problems.append(f"{node.name} holds {len(found)} keys that are not the log's {len(expected)}")
+        problems.append(f"{node.name}: keys differ from the model ({len(found)} found, {len(expected)} expected)")
     leases = {lease.id: (lease.ttl_s, sorted(lease.keys)) for lease in parts.lessor.leases()}
     wanted = {lease_id: (ttl_s, sorted(keys)) for lease_id, (ttl_s, keys) in model.leases.items()}
     if leases != wanted:
-        problems.append(f"{node.name} has other leases than the log: {leases} {wanted}")
+        problems.append(f"{node.name}: leases are {leases}, expected {wanted}")
     counted = parts.node.raft.tracker.config.voters
     voters = [member.id for member in parts.cluster.voters()]
     if counted != voters:
-        problems.append(f"{node.name} counts votes by {counted}, not by the voters {voters}")
+        problems.append(f"{node.name}: Raft's voters are {counted}, but the member list has {voters}")
     return problems
 
 
@@ -70,15 +70,15 @@ def _stop(world: World, members: list[Node]) -> dict[str, int]:
 
 
 def _check_disk(world: World, node: Node, index: int) -> list[str]:
-    """Open a stopped member's directory again: the database is sound, and the log leads to the same state."""
+    """Restart a stopped member, and check its database and that its Raft log reaches the applied index."""
     node.kill()
     problems = [f"{node.name}: {fault}" for fault in _faults(node.disk, "d/member/snap/db")]
     node.start()
     world.clock.run_until(world.clock.now_ns + SECOND // 100)
     if node.parts is None:
-        return [*problems, f"{node.name} does not start again"]
+        return [*problems, f"{node.name} failed to restart"]
     if node.parts.raft_storage.last_index() < index:
-        problems.append(f"{node.name} stopped at index {index} and came back with a log up to less")
+        problems.append(f"{node.name} stopped at index {index} but restarted with a shorter Raft log")
     node.kill()
     return problems
 

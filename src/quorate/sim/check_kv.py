@@ -1,15 +1,15 @@
-"""Linearizability of the key space, from revisions instead of by search.
+"""Check that the key space is linearizable, using revisions instead of a search.
 
-Every change has a revision of its own, and every answer names the revision it speaks of. So the order is known: it is
-the log's. What is left to check, for each operation that was answered:
+Every write has its own revision and every response names a revision, so the Raft log gives the order. For each
+operation that got a response, the checks are:
 
-- a change stands in the log at its revision, as it was asked, and had this very answer; no two claim one revision
-- what changed nothing, and every read, shows the state at the revision it names
-- real time: the revision is not older than that of any operation that had returned when this one was invoked (reads
-  that are serializable excepted), and existed when it returned
+- A write is in the log at its revision, with the same request and response. No two writes share a revision.
+- A read, or a write that changed nothing, shows the state at the revision that it names.
+- Real-time order: the revision existed when the operation returned. Except for serializable reads, it is not older than
+  that of any operation that returned before this one was invoked.
 
-Operations whose outcome is unknown need no search either: they are in the log or they are not. Each write may be there
-once at most.
+Operations with an unknown outcome need no search either, because the log shows whether they took effect. Each write may
+appear in the log at most once.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _KINDS = (PutRequest, DeleteRangeRequest, TxnRequest, RangeRequest)
 
 
 def check_kv(model: Model, history: History) -> list[str]:
-    """Return what is wrong."""
+    """Return the problems found."""
     ops = [op for op in history.ops if isinstance(op.request, _KINDS) and op.done]
     problems = _check_log(model, history)
     claimed: dict[int, Op] = {}
@@ -48,7 +48,7 @@ def check_kv(model: Model, history: History) -> list[str]:
 
 
 def _check_log(model: Model, history: History) -> list[str]:
-    """Check that no request was executed twice, and that everything in the log was asked for."""
+    """Check that no request was executed twice, and that a client sent every request in the log."""
     problems = []
     unique = (PutRequest, LeaseGrantRequest, TxnRequest)
     asked = {_key(op.request) for op in history.ops if isinstance(op.request, unique)}
@@ -58,11 +58,11 @@ def _check_log(model: Model, history: History) -> list[str]:
             continue
         key = _key(entry.request)
         if isinstance(entry.request, TxnRequest) and b"." not in key:
-            continue  # it writes no value, by which it would be known
+            continue  # it writes no unique value that would identify it
         if key in seen:
             problems.append(f"entry {entry.index} repeats entry {seen[key]}: {key!r}")
         if key not in asked:
-            problems.append(f"entry {entry.index} was never asked for: {key!r}")
+            problems.append(f"entry {entry.index} was not sent by any client: {key!r}")
         seen[key] = entry.index
     return problems
 
@@ -75,7 +75,7 @@ def _key(request: object) -> bytes:
 def _check_answer(model: Model, op: Op, claimed: dict[int, Op]) -> str:
     rev = op.rev
     if rev > model.rev or rev < 1:
-        return f"revision {rev} never was"
+        return f"revision {rev} does not exist"
     entry = model.by_rev.get(rev)
     if isinstance(op.request, RangeRequest):
         return _check_range(model, op.request, op.response, rev)
@@ -85,16 +85,16 @@ def _check_answer(model: Model, op: Op, claimed: dict[int, Op]) -> str:
             claimed[rev] = op
             return ""
         if rev in claimed and _changes(op):
-            return f"revision {rev} was answered twice"
+            return f"revision {rev} was returned for two writes"
         if not isinstance(op.request, DeleteRangeRequest | TxnRequest):
-            return f"the answer should be {_plain(entry.response)}"
+            return f"the response should be {_plain(entry.response)}"
     if _changes(op):
-        return f"revision {rev} is not this write's"
+        return f"revision {rev} does not belong to this write"
     return _check_nothing(model, op, rev)
 
 
 def _changes(op: Op) -> bool:
-    """Tell whether an answer says that something was written."""
+    """Return whether an answer says that something was written."""
     if isinstance(op.request, PutRequest):
         return True
     if isinstance(op.request, DeleteRangeRequest):
@@ -113,12 +113,12 @@ def _check_nothing(model: Model, op: Op, rev: int) -> str:
     request = op.request
     if isinstance(request, DeleteRangeRequest):
         found = model.range(RangeRequest(key=request.key, range_end=request.range_end), rev)
-        return "" if not found.count else "it should have deleted something"
+        return "" if not found.count else "the delete removed no keys although some matched"
     assert isinstance(request, TxnRequest)
     assert isinstance(op.response, TxnResponse)
     succeeded = all(holds(compare, model.get(compare.key, rev)) for compare in request.compare)
     if succeeded != op.response.succeeded:
-        return f"the compares should be {succeeded}"
+        return f"the result of the comparisons should be {succeeded}"
     expected = TxnResponse(succeeded=succeeded)
     for one in request.success if succeeded else request.failure:
         if one.HasField("request_range"):
@@ -126,43 +126,43 @@ def _check_nothing(model: Model, op: Op, rev: int) -> str:
         else:
             expected.responses.add().response_delete_range.SetInParent()
     if _plain(op.response) != _plain(expected):
-        return f"the answer should be {_plain(expected)}"
+        return f"the response should be {_plain(expected)}"
     return ""
 
 
 def _check_range(model: Model, request: RangeRequest, response: Message | None, rev: int) -> str:
     at = request.revision or rev
     if at > rev:
-        return f"it read at {at}, in the future of {rev}"
+        return f"read at revision {at}, which is after the header's revision {rev}"
     expected = model.range(request, at)
     if _plain(response) != _plain(expected):
-        return f"at revision {at} it should be {_plain(expected)}"
+        return f"at revision {at} the response should be {_plain(expected)}"
     return ""
 
 
 def _check_error(model: Model, op: Op) -> str:
-    """Check errors that speak about the state."""
+    """Check errors that make a claim about the state."""
     error = op.error
     if isinstance(op.request, RangeRequest):
         asked = op.request.revision
         compacted = [when_ns for rev, when_ns in model.compactions if rev > asked]
         if error is COMPACTED and not (compacted and min(compacted) <= op.returned_ns):
-            return "nothing had been compacted"
+            return "the requested revision had not been compacted"
         return ""
     if error in (LEASE_NOT_FOUND, NO_SPACE, LEASE_EXIST) and isinstance(op.request, PutRequest):
         key = _key(op.request)
         for entry in model.entries:
             if isinstance(entry.request, PutRequest) and _key(entry.request) == key:
-                return "" if entry.error is error else f"entry {entry.index} had another outcome"
-        return "" if error is NO_SPACE else "it is not in the log"
+                return "" if entry.error is error else f"entry {entry.index} had a different outcome"
+        return "" if error is NO_SPACE else "the request is not in the Raft log"
     return ""
 
 
 def _check_order(model: Model, ops: list[Op]) -> list[str]:
-    """Check real time: what had returned before is seen."""
+    """Check real-time order: an operation sees every operation that returned before it was invoked."""
     problems = []
     answered = [op for op in ops if op.response is not None]
-    # The highest revision that anybody had been told, by time of return.
+    # The highest revision returned to any client so far, by time of return.
     returned = sorted((op.returned_ns, op.rev) for op in answered)
     times = [when_ns for when_ns, _ in returned]
     highest = [*accumulate((rev for _, rev in returned), max)]
@@ -173,13 +173,13 @@ def _check_order(model: Model, ops: list[Op]) -> list[str]:
         if op.response is None:
             late = op.error is FUTURE_REV and isinstance(op.request, RangeRequest) and not serializable
             if late and op.request.revision <= floor:  # type: ignore[attr-defined]
-                problems.append(f"revision {floor} had been told to somebody: {op!r}")
+                problems.append(f"future revision error although revision {floor} had been returned: {op!r}")
             continue
         if not serializable and op.rev < floor:
-            problems.append(f"stale: revision {floor} had been told to somebody before: {op!r}")
+            problems.append(f"stale response: revision {floor} had already been returned: {op!r}")
         entry = model.by_rev.get(op.rev)
         if entry is not None and entry.when_ns > op.returned_ns:
-            problems.append(f"revision {op.rev} was not there yet: {op!r}")
+            problems.append(f"revision {op.rev} was returned before it was applied: {op!r}")
     return problems
 
 

@@ -1,8 +1,8 @@
-"""Leases: they end when they are revoked, never early, and only by the leader's word.
+"""Check lease expiry: a lease never expires early, only the leader expires it, and an abandoned lease does expire.
 
-A lease that nobody asked to revoke was revoked because it expired. Then its leader proposed that, in its own term, and
-not before the TTL had passed since the grant was applied, and since each renewal that was acknowledged was asked for
-(a member renews after that, so its own deadline is later). All leases end when nobody renews them.
+If no client requested a revocation, the lease expired. The leader must then have proposed the revocation in its own
+term, and at least one TTL after both the grant was applied and each acknowledged renewal was sent. The member renews
+after the client has sent the request, so the member's own deadline is later.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from quorate.sim.model import Applied
 from quorate.sim.world import World
 
 Renewal = tuple[Op, int]
-"""A keep-alive that was answered, and the TTL that it promised."""
+"""An acknowledged keepalive and the TTL that it returned."""
 
 
 def check_leases(world: World) -> list[str]:
-    """Return what is wrong."""
+    """Return the problems found."""
     model, history = world.model, world.history
     revoked_by_client = {op.request.ID for op in history.ops if isinstance(op.request, LeaseRevokeRequest)}
     renewals: dict[int, list[Renewal]] = {}
@@ -45,7 +45,7 @@ def check_leases(world: World) -> list[str]:
                 problems += _check_expiry(world, entry, asked.ID, granted[asked.ID], mine)
             problems += _check_after(world, entry, mine)
     if model.leases:
-        problems.append(f"leases that never end: {', '.join(f'{lease_id:x}' for lease_id in model.leases)}")
+        problems.append(f"leases that never expired: {', '.join(f'{lease_id:x}' for lease_id in model.leases)}")
     return problems
 
 
@@ -57,12 +57,12 @@ def _check_expiry(
     leader = world.observer.leaders.get(entry.term, "")
     proposer = entry.request_id >> 48
     if leader and world.nodes[leader].member_id & 0xFFFF != proposer:
-        problems.append(f"lease {lease_id:x} was expired (entry {entry.index}) by another member than leader {leader}")
+        problems.append(f"lease {lease_id:x} was expired (entry {entry.index}) by a member other than leader {leader}")
     granted_ns, ttl_s = granted
     if proposed_ns < granted_ns + ttl_s * SECOND:
         problems.append(f"lease {lease_id:x} expired {_early(granted_ns, ttl_s, proposed_ns)} s too early after grant")
     for op, ttl_s in renewals:
-        # One that was answered when the lease was revoked already is not an early end: see _check_after.
+        # Renewals sent after the revocation are checked by _check_after.
         if op.invoked_ns < proposed_ns < op.invoked_ns + ttl_s * SECOND:
             early = _early(op.invoked_ns, ttl_s, proposed_ns)
             problems.append(f"lease {lease_id:x} expired (entry {entry.index}) {early} s too early after a renewal")
@@ -74,9 +74,9 @@ def _early(since_ns: int, ttl_s: int, proposed_ns: int) -> str:
 
 
 def _check_after(world: World, entry: Applied, renewals: list[Renewal]) -> list[str]:
-    """Check that nobody is told that a lease lives which is known to be revoked.
+    """Check that no renewal succeeds after the lease was revoked.
 
-    A leader that was replaced may say so until it notices, which takes two election timeouts at most.
+    A deposed leader may keep renewing until it notices, which takes at most two election timeouts.
     """
     grace_ns = 2 * world.plan.tick_ns * world.plan.election_ticks
     return [

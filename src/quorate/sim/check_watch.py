@@ -19,7 +19,7 @@ from quorate.sim.watchers import Stream
 
 
 def check_watches(model: Model, history: History, streams: list[Stream], members: list[str]) -> list[str]:
-    """Return what is wrong. Only members of the cluster can tell everything; a removed one may not even know."""
+    """Return the problems found. Watches on removed members need not have received every event."""
     problems = []
     for watched in history.watches:
         replay = _Replay(model, watched)
@@ -33,7 +33,7 @@ def check_watches(model: Model, history: History, streams: list[Stream], members
 
 
 class _Replay:
-    """One watcher against the log."""
+    """Compares one watcher's responses with the log."""
 
     def __init__(self, model: Model, watched: Watched) -> None:
         self.model = model
@@ -60,7 +60,7 @@ class _Replay:
     def _events(self, received: Received) -> str:
         for rev, events in groupby(received.events, lambda event: event.kv.mod_revision):
             if self.next >= len(self.expected):
-                return f"events at {rev} after the last one"
+                return f"events at {rev} after the last expected event"
             due, wanted_events = self.expected[self.next]
             if rev != due:
                 return f"events at {rev} instead of {due}"
@@ -70,9 +70,9 @@ class _Replay:
                 return problem
         last = received.events[-1].kv.mod_revision
         if received.rev < last:
-            return f"a header of {received.rev} over events at {last}"
+            return f"header revision {received.rev} is lower than its events at {last}"
         if self.next < len(self.expected) and self.expected[self.next][0] <= received.rev:
-            return f"a header of {received.rev} before the events at {self.expected[self.next][0]}"
+            return f"header revision {received.rev} was sent before the events at {self.expected[self.next][0]}"
         return ""
 
     def _compare(self, rev: int, events: list[Event], expected: list[Event], when_ns: int) -> str:
@@ -95,17 +95,19 @@ class _Replay:
             gone = any(compacted >= rev - 1 and at_ns <= when_ns for compacted, at_ns in self.model.compactions)
             return "" if gone else f"no previous value at {rev}"
         if not self.watched.request.prev_kv:
-            return f"a previous value at {rev} that nobody asked for"
+            return f"a previous value at {rev} that was not requested"
         expected = other.prev_kv if other.HasField("prev_kv") else KeyValue()
         return "" if event.prev_kv == expected else f"the previous value at {rev} should be {expected}"
 
     def _announced(self, received: Received) -> str:
         if self.next < len(self.expected) and self.expected[self.next][0] <= received.rev:
-            return f"{received.rev} was announced before the events at {self.expected[self.next][0]}"
+            return f"progress notification {received.rev} was sent before the events at {self.expected[self.next][0]}"
         if self.next and received.rev < self.expected[self.next - 1][0]:
-            return f"{received.rev} was announced after the events at {self.expected[self.next - 1][0]}"
+            return (
+                f"progress notification {received.rev} was sent after the events at {self.expected[self.next - 1][0]}"
+            )
         if received.rev < self.watched.request.start_revision:
-            return f"{received.rev} was announced before its first revision"
+            return f"progress notification {received.rev} was sent before the watch's start revision"
         return ""
 
     def _ending(self) -> str:
@@ -113,20 +115,20 @@ class _Replay:
         if watched.compacted:
             times = [at_ns for rev, at_ns in self.model.compactions if rev == watched.compacted]
             if not times or times[0] > watched.compacted_ns:
-                return f"ended by a compaction at {watched.compacted} that never was"
+                return f"canceled by a compaction at {watched.compacted} that had not happened"
             if watched.compacted <= watched.start_rev:
-                return f"ended by a compaction at {watched.compacted}"
+                return f"canceled by a compaction at {watched.compacted}, which is not after its start revision"
         return ""
 
     def rest(self) -> str:
-        """Return what it should have heard of at the end, "" when it has, or is over."""
+        """Return a problem if the watcher is still open and lacks events at the end of the run, or else ""."""
         if self.watched.alive and self.next < len(self.expected):
-            return f"never heard of {self.expected[self.next][0]} and later"
+            return f"never received the events from revision {self.expected[self.next][0]} on"
         return ""
 
 
 def wanted(request: WatchCreateRequest, event: Event) -> bool:
-    """Tell whether an event is in a watcher's range and passes its filters."""
+    """Return whether an event is in a watcher's range and passes its filters."""
     if not within(event.kv.key, request.key, request.range_end):
         return False
     dropped = WatchCreateRequest.NOPUT if event.type == Event.PUT else WatchCreateRequest.NODELETE

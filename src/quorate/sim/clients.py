@@ -1,10 +1,10 @@
-"""The clients: each a generator that does one thing after the other, and yields what it waits for.
+"""Simulated clients. Each is a generator that runs one operation at a time and yields what it waits for.
 
     yield 5 * MILLISECOND   sleep
-    yield op                wait for the call's end
+    yield op                wait until the call completes
 
-Values are unique, so that a write is known by its value. A call that times out leaves its outcome open; nothing is ever
-tried again, for that would be another write.
+Values are unique, so a value identifies its write. A call that times out has an unknown outcome. Calls are never
+retried, because a retry would be another write.
 """
 
 from __future__ import annotations
@@ -49,21 +49,21 @@ _METHODS = {
     for method in service.methods
     if method.name != "RangeStream"  # which asks as Range does
 }
-"""By the request: where it goes, and what answers it."""
+"""The method path and response class for each request type."""
 
 
 class Task:
     """Runs a script."""
 
     def __init__(self, world: World, script: Script, rests: bool = True) -> None:
-        """`rests`: it waits while the world rests."""
+        """If `rests` is set, the script pauses while `world.resting` is set."""
         self._world = world
         self._script = script
         self._rests = rests
         self.advance()
 
     def advance(self) -> None:
-        """Go on to the next thing to wait for."""
+        """Run the script until its next wait."""
         if self._rests and self._world.resting:
             self._world.clock.later(_REST_NS, self.advance)
             return
@@ -80,7 +80,7 @@ class Task:
 
 
 class Client:
-    """Somebody with a connection to one member, or to any."""
+    """A client that is pinned to one member or picks a member for each call."""
 
     def __init__(self, world: World, name: str, pinned: Node | None) -> None:
         self.world = world
@@ -100,7 +100,7 @@ class Client:
         return self.rng.choice(living or nodes)
 
     def value(self) -> bytes:
-        """Return a value that nobody has written before."""
+        """Return a unique value."""
         self.serial += 1
         filler = b"x" * self.rng.randrange(self.world.plan.value_bytes + 1)
         return f"{self.name}.{self.serial}.".encode() + filler
@@ -110,7 +110,7 @@ class Client:
         return b"%s%02d" % (PREFIX, self.rng.randrange(self.world.plan.keys))
 
     def call(self, request: Message, node: Node | None = None, timeout_ns: int = 0) -> Op:
-        """Begin a call that the history knows."""
+        """Start a call and record it in the history."""
         node = node or self.node()
         world = self.world
         op = Op(self.name, node.name, request, world.clock.now_ns)
@@ -221,7 +221,7 @@ def _look(client: Client) -> TxnRequest:
 
 
 def compact_script(client: Client) -> Script:
-    """Compact now and then, at times a revision that is gone or not yet there."""
+    """Compact at random intervals, sometimes at a compacted or future revision."""
     rng, world = client.rng, client.world
     last = 1
     while world.active:

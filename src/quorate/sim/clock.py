@@ -1,13 +1,14 @@
-"""Virtual time: one heap of events for the whole world, and one loop for each process in it.
+"""Virtual time: one event heap for the whole simulation, and one event loop for each simulated process.
 
-    World clock:  (time, number) -> call                     nothing happens between two events
-    NodeLoop:     busy until ...; backlog while paused or busy; `soon` calls behind each event; two workers
+    Clock:     (time, number) -> call; nothing happens between two events
+    NodeLoop:  a busy-until time, a backlog while paused or busy, `soon` calls after each event, and two workers
 
-A process takes time only where it waits for its disk (`spend`), and a little for each event. While it is busy or paused
-its events wait, in order. Death of a process is final: its events are dropped; a restart makes a new loop.
+A process uses time only for disk waits (`spend`) and a small amount per event. While it is busy or paused, its events
+queue in order. When it dies, its events are dropped, and a restart creates a new loop.
 
-A worker's job runs in one go, after a drawn wait, so that what the loop does meanwhile happens before it; what the disk
-charges during the job delays its `done`. A crash in between runs a part of the job first (see Node.crash).
+A worker runs a job in one piece after a random delay, so whatever the loop does during the delay happens before the
+job. Disk time used by the job delays its `done` callback. A crash during the delay may run part of the job first (see
+Node.crash).
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ Done = Callable[[object, BaseException | None], None]
 
 
 class Clock:
-    """The time of the world, its events, and the rolling hash of all that happened."""
+    """The virtual time, the pending events, and the rolling trace hash."""
 
     def __init__(self) -> None:
         self.now_ns = 1_000 * SECOND
@@ -50,7 +51,7 @@ class Clock:
         return self.at(self.now_ns + delay_ns, call)
 
     def step(self) -> bool:
-        """Go to the next event and let it happen; False when there is none."""
+        """Run the next event. Return False if there is none."""
         while self._heap:
             when_ns, _, event = heappop(self._heap)
             call = event.call
@@ -63,13 +64,13 @@ class Clock:
         return False
 
     def run_until(self, when_ns: int) -> None:
-        """Let everything happen that is due up to a time."""
+        """Run all events that are due by `when_ns`."""
         while self._heap and self._heap[0][0] <= when_ns:
             self.step()
         self.now_ns = max(self.now_ns, when_ns)
 
     def note(self, data: bytes) -> None:
-        """Take something that happened into the hash."""
+        """Add data to the trace hash."""
         self.trace = zlib.crc32(data, self.trace ^ (self.now_ns & 0xFFFFFFFF))
 
 
@@ -87,7 +88,7 @@ class NodeLoop(Loop):
     """The loop of one process, from its start to its death."""
 
     def __init__(self, clock: Clock, rng: random.Random, on_stop: Callable[[BaseException], None]) -> None:
-        """`on_stop` gets what ended the process: a PowerCut in the midst of a disk operation, or a fatal error."""
+        """`on_stop` receives what ended the process: a PowerCut during a disk operation, or a fatal error."""
         super().__init__()
         self.clock = clock
         self.rng = rng
@@ -97,19 +98,19 @@ class NodeLoop(Loop):
         self.dead = False
         self.paused = False
         self.after_event: Callable[[], None] | None = None
-        self.workers = (Worker(self), Worker(self))  # for the log's syncs, and for all else
+        self.workers = (Worker(self), Worker(self))  # one for WAL fsyncs, one for all other jobs
         self._on_stop = on_stop
         self._busy_until_ns = 0
         self._backlog: deque[Callable[[], None]] = deque()
-        self._wake_at_ns = 0  # when the backlog is looked at next; 0: not planned
+        self._wake_at_ns = 0  # when the backlog is processed next; 0 if not scheduled
         self._soon: deque[Callable[[], None]] = deque()
         self._in_worker = False
         self._worker_ns = 0
 
-    # -- the port
+    # -- The Loop interface
 
     def monotonic_ns(self) -> int:
-        """Return the world's time, plus what this process has spent in the event under way."""
+        """Return the virtual time plus the time that this process has spent in the current event."""
         if self._in_worker:
             return self.clock.now_ns + self._worker_ns
         now_ns, busy_ns = self.clock.now_ns, self._busy_until_ns
@@ -120,7 +121,7 @@ class NodeLoop(Loop):
         return EPOCH_NS + self.monotonic_ns() + self.wall_offset_ns
 
     def soon(self, call: Callable[[], None]) -> None:
-        """Call after the events of this turn."""
+        """Call after the events of this event-loop iteration."""
         self._soon.append(call)
         if len(self._soon) == 1:
             self.clock.at(self.monotonic_ns() + self.event_ns, lambda: self.call(self._run_soon))
@@ -143,17 +144,17 @@ class NodeLoop(Loop):
         self.die()
         self._on_stop(error)
 
-    # -- the world's side
+    # -- Control by the simulator
 
     def spend(self, duration_ns: int) -> None:
-        """Let the thread that is running now take time."""
+        """Charge time to the running thread."""
         if self._in_worker:
             self._worker_ns += duration_ns
         else:
             self._busy_until_ns = self.monotonic_ns() + duration_ns
 
     def die(self) -> None:
-        """Let nothing more happen here."""
+        """Drop all pending and future events."""
         self.dead = True
         self._backlog.clear()
         self._soon.clear()
@@ -165,7 +166,7 @@ class NodeLoop(Loop):
         self.paused = True
 
     def resume(self) -> None:
-        """Let a stopped process go on with what has gathered."""
+        """Resume a paused process and run its backlog."""
         self.paused = False
         self._plan_wake()
 
@@ -196,7 +197,7 @@ class NodeLoop(Loop):
             if self.after_event is not None and not self.dead:
                 self.after_event()
         except (PowerCut, OSError) as error:
-            # An exception that nobody handles ends the process, as the runtime has it.
+            # As in the production runtime, an unhandled exception ends the process.
             self.die()
             self._on_stop(error)
 
@@ -207,7 +208,7 @@ class NodeLoop(Loop):
             calls.popleft()()
 
     def run_due(self, call: Callable[[], None]) -> None:
-        """Let a worker do something, which does not care whether the loop is busy."""
+        """Run a worker's call, even if the loop is busy."""
         if self.dead:
             return
         if self.paused:
@@ -216,7 +217,7 @@ class NodeLoop(Loop):
             self._run(call)
 
     def deliver_later(self, call: Callable[[], None]) -> None:
-        """Deliver a call when what the worker has just done is over."""
+        """Deliver a call after the time that the worker's last job used."""
         self.clock.later(self._worker_ns + self.event_ns, lambda: self.call(call))
 
     def run_worker(self, job: Job) -> tuple[object, BaseException | None]:
@@ -232,11 +233,11 @@ class NodeLoop(Loop):
 
 
 class Worker:
-    """A thread of a process beside its loop: one job after the other."""
+    """A simulated thread that runs one job at a time."""
 
     def __init__(self, loop: NodeLoop) -> None:
         self.jobs: deque[tuple[Job, Done]] = deque()
-        self.job: Job | None = None  # waits for its moment; None while nothing is under way
+        self.job: Job | None = None  # the job that is scheduled but has not run yet
         self._loop = loop
 
     def add(self, job: Job, done: Done) -> None:
@@ -263,7 +264,7 @@ class Worker:
 
 
 class _LoopTimer(Timer):
-    """A timer of a loop: its call may be cancelled on the way, and while the loop is busy."""
+    """A timer that can still be canceled while its call waits in the loop's backlog."""
 
     def __init__(self, loop: NodeLoop, call: Callable[[], None]) -> None:
         self._loop = loop

@@ -1,10 +1,10 @@
-"""Quiet moments: everything is healed, the clients rest, and all members come to hold the same.
+"""Convergence checks: with all faults healed and the clients paused, all members must reach the same state.
 
-    heal -> wait until all members run, have applied the same, and have ended every long read
+    heal -> wait until all members are running, have the same applied index, and have finished all long reads
          -> compare their data, leases, alarms and versions
 
-A run has several, between the faults and at its end. That raft's members are the state's is checked after each turn
-(see observer); what is compared here is what only shows in the whole of the data.
+A run checks this between faults and at its end. `observer` compares membership after every event-loop iteration; this
+module compares what requires reading all the data.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from quorate.sim.world import World
 
 _CONVERGE_NS: Final = 60 * SECOND
 _HASH_NS: Final = 5 * SECOND
-_LOOK_NS: Final = 100 * MILLISECOND
+_POLL_INTERVAL_NS: Final = 100 * MILLISECOND
 
 State = tuple[object, ...]
 Wait = Generator[int, None, None]
@@ -30,7 +30,7 @@ def become_equal(world: World) -> Wait:
     """Wait until all members have applied the same, and then compare their data. Raises Violation."""
     deadline_ns = world.clock.now_ns + _CONVERGE_NS
     while True:
-        yield _LOOK_NS
+        yield _POLL_INTERVAL_NS
         members = world.members()
         indexes = {node.server.applier.applied_index if node.server else -1 for node in members}
         reading = {node.name: node.server.long_reads() if node.server else 0 for node in members}
@@ -42,11 +42,11 @@ def become_equal(world: World) -> Wait:
                 return
         if world.clock.now_ns > deadline_ns:
             names = {node.name: node.server.applier.applied_index if node.server else "down" for node in members}
-            raise Violation(f"members do not become equal: applied {names} of {world.model.index}, reading {reading}")
+            raise Violation(f"members did not converge: applied {names} of {world.model.index}, long reads {reading}")
 
 
 def _ask(world: World, members: list[Node], states: dict[str, State]) -> Wait:
-    """Take the state of all members, unless one of them ends, or something is applied meanwhile."""
+    """Collect the state of all members. The result is incomplete if a member exits or an entry is applied meanwhile."""
     index = world.model.index
 
     def answered(node: Node, found: int, rev: int, compact_rev: int) -> None:
@@ -61,7 +61,7 @@ def _ask(world: World, members: list[Node], states: dict[str, State]) -> Wait:
         node.parts.store.hash_by_rev(0, partial(answered, node))
     deadline_ns = world.clock.now_ns + _HASH_NS
     while len(states) < len(members) and world.clock.now_ns < deadline_ns:
-        yield _LOOK_NS
+        yield _POLL_INTERVAL_NS
     if world.model.index != index:
         states.clear()
 

@@ -1,19 +1,23 @@
-"""A file system in memory that forgets what was not synced, and fails where it is told to.
+"""An in-memory file system that loses unsynced data in a crash and supports fault injection.
 
-Every file has two images: what the page cache shows, and what the platter holds. A write goes to the cache and to the
-file's list of unsynced operations; `sync` moves them to the platter. Names work the same way: creating, renaming and
-removing change the directory at once, and become durable with `sync_dir`, in order.
+Every file has two images: the page cache and the durable image. A write goes to the cache and to the file's list of
+unsynced operations, and `sync` applies that list to the durable image. Likewise, creating, renaming and removing change
+a directory immediately, and become durable, in order, with `sync_dir`.
 
-`crash(rng)` is a power cut. Some of what was written since the last sync reaches the platter (see `platter`), and of
-each directory's changes a prefix does. What the platter holds is then what the cache shows, all handles are dead, all
-locks free.
+`crash(rng)` simulates a power cut. Some of the unsynced writes become durable (see `durable_image`), and so does a
+prefix of each directory's changes. The cache is then reset to the durable image, all handles become invalid, and all
+locks are released.
 
-Faults are planned with `fail(kind, error, after, path)` (an OSError at the n-th operation of a kind), `stop_at(n)`
-(PowerCut raised in the middle of the n-th changing operation, before or after any part of it took place),
-`capacity` (ENOSPC), `flip` (bit rot) and `lose_writes` (the drive lies). A failed sync leaves the cache's view as it
-is and forgets that it was dirty, as Linux does.
+Faults:
 
-Left out: permissions, concurrent access. Renames of directories are supported.
+- `fail(kind, error, after, path)`: an OSError at the n-th operation of a kind. As on Linux, a failed fsync leaves the
+  cached data in place and marks it clean.
+- `stop_at(n)`: PowerCut during the n-th modifying operation, which may take effect in part, fully or not at all
+- `capacity`: ENOSPC
+- `flip`: bit rot
+- `lose_writes`: the drive acknowledges writes and drops them
+
+Directories can be renamed. Permissions and concurrent access are not simulated.
 """
 
 from __future__ import annotations
@@ -32,11 +36,11 @@ from quorate.sim.durable_image import SECTOR, FileImage
 
 
 class PowerCut(BaseException):
-    """The machine stopped inside an operation. Not an Exception: nothing may handle it on the way to the test."""
+    """The power failed during an operation. It is a BaseException so that the code under test cannot swallow it."""
 
 
 class _Inode(FileImage):
-    """A file: its images, its locks, and who has it open."""
+    """A file: its images, locks and open handles."""
 
     def __init__(self, mode: int) -> None:
         super().__init__()
@@ -50,7 +54,7 @@ class _Inode(FileImage):
 
 
 class _Dir:
-    """A directory: the names as seen, the names on the platter, and the changes between the two."""
+    """A directory: the visible names, the durable names, and the unsynced changes."""
 
     def __init__(self) -> None:
         self.names: dict[str, _Inode | _Dir] = {}
@@ -97,7 +101,7 @@ class OpenFile(File):
         inode.handles = [handle for handle in inode.handles if handle.alive()] + [self]
 
     def alive(self) -> bool:
-        """Tell whether the handle is open and its process lives."""
+        """Return whether the handle is open and its process lives."""
         return self._open and self._epoch == self._disk.epoch
 
     def _check(self, write: bool = False) -> None:
@@ -105,12 +109,12 @@ class OpenFile(File):
             raise _error(errno.EBADF, self.path)
 
     def named(self) -> bool:
-        """Tell whether the path leads to this file."""
+        """Return whether the path leads to this file."""
         self._check()
         return self._disk.node(self.path) is self._inode
 
     def unshared(self) -> bool:
-        """Tell whether the file has no name and no other living handle."""
+        """Return whether the file has no name and no other living handle."""
         self._check()
         others = [handle for handle in self._inode.handles if handle is not self and handle.alive()]
         return not others and not self._disk.has_name(self._inode)
@@ -125,7 +129,7 @@ class OpenFile(File):
         return self._inode.read(length, offset)
 
     def write_at(self, data: bytes, offset: int) -> None:
-        """Write to the cache; a part of it when the power goes."""
+        """Write to the cache. A power cut may leave a partial write."""
         self._check(write=True)
         data = bytes(data)
         part = self._disk.step("write", self.path)
@@ -146,7 +150,7 @@ class OpenFile(File):
         try:
             part = self._disk.step("sync", self.path)
         except OSError:
-            self._inode.unsynced = []  # the pages are marked clean although the platter never saw them
+            self._inode.unsynced = []  # the pages are marked clean although they were never written
             raise
         if part >= 0.5:
             self._inode.flush()
@@ -199,7 +203,7 @@ class OpenFile(File):
 
 @dataclass
 class _Fault:
-    """An error that is to come, as `SimDisk.fail` takes it."""
+    """A pending error, with the arguments of `SimDisk.fail`."""
 
     kind: str
     error: int
@@ -217,7 +221,7 @@ class SimDisk(Disk):
         self.operations = 0
         self.capacity: int | None = None
         self.lose_writes = 0
-        self.history: deque[tuple[str, str]] = deque(maxlen=1000)  # the latest changing operations, to read when lost
+        self.history: deque[tuple[str, str]] = deque(maxlen=1000)  # the latest modifying operations, for debugging
         self._root = _Dir()
         self._stop_at: int | None = None
         self._faults: list[_Fault] = []
@@ -239,7 +243,7 @@ class SimDisk(Disk):
         self._root.power_cut(rng or self.rng)
 
     def kill(self) -> None:
-        """End the processes alone: handles are dead, locks free, and nothing is lost."""
+        """Simulate killing the process: invalidate handles and release locks, but lose no data."""
         self.epoch += 1
         self.no_faults()
 
@@ -248,7 +252,7 @@ class SimDisk(Disk):
         self._faults = []
 
     def durable_copy(self, path: str) -> SimDisk:
-        """Return a disk with what the platter holds of the files in a directory."""
+        """Return a new disk with the durable images of the files in a directory."""
         copy = SimDisk()
         copy.make_dirs(path)
         try:
@@ -259,13 +263,13 @@ class SimDisk(Disk):
             if isinstance(node, _Inode):
                 twin = _Inode(node.mode)
                 twin.durable, twin.durable_size = dict(node.durable), node.durable_size
-                twin.show_platter()
+                twin.reset_cache()
                 folder = copy._dir(path)
                 folder.names[name] = folder.durable[name] = twin
         return copy
 
     def flip(self, path: str, offset: int, bit: int = 0) -> None:
-        """Turn one bit over, in the cache and on the platter."""
+        """Flip one bit in both the cache and the durable image."""
         inode = self._file(path)
         value = bytes([inode.read(1, offset)[0] ^ (1 << bit)])
         inode.put(value, offset)
@@ -316,7 +320,7 @@ class SimDisk(Disk):
     def used(self) -> int:
         return sum(file.size for file in _files(self._root))
 
-    # -- the port
+    # -- The Disk interface
 
     def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
         folder, name = self._folder(path)
@@ -396,7 +400,7 @@ class SimDisk(Disk):
         folder.change((name, self._file(old)))
 
     def node(self, path: str) -> object:
-        """Return what a path leads to; None when that is nothing."""
+        """Return the file or directory at a path, or None."""
         try:
             folder, name = self._folder(path)
         except OSError:
@@ -404,7 +408,7 @@ class SimDisk(Disk):
         return folder.names.get(name)
 
     def has_name(self, node: object) -> bool:
-        """Tell whether any path leads to a file."""
+        """Return whether any path leads to a file."""
         return any(file is node for file in _files(self._root))
 
     def content(self, path: str) -> bytes:

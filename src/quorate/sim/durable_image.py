@@ -1,8 +1,8 @@
-"""What a disk holds of a file, and what the machine shows of it: the two differ until it is synced.
+"""A simulated file's cached and durable contents, which differ until the file is synced.
 
-A power cut brings every sector of 512 bytes that was written since the last sync to the platter as it was at some
-moment of that time, each at its own (or all at the same, or none, or all writes: the mode is drawn too); of the changes
-of length a prefix.
+In a power cut, each 512-byte sector written since the last fsync becomes durable as it was at some moment since then. A
+random mode decides whether no writes survive, all of them, a common prefix, or a separate prefix for each sector. A
+prefix of the length changes survives.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ _ZEROS = bytes(SECTOR)
 
 
 class FileImage:
-    """A file's content: cache image, platter image (sparse, by sector), and the operations between the two."""
+    """A file's cache image, its durable image (sparse, by sector), and the unsynced operations."""
 
     def __init__(self) -> None:
         self.size = 0
-        self.filled = 0  # behind this there are only zeros, in pages that the machine never had to provide
+        self.filled = 0  # only zeros follow this offset, in pages that the host has not had to allocate
         self.images: list[mmap.mmap] = []  # the newest is last; older ones live on under views and are kept up to date
         self.capacity = 0
         self.durable: dict[int, bytes] = {}
@@ -47,9 +47,9 @@ class FileImage:
         end = offset + len(data)
         self.reserve(end)
         for image in self.images:
-            room = min(end, len(image)) - offset
-            if room > 0:
-                image[offset : offset + room] = data[:room]
+            available = min(end, len(image)) - offset
+            if available > 0:
+                image[offset : offset + available] = data[:available]
         self.size = max(self.size, end)
         self.filled = max(self.filled, end)
 
@@ -74,7 +74,7 @@ class FileImage:
         self.unsynced = []
 
     def persist(self, operation: tuple[str, int, bytes], keep: set[int] | None) -> None:
-        """Apply one operation to the platter; of a write only the sectors in `keep` (None: all)."""
+        """Apply one operation to the durable image. For a write, apply only the sectors in `keep` (None: all)."""
         kind, offset, data = operation
         if kind == "write":
             end = offset + len(data)
@@ -102,8 +102,8 @@ class FileImage:
             self.durable_size = max(self.durable_size, offset)
 
     def power_cut(self, rng: random.Random) -> None:
-        # A sector goes to the platter as it was at some moment: it has all writes up to a number, and none after it.
-        # Changes of length are a file system's own, and go in order.
+        # Each sector keeps its writes up to some point and none after it. Length changes are file system metadata and
+        # become durable in order.
         count = len(self.unsynced)
         mode = rng.choice(("none", "all", "prefix", "subset", "subset"))
         common = {"none": 0, "all": count}.get(mode, rng.randrange(count + 1))
@@ -122,10 +122,10 @@ class FileImage:
                     keep.add(sector)
             self.persist(operation, keep)
         self.unsynced = []
-        self.show_platter()
+        self.reset_cache()
 
-    def show_platter(self) -> None:
-        """Let the cache show what the platter holds, and nothing else."""
+    def reset_cache(self) -> None:
+        """Reset the cache to the durable image."""
         self.images = []
         self.capacity = 0
         self.size = 0

@@ -1,4 +1,4 @@
-"""What all that takes part in a run shares: the plan, time, the network, chance, and what was said and seen."""
+"""The state that all parts of a run share: the plan, clock, network, random streams, event log, history and models."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ _COMMON: Final = ("trace[", "apply request took", "failed to apply request", "wa
 
 
 class Violation(Exception):  # noqa: N818
-    """A promise was broken."""
+    """A safety or liveness guarantee was violated."""
 
 
 class Environment:
-    """The surroundings of the members. The first of them to apply an entry feeds `model` and `membership`."""
+    """The shared state. The first member to apply an entry feeds it to `model` and `membership`."""
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
@@ -34,19 +34,19 @@ class Environment:
         self.model = Model(plan.server_config("").min_lease_ttl_s)
         self.membership = Membership(MAX_LEARNERS)
         self.listening: dict[str, str] = {}
-        """Whose process listens at a URL."""
+        """The name of the node that listens at each URL."""
 
     def stream(self, name: str) -> random.Random:
-        """Return a source of random numbers of its own."""
+        """Return an independent random stream derived from the seed and `name`."""
         return random.Random(f"{self.plan.seed}/{name}")
 
     def say(self, text: str) -> None:
-        """Note an event of the world."""
+        """Log a simulator event. The text is part of the trace hash, so rewording it changes every seed's hash."""
         self.lines.append(f"{self._time()} {text}")
         self.clock.note(text.encode())
 
     def log_line(self, name: str, level: str, msg: str, fields: dict[str, object]) -> None:
-        """Note a line of a member's log."""
+        """Record a line of a member's server log."""
         if not msg.startswith(_COMMON):
             self.lines.append(f"{self._time()} {name} {level} {msg} {fields if fields else ''}")
 

@@ -1,7 +1,7 @@
-"""What goes wrong: one script that draws a fault after the other, each with its end.
+"""Fault injection: one script picks random faults and schedules the recovery from each.
 
-Faults stay survivable. Crashes may hit any number of members at once, since what was synced comes back; a member whose
-disk reports an error stops, and starts again from what it has. Changes of the membership are `operators`' business.
+All faults are survivable. Any number of members may crash at once, because synced data survives. A member whose disk
+reports an error exits and restarts from its data. Membership changes are in `operators`.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ _DOWN_NS = 2 * SECOND
 
 
 class Nemesis:
-    """Draws faults as long as the world is to be faulty."""
+    """Injects random faults while `world.faulty` is set."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.rng = world.stream("nemesis")
         self.client = Client(world, "operator", None)
         self.operators = Operators(world, self.client, self.rng)
-        self.over = False  # nobody starts members again
-        self.quiet_moments = 0
+        self.over = False  # when set, members are no longer restarted
+        self.quiet_periods = 0
         self.counts: dict[str, int] = {}
 
     def script(self) -> Script:
@@ -90,7 +90,7 @@ class Nemesis:
             case "members":
                 Task(self.world, self.operators.change_members(), rests=False)
             case _:
-                raise ValueError(f"no such fault: {kind}")
+                raise ValueError(f"unknown fault {kind!r}; see --help for the valid names")
 
     def _restart(self, node: Node) -> None:
         self._later(10 * MILLISECOND, _DOWN_NS, node.start)
@@ -103,8 +103,8 @@ class Nemesis:
                 node.kill()
             self._restart(node)
 
-    def watch_over(self) -> Script:
-        """Start again whoever has stopped by itself, and new members as soon as they are some."""
+    def supervise(self) -> Script:
+        """Restart members that have exited, and start new members once they have been added."""
         while not self.over:
             yield 500 * MILLISECOND
             for node in list(self.world.nodes.values()):
@@ -112,7 +112,7 @@ class Nemesis:
                     node.start()
 
     def _leave_behind(self, node: Node) -> Script:
-        """Let one member hear nothing while the others go on, end them all, and let it hear of what they then know."""
+        """Isolate one member while the others advance, crash all the others, then reconnect it."""
         world, rng = self.world, self.rng
         others = [one for one in self._living() if one is not node]
         mine = world.network.isolate(node.name, [one.name for one in others], True, rng.random() < 0.3)
@@ -121,16 +121,16 @@ class Nemesis:
         if self.world.faulty:
             self._end_all([one for one in others if one.alive], rng.random() < 0.2)
             yield rng.randrange(10 * MILLISECOND, SECOND)
-        self._mend(mine)
+        self._restore_links(mine)
 
     def _quiet(self) -> Script:
-        """Let all members become equal and idle for a while; then end some of them, or all."""
+        """Check convergence, stay idle for a while, then possibly crash some or all members."""
         world, rng = self.world, self.rng
         world.say("quiet")
         world.resting = True
         world.heal()
         yield from become_equal(world)
-        self.quiet_moments += 1
+        self.quiet_periods += 1
         yield rng.choice((0, SECOND, 8 * SECOND)) + 1
         nodes = self._living()
         if self.world.faulty and nodes:
@@ -159,10 +159,10 @@ class Nemesis:
         others = [name for name in names if name not in side]
         mine = [link for name in side for link in world.network.isolate(name, others, inward, outward)]
         world.say(f"cut {','.join(side)} {'in' if inward else ''}{'out' if outward else ''}")
-        self._later(300 * MILLISECOND, 6 * SECOND, lambda: self._mend(mine))
+        self._later(300 * MILLISECOND, 6 * SECOND, lambda: self._restore_links(mine))
 
-    def _mend(self, links: list[tuple[str, str]]) -> None:
-        if self.world.faulty:  # what is cut later is cut for good
+    def _restore_links(self, links: list[tuple[str, str]]) -> None:
+        if self.world.faulty:  # after the fault phase, partitions are permanent
             for link in links:
                 self.world.network.cut.pop(link, None)
 
@@ -173,7 +173,7 @@ class Nemesis:
             links = [(name, node.name), (node.name, name)]
             links = self.rng.choice((links, links[:1], links[1:]))
             world.network.cut.update(dict.fromkeys(links))
-            self._later(100 * MILLISECOND, 3 * SECOND, lambda: self._mend(links))
+            self._later(100 * MILLISECOND, 3 * SECOND, lambda: self._restore_links(links))
 
     # -- The machine
 

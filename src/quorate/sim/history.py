@@ -1,4 +1,4 @@
-"""What the clients saw: operations with their times and outcomes, and what each watcher was sent."""
+"""The clients' history: operations with their times and outcomes, and the responses that each watcher received."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Op:
     node: str
     request: Message
     invoked_ns: int
-    returned_ns: int = 0  # 0: still under way
+    returned_ns: int = 0  # 0: still in flight
     response: Message | None = None
     error: RpcError | None = None
     then: Callable[[], None] | None = None
@@ -47,7 +47,7 @@ def _short(message: Message | None) -> str:
 
 @dataclass
 class Received:
-    """One response of a watcher: events, or (without any) an announcement."""
+    """One watch response: events, or a progress notification if there are none."""
 
     rev: int
     events: list[Event]
@@ -61,7 +61,7 @@ class Watched:
         self.client = client
         self.node = node
         self.request = request
-        self.start_rev = request.start_revision  # the first revision it should hear of; 0 until it is known
+        self.start_rev = request.start_revision  # the first revision that it should receive; 0 until known
         self.received: list[Received] = []
         self.compacted = 0  # the compaction that ended it
         self.compacted_ns = 0
@@ -83,4 +83,4 @@ class History:
         self.watches: list[Watched] = []
         self.snapshots: list[tuple[str, bytes]] = []  # (member, database), saved by clients
         self.hashes: dict[tuple[int, int], tuple[int, str]] = {}  # by revision and compaction: hash, first member
-        self.problems: list[str] = []  # what was wrong at first sight
+        self.problems: list[str] = []  # problems detected during the run

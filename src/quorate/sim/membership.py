@@ -1,6 +1,7 @@
-"""Who is a member, by the committed entries alone: the rules of etcd's membership in their slowest form.
+"""A simple reference model of etcd's membership rules, driven only by committed entries.
 
-It shares no code with the rooms. A change that does not fit the state has no effect: somebody else's came first.
+It shares no code with the server's membership package. A change that is invalid in the current state has no effect,
+because a conflicting change was committed first.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ Configuration = tuple[tuple[int, ...], tuple[int, ...]]
 
 
 class Membership:
-    """The members after the entries so far, and after each index before."""
+    """The current membership and the membership at every earlier index."""
 
     def __init__(self, max_learners: int) -> None:
         self.urls: dict[int, list[str]] = {}
@@ -37,7 +38,7 @@ class Membership:
         self._configurations.append((voters, tuple(sorted(self.learners))))
 
     def _change(self, kind: int, member_id: int, context: dict[str, object]) -> bool:
-        """Make a change; False when it does not fit."""
+        """Apply a change. Return False if it is invalid in the current state."""
         known = member_id in self.urls
         if member_id == 0 or member_id in self.removed:
             return False
@@ -64,9 +65,9 @@ class Membership:
         return True
 
     def at(self, index: int) -> Configuration:
-        """Return who is a member after an entry."""
+        """Return the voters and learners after the entry at `index`."""
         return self._configurations[bisect_right(self._indexes, index) - 1]
 
     def has(self, url: str) -> bool:
-        """Tell whether there is a member with this URL."""
+        """Return whether there is a member with this URL."""
         return any(url in urls for urls in self.urls.values())

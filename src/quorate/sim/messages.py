@@ -1,10 +1,11 @@
-"""The peer room, but each of raft's messages travels by itself: it may be lost, repeated and late.
+"""A peer transport that delivers each Raft message separately, so that it may be lost, duplicated or delayed.
 
-Raft must stand all that, and more of it happens here than over real connections. A message for which there is no room
-is dropped, as it is there; a member's own proposal must never be, for nobody repeats it.
+Raft must tolerate all of this, and it happens more often here than over TCP. As in the production transport, a message
+is dropped if the send buffer is full. A member's own proposal must never be dropped that way, because nothing retries
+it.
 
-Everything else that members say to each other, snapshots too, goes over connections, as in `wires`. The seed decides
-whether raft's messages do.
+All other peer traffic, including snapshots, uses the connections of `wires`. The seed decides whether a run uses this
+transport or sends Raft messages over connections too.
 """
 
 from __future__ import annotations
@@ -19,23 +20,23 @@ from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP, MSG_PROP, MSG_SNAP, Message
 from quorate.server.shared.parts import ServerParts
 from quorate.sim.node import Node
-from quorate.sim.wires import PeerRoom
+from quorate.sim.wires import WireTransport
 from quorate.sim.world import World
 
-_BYTE_NS: Final = 10 * MICROSECOND  # until a byte that waits has left
-_ROOMY: Final = 8  # a proposal finds room while no more than this part of the buffer is full
+_BYTE_NS: Final = 10 * MICROSECOND  # time to send one buffered byte
+_PROPOSAL_DIVISOR: Final = 8  # proposals are accepted while at most 1/8 of the buffer is used
 
 
-class PeerNet(PeerRoom):
+class PeerNet(WireTransport):
     """A member's end of the network to its peers."""
 
     def __init__(self, world: World, node: Node, parts: ServerParts) -> None:
         super().__init__(world, node, parts)
-        self._empty_ns: dict[int, int] = {}  # when all that waits for a member has left
-        self._waiting: Timer | None = None  # for whoever waits for room
+        self._empty_ns: dict[int, int] = {}  # when each member's send buffer will be empty
+        self._waiting: Timer | None = None  # fires when the buffer has capacity again
 
     def send(self, messages: list[Message]) -> None:
-        """Send raft messages as bytes. There is room for all or for none to a member."""
+        """Encode and send Raft messages. For each member, the buffer accepts either the whole batch or none of it."""
         world, node = self.world, self.node
         sizes: dict[int, int] = {}
         now_ns = node.loop.monotonic_ns()
@@ -44,7 +45,7 @@ class PeerNet(PeerRoom):
             if message.type == MSG_SNAP:
                 super().send([message])
                 continue
-            world.observer.promised(node, message)
+            world.observer.record_sent(node, message)
             if target is None or message.to not in self.peers:
                 continue
             data = encode_message(message)
@@ -61,13 +62,13 @@ class PeerNet(PeerRoom):
             self._empty_ns[member_id] = max(now_ns, self._empty_ns.get(member_id, 0)) + size * _BYTE_NS
 
     def _drops(self, message: Message) -> bool:
-        """Tell whether there is no room for a message."""
+        """Return whether a message is dropped because the send buffer is full."""
         limit = self.world.network.faults.buffer_bytes
         if limit == 0 or self._waiting_bytes(message.to) <= limit:
             return False
         own = message.type == MSG_PROP and message.frm == self.node.member_id
         if own and message.entries[0].type == ENTRY_NORMAL:
-            self.world.history.problems.append(f"{self.node.name} drops a proposal for want of room")
+            self.world.history.problems.append(f"{self.node.name} dropped its own proposal: send buffer full")
         self.unreachable(message.to)
         return True
 
@@ -75,9 +76,9 @@ class PeerNet(PeerRoom):
         return max(0, self._empty_ns.get(member_id, 0) - self.node.loop.monotonic_ns()) // _BYTE_NS
 
     def has_capacity(self, leader_id: int, then: Callable[[], None]) -> bool:
-        """Tell whether there is room for proposals to the leader; if not, call `then` when there is."""
+        """Return whether the buffer to the leader can accept proposals. If not, call `then` when it can."""
         limit = self.world.network.faults.buffer_bytes
-        too_many = self._waiting_bytes(leader_id) - limit // _ROOMY
+        too_many = self._waiting_bytes(leader_id) - limit // _PROPOSAL_DIVISOR
         if limit == 0 or too_many <= 0:
             return True
         if self._waiting is not None:
@@ -87,7 +88,7 @@ class PeerNet(PeerRoom):
 
 
 def _arrive(target: Node, data: bytes) -> None:
-    """A raft message is at the other end. It reaches whatever process lives there now."""
+    """Deliver a Raft message to the target's current process."""
 
     def step() -> None:
         if target.parts is not None:

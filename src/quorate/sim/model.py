@@ -1,9 +1,10 @@
-"""etcd's rules in their slowest form: what the state is after each entry of the log, and what each entry's answer is.
+"""A simple reference model of etcd: the state after each Raft log entry, and each entry's response.
 
-One model for the world. It takes the committed entries in order and keeps everything: every version of every key, every
-revision's events, the answers. The checkers ask it what a client should have seen. It shares no code with the rooms.
+A run has one model. It applies committed entries in order and keeps every version of every key, the events of every
+revision, and all responses. The checkers use it to find what a client should have seen. It shares no logic with the
+server.
 
-Left out: auth, nested transactions, ignore_value and ignore_lease, reads at old revisions inside transactions.
+Not modeled: auth, nested transactions, ignore_value, ignore_lease, and reads at old revisions inside transactions.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class Applied:
     def __init__(self, index: int, term: int, internal: InternalRaftRequest, when_ns: int) -> None:
         self.index = index
         self.term = term
-        self.when_ns = when_ns  # it was first applied anywhere
+        self.when_ns = when_ns  # when any member first applied it
         self.request_id = internal.header.ID
         requests = [message for field, message in internal.ListFields() if field.name != "header"]
         self.request: object = requests[0] if requests else None  # None: a new leader's entry, or a change of members
@@ -234,7 +235,7 @@ class Model:
         return [kv for kv in found if kv is not None]
 
     def range(self, request: RangeRequest, rev: int) -> RangeResponse:
-        """Return what a range answers at a revision; limit, keys_only and count_only are known, nothing else."""
+        """Return a range's response at a revision. The supported options are limit, keys_only and count_only."""
         found = self._select(request.key, request.range_end, rev)
         response = RangeResponse(count=len(found))
         if request.count_only:
@@ -251,13 +252,13 @@ class Model:
 
 
 def holds(compare: Compare, kv: KeyValue | None) -> bool:
-    """Tell whether a compare of one key is true."""
+    """Return whether a compare of one key is true."""
     field = _FIELDS[compare.target]
     return bool(_RESULTS[compare.result](getattr(kv or KeyValue(), field), getattr(compare, field)))
 
 
 def within(key: bytes, start: bytes, end: bytes) -> bool:
-    """Tell whether a key lies in a range."""
+    """Return whether a key lies in a range."""
     if not end:
         return key == start
     return start <= key and (end == b"\0" or key < end)

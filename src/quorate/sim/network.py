@@ -1,9 +1,10 @@
-"""The network: links between processes, each direction with a mind of its own.
+"""The virtual network: links between processes, with independent faults in each direction.
 
-A link has a delay, and may lose, repeat and reorder what is sent over it; it may be cut, in one direction only. What
-travels are bytes, so that no two members share an object.
+A link delays messages and may lose, duplicate or reorder them. It may be cut in one direction or both. Messages travel
+as bytes, so that no two members share an object.
 
-Left as TCP has it: a forwarded proposal is never repeated (it would be a second write), and what arrives is whole.
+As with TCP, a message arrives intact or not at all, and a forwarded proposal is never duplicated, because that would be
+a second write.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from quorate.sim.clock import Clock
 _REORDER_NS: Final = 50 * MILLISECOND
 
 Link = tuple[str, str]
-"""One direction: from whom to whom."""
+"""One direction of a link: (source, target)."""
 
 
 @dataclass
@@ -32,7 +33,7 @@ class LinkFaults:
     repeat: float = 0.0
     reorder: float = 0.0
     slow: float = 0.0  # the share of messages that take up to ten times as long
-    buffer_bytes: int = 0  # of entries and proposals that may wait to leave for a member; 0: any number
+    buffer_bytes: int = 0  # send buffer per member for entries and proposals; 0: unlimited
 
 
 class Network:
@@ -42,15 +43,15 @@ class Network:
         self.clock = clock
         self.rng = rng
         self.faults = LinkFaults()
-        self.cut: dict[Link, None] = {}  # where nothing passes
+        self.cut: dict[Link, None] = {}  # the links that drop everything
         self._last: dict[Link, int] = {}  # when the newest message of a link arrives: they keep their order
 
     def linked(self, one: str, other: str) -> bool:
-        """Tell whether both directions are open."""
+        """Return whether both directions are open."""
         return (one, other) not in self.cut and (other, one) not in self.cut
 
     def isolate(self, name: str, others: list[str], inward: bool = True, outward: bool = True) -> list[Link]:
-        """Cut the links between one and the others, in one direction or both; return those that were open."""
+        """Cut the links between `name` and `others` in one direction or both. Return the links that were open."""
         links = [(other, name) for other in others if inward] + [(name, other) for other in others if outward]
         opened = [link for link in links if link not in self.cut and link != (name, name)]
         self.cut.update(dict.fromkeys(opened))
@@ -65,10 +66,10 @@ class Network:
         repeatable: bool = False,
         lost: Callable[[], None] | None = None,
     ) -> None:
-        """Send at a time; `deliver` is called when it arrives.
+        """Send at `when_ns` and call `deliver` on arrival.
 
-        With `lost` it is part of a connection: it is not lost singly nor out of order, and `lost` is called when the
-        link is cut before it arrives.
+        With `lost`, the message is part of a connection: it is not dropped at random or reordered, and `lost` is called
+        if the link is cut before it arrives.
         """
         rng, faults, link = self.rng, self.faults, (source, target)
         if link in self.cut:

@@ -1,8 +1,8 @@
-"""A member as a process: it starts from its disk, runs, is paused, killed or cut off from power, and starts again.
+"""A member as a simulated process, which can be started, paused, stopped, killed or powered off.
 
-The server, raft, write-ahead log, database, MVCC, lessor and services are the real ones. What is ours here: the disk
-that charges time. How a process becomes a member is in `boot`. Between members is the real peer room (`wires`), with or
-without a network that loses single messages of raft's (`messages`).
+The server, Raft, WAL, database, MVCC store, lessor and services are the production code. This module adds a disk that
+uses virtual time. `boot` starts the member in the process. Members communicate through the production peer transport
+(`wires`), optionally with lossy delivery of single Raft messages (`messages`).
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ class ChargedDisk(SimDisk):
         self.sync_ns = 500 * MICROSECOND
         self.stall = 0.0
         self.stall_ns = 0
-        self.failed = False  # an error was planned: the process may end of it
-        self.erred = False  # it has come, and may still be on its way from the worker to the loop
+        self.failed = False  # an error was injected, so the process is allowed to exit
+        self.erred = False  # the error was raised, but may not have reached the loop from the worker yet
 
     def step(self, kind: str, path: str) -> float:
         loop = self.loop
@@ -51,7 +51,7 @@ class ChargedDisk(SimDisk):
 
 
 class Lines(Log):
-    """The member's log goes to the world's record of the last events."""
+    """Sends a member's server log to the simulator's log of recent events."""
 
     def __init__(self, environment: Environment, name: str) -> None:
         self._environment = environment
@@ -71,22 +71,22 @@ class Lines(Log):
 
 
 class Node:
-    """One member, over all its processes."""
+    """One member, across restarts."""
 
     def __init__(
         self, environment: Environment, name: str, url: str, boot: Callable[[], None], look: Callable[[], None]
     ) -> None:
-        """`boot` makes a member of a process that has started; `look` is called after each event there."""
+        """`boot` starts the member in a new process. `look` is called after each of the process's events."""
         self.name = name
         self.url = url or f"http://{name}:2380"  # a successor has its predecessor's
         self.rng = environment.stream(f"node {name}")
         self.disk = ChargedDisk(environment.stream(f"disk {name}"))
-        self.calls: dict[object, Callable[[], None]] = {}  # under way, and what breaks them off
-        self.on_end: Callable[[bool], None] | None = None  # closes the sockets; `silently` when the power has gone
+        self.calls: dict[object, Callable[[], None]] = {}  # calls in flight, with the function that aborts each
+        self.on_end: Callable[[bool], None] | None = None  # closes the sockets; the argument is `silently`
         self.member_id = 0
         self.starts = 0
         self.alive = False
-        self.gone = False  # removed from the cluster, or given up: never started again
+        self.gone = False  # removed or abandoned; never started again
         self.joining = False  # not one of the initial members
         self.booted_ns = 0
         self.loop = NodeLoop(environment.clock, self.rng, self._stopped)
@@ -107,7 +107,7 @@ class Node:
         if self.alive or self.gone or self.url in environment.listening:
             return
         if self.joining and self.member_id == 0 and not environment.membership.has(self.url):
-            return  # nobody knows yet whether it will ever be a member
+            return  # the member has not been added yet, and may never be
         self.starts += 1
         self.alive = True
         environment.listening[self.url] = self.name
@@ -124,13 +124,13 @@ class Node:
         return int(self.rng.random() * self._environment.plan.job_ns)
 
     def member(self) -> tuple[Server, ServerParts]:
-        """Return what the process has become, while it is a member."""
+        """Return the running server and its parts."""
         assert self.server is not None
         assert self.parts is not None
         return self.server, self.parts
 
     def removed(self) -> None:
-        """The member has heard that it was removed, and stops."""
+        """Handle the member's notice that it was removed: stop it shortly afterwards."""
         if self.gone:
             return
         self._environment.say(f"{self.name} is removed")
@@ -140,13 +140,13 @@ class Node:
 
     def _leave(self, loop: NodeLoop) -> None:
         if self.member_id not in self._environment.membership.removed:
-            raise Violation(f"{self.name} leaves the cluster, and nobody has removed it")
+            raise Violation(f"{self.name} left the cluster although it was not removed")
         if self.alive and self.loop is loop:
             self.kill()
 
     def _stopped(self, error: BaseException) -> None:
         """The process ended by itself."""
-        self._look()  # what it did in its last turn may have been told to clients
+        self._look()  # clients may have seen the results of its last event-loop iteration
         if isinstance(error, PowerCut):
             self._environment.say(f"{self.name} loses power in the midst of {error}")
             self._power_cut()
@@ -156,7 +156,7 @@ class Node:
             if self._environment.plan.cut_after_failure:
                 self._power_cut()
             else:
-                # What could not be synced looks clean now, and the next process sees it until the power goes.
+                # The unsynced pages are now marked clean. The next process sees them until a power cut.
                 self._end()
                 self.disk.kill()
                 self.disk.failed = self.disk.erred = False
@@ -164,7 +164,7 @@ class Node:
         raise Violation(f"{self.name} stopped: {error!r}") from error
 
     def crash(self) -> None:
-        """Cut the power: what was not synced is lost, or torn. A worker's job may be done by half."""
+        """Cut the power. Unsynced data is lost or torn, and a worker's job may be partly done."""
         if not self.alive:
             return
         jobs = [worker.job for worker in self.loop.workers if worker.job is not None]
@@ -179,12 +179,12 @@ class Node:
         self._power_cut()
 
     def crash_soon(self, operations: int) -> None:
-        """Cut the power in the midst of one of the next operations of the disk."""
+        """Cut the power during one of the next disk operations."""
         if self.alive:
             self.disk.stop_at(self.disk.operations + operations)
 
     def stop(self, then: Callable[[], None]) -> None:
-        """End the process as SIGTERM does: it hands over, finishes, and closes its files."""
+        """Stop the process as SIGTERM does: it transfers leadership, finishes its work and closes its files."""
         server, loop = self.server, self.loop
         if server is None or server.raft.stopping:
             return
@@ -200,7 +200,7 @@ class Node:
 
         def late() -> None:
             if self.alive and self.loop is loop and not loop.paused and not self.disk.stall:
-                raise Violation(f"{self.name} does not stop")
+                raise Violation(f"{self.name} did not stop")
             over()
 
         loop.call(lambda: server.stop(stopped))
@@ -212,7 +212,7 @@ class Node:
         self.disk.failed = self.disk.erred = False
 
     def kill(self) -> None:
-        """End the process alone, as SIGKILL does; the page cache stays."""
+        """Kill the process as SIGKILL does. The page cache survives."""
         if self.alive:
             self._environment.say(f"{self.name} is killed")
             self._end()
@@ -232,7 +232,7 @@ class Node:
         self.calls.clear()
 
     def repair(self) -> None:
-        """Let the machine be well from now on, and the process run."""
+        """Clear the machine's faults and make sure that the process is running."""
         self.disk.stall = 0.0
         if self.disk.erred:
             self.crash()

@@ -1,15 +1,15 @@
-"""Raft's promises, checked at each step: after every event of a process, against everything seen of all others.
+"""Check Raft's invariants across all members after every event of a process.
 
-- one leader a term (election safety); a new leader has every committed entry (leader completeness)
-- entries with the same index and term are the same, and so is what stands before them (log matching)
-- a committed entry is never another one, on any member, ever (state-machine safety); what an entry does is the same
-- terms and commit indexes go forward; after a restart nothing that was promised to others is gone: the term, the vote,
-  the entries that were acknowledged
-- what is committed is on the platters of a quorum (sampled, because it reads the write-ahead logs back)
-- raft's configuration is what the applied entries say, and so are the members that the cluster's state names
+- Election safety: each term has at most one leader.
+- Leader completeness: a new leader has every committed entry.
+- Log matching: entries with the same index and term are equal, and so are their predecessors.
+- State machine safety: all members apply the same entry at an index, with the same effect.
+- Terms and commit indexes never decrease. A restart loses no term, vote or entry that the member had acknowledged.
+- Committed entries are durable on a quorum. This is sampled, because it requires reading the WALs.
+- Raft's configuration and the cluster's member list both match the applied entries.
 
-The first member to apply an entry feeds the model and the membership; the others are compared with them: revision,
-compaction, leases, members. An entry that is executed twice, or not at all, shows there.
+The first member to apply an entry feeds it to the model and the membership. Each member's revision, compacted revision,
+lease count and members are compared with these, which detects entries that were applied twice or skipped.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ _WAL_DIR: Final = "d/member/wal"
 
 
 class Seen:
-    """What is known of one member: of its disk's life (over restarts), and of its present process."""
+    """What has been observed of one member, both across restarts and in its current process."""
 
     def __init__(self) -> None:
-        # Promised to others, and therefore durable.
+        # Sent to other members, so it must survive a restart.
         self.term = 0
         self.votes: dict[int, int] = {}
         self.acked: dict[int, int] = {}  # the highest index acknowledged, by term
@@ -57,7 +57,7 @@ class Seen:
 
 
 class Observer:
-    """Sees all members: `nodes` by name, and `names` by member id."""
+    """Observes all members. `nodes` is keyed by name, and `names` by member ID."""
 
     def __init__(self, environment: Environment, nodes: dict[str, Node], names: dict[int, str]) -> None:
         self.model = environment.model
@@ -83,33 +83,33 @@ class Observer:
     # -- A process begins
 
     def booted(self, node: Node) -> None:
-        """Check what a member has brought back from its disk."""
+        """Check the state that a member has recovered from its disk."""
         seen = self.seen(node)
         seen.forget()
         server, parts = node.member()
         storage = parts.raft_storage
         state = storage.hard_state()
         if state.term < seen.term:
-            raise Violation(f"{node.name} promised term {seen.term} and came back with {state.term}")
+            raise Violation(f"{node.name} acknowledged term {seen.term} but restarted with {state.term}")
         voted = seen.votes.get(state.term, 0)
         if voted and state.vote != voted:
-            raise Violation(f"{node.name} voted {voted:x} in term {state.term} and came back with {state.vote:x}")
+            raise Violation(f"{node.name} voted {voted:x} in term {state.term} but restarted with {state.vote:x}")
         acked = seen.acked.get(state.term, 0)
         if storage.last_index() < acked:
             raise Violation(
-                f"{node.name} acknowledged entry {acked} in term {state.term} and came back with {storage.last_index()}"
+                f"{node.name} acknowledged entry {acked} in term {state.term} but restarted with {storage.last_index()}"
             )
         index = server.applier.consistent_index
         expected = self.model.states.get(index)
         rev = parts.store.current_rev
         if expected is not None and rev != expected[0]:
-            raise Violation(f"{node.name} came back at index {index} with revision {rev}, not {expected[0]}")
+            raise Violation(f"{node.name} restarted at index {index} with revision {rev}, not {expected[0]}")
         seen.applied = storage.snapshot().index
         self._check_members(node, seen.applied)
         self.look(node)
 
-    def promised(self, node: Node, message: Message) -> None:
-        """A message leaves a member; some of them are promises."""
+    def record_sent(self, node: Node, message: Message) -> None:
+        """Record an outgoing vote or acknowledgement, which must survive a restart."""
         seen = self.seen(node)
         if message.reject or message.type not in (MSG_VOTE, MSG_VOTE_RESP, MSG_APP_RESP):
             return
@@ -122,14 +122,14 @@ class Observer:
     # -- After each event
 
     def look(self, node: Node) -> None:
-        """Compare a member with what is known."""
+        """Check a member against all earlier observations."""
         server, parts = node.server, node.parts
         if server is None or parts is None:
             return
         seen = self.seen(node)
         turns = server.stats.turns_total
         if turns == seen.turns:
-            return  # nothing of what follows changes but in a turn
+            return  # the state below changes only in an iteration of the server's loop
         seen.turns = turns
         if server.raft.term < seen.now_term:
             raise Violation(f"{node.name}: term went from {seen.now_term} to {server.raft.term}")
@@ -159,14 +159,14 @@ class Observer:
         self.seen(node).leading = term
         self._environment.say(f"{node.name} leads in term {term}")
         if term < max(self.leaders):
-            return  # it was elected late: what later leaders committed is not its business
+            return  # a newer leader exists, and this one need not have that leader's commits
         log = parts.node.raft.log
         index = len(self.committed) - 1
         found = log.term(index)
         if index > 0 and index > log.last_index():
             raise Violation(f"{node.name} leads in term {term} without committed entry {index}")
         if found > 0 and found != self.committed[index][0]:
-            raise Violation(f"{node.name} leads in term {term} with another entry {index}")
+            raise Violation(f"{node.name} leads in term {term} with a different entry {index} than was committed")
 
     def _note_log(self, node: Node) -> None:
         storage = node.member()[1].raft_storage
@@ -212,7 +212,7 @@ class Observer:
             raise Violation(f"{node.name}: consistent index {consistent} after {seen.consistent}, applied {applied}")
         seen.consistent = consistent
         self._check_members(node, applied)
-        if applied == consistent:  # else it replays what its database has already
+        if applied == consistent:  # otherwise it is replaying entries that its database already has
             self._compare_state(node, applied)
 
     def _check_members(self, node: Node, applied: int) -> None:
@@ -222,8 +222,8 @@ class Observer:
         found: Configuration = (tuple(sorted(config.voters)), tuple(sorted(config.learners)))
         expected = self.membership.at(applied)
         index = max(applied, server.applier.consistent_index)
-        # A start takes the database's members, which may be further than the entries that are applied once more. And a
-        # second snapshot may be stored while the state becomes that of the first.
+        # On startup the member list comes from the database, which may be ahead of the entries being replayed. Also, a
+        # second snapshot may be stored while the first is being restored.
         stored = parts.raft_storage.snapshot().index
         if found not in (expected, self.membership.at(index), self.membership.at(max(index, stored))):
             raise Violation(f"{node.name} at index {applied}: raft's members are {found}, should be {expected}")
@@ -245,9 +245,9 @@ class Observer:
             self.model.apply(index, entry.term, entry.data or b"", entry.type == ENTRY_NORMAL, now_ns)
             self._environment.clock.note(b"%d %d %d" % (index, entry.term, self.model.rev))
         elif index > len(self.committed):
-            raise Violation(f"{node.name} applied entry {index}, nobody applied {len(self.committed)}")
+            raise Violation(f"{node.name} applied entry {index} before any member applied {len(self.committed)}")
         elif self.committed[index] != (entry.term, crc):
-            raise Violation(f"{node.name} applied another entry {index} (term {entry.term}) than others")
+            raise Violation(f"{node.name} applied a different entry {index} (term {entry.term}) than other members")
 
     def _compare_state(self, node: Node, index: int) -> None:
         parts = node.member()[1]
@@ -265,10 +265,10 @@ class Observer:
             self._check_durable(node, commit)
 
     def _check_durable(self, node: Node, index: int) -> None:
-        """See that a quorum has an entry on its platters."""
+        """Check that an entry is durable on a quorum."""
         raft = node.member()[1].node.raft
         term = raft.log.term(index)
-        # The entry may have been applied already, and be the very change of the configuration that it was not under.
+        # The entry may itself be an applied configuration change, so also accept a quorum of the previous voters.
         configurations = (list(raft.tracker.config.voters), self.seen(node).voters)
         names = {name for voters in configurations for name in [self._names.get(voter, "") for voter in voters] if name}
         have = [name for name in sorted(names) if durable_term(self._nodes[name].disk, index) in (term, -1)]
@@ -282,7 +282,7 @@ def _is_quorum(voters: list[int], members: list[int]) -> bool:
 
 
 def durable_term(disk: SimDisk, index: int) -> int:
-    """Return the term of an entry in the log on a platter, 0 when it is not there, -1 when a snapshot covers it."""
+    """Return an entry's term in the durable WAL: 0 if it is missing, -1 if a snapshot covers it."""
     copy, log = disk.durable_copy(_WAL_DIR), NullLog()
     if not copy.list_dir(_WAL_DIR):
         return 0

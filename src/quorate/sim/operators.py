@@ -1,7 +1,7 @@
-"""Who changes the cluster: members added, promoted, removed and replaced, down to a single one and up again.
+"""Simulated operators that add, promote, remove and replace members, shrinking the cluster to as few as one.
 
-One change at a time, as operators do it; one whose outcome is unknown is looked for in the membership later. Whoever is
-added has a machine, which `Nemesis.watch_over` starts as soon as the cluster knows it: no member is a phantom for good.
+They make one change at a time. If a change's outcome is unknown, they look it up in the membership later. Every added
+member has a machine, which `Nemesis.supervise` starts once the addition is applied, so no member stays unstarted.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ _LIMIT_NS: Final = 8 * SECOND
 
 
 class Operators:
-    """Those who change the membership."""
+    """Makes membership changes."""
 
     def __init__(self, world: World, client: Client, rng: random.Random) -> None:
         self._world = world
         self._client = client
         self._rng = rng
         self._busy = False
-        self._leaving: set[int] = set()  # whose removal was asked for
+        self._leaving: set[int] = set()  # IDs of members whose removal was requested
 
     def change_members(self) -> Script:
-        """Make one change, or a few that belong together, unless one is under way."""
+        """Make one change, or a few related ones, unless another is in progress."""
         if self._busy:
             return
         self._busy = True
@@ -47,7 +47,7 @@ class Operators:
         self._busy = False
 
     def _shrink(self, size: int) -> Script:
-        """Remove members until so many are left, or nobody does it."""
+        """Remove members until `size` are left, in at most 12 attempts."""
         for _ in range(12):
             members = self._world.members()
             if len(members) <= size:
@@ -65,9 +65,10 @@ class Operators:
         yield self._client.call(MemberRemoveRequest(ID=member_id), timeout_ns=_LIMIT_NS)
 
     def _replace(self, node: Node) -> Script:
-        """Remove a member, at once add another at its URL, and only then stop the old process.
+        """Remove a member, immediately add another at its URL, and only then stop the old process.
 
-        The first of two ends by itself: until the other one knows that it is alone, it needs the first one's vote.
+        In a two-member cluster, wait for the old process to exit by itself. The remaining member needs its vote until
+        it learns of the removal.
         """
         yield from self._remove(node)
         if node.member_id not in self._world.membership.removed:

@@ -1,7 +1,7 @@
-"""What the seed decides before anything happens: sizes, settings, which faults, and how often.
+"""The settings that a seed determines before the run: cluster size, configuration, faults and their rates.
 
-Swarm testing: each kind of fault is in a run or not, by the toss of a coin, so that rare combinations come about, a
-frequent fault does not hide another, and some clusters get much done between few of them.
+This is swarm testing: each kind of fault is randomly enabled or disabled for a whole run. Rare combinations occur, a
+frequent fault does not hide another, and some runs make much progress between few faults.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ NEMESES: Final = (
     "crash", "crash-inside", "kill", "pause", "partition", "one-way", "isolate-leader", "slow-disk", "bad-disk",
     "clock-jump", "transfer", "members", "cut-client", "power-all", "kill-all", "left-behind", "stop", "quiet",
 )  # fmt: skip
-"""The kinds of faults. What each does is in `faults`."""
+"""The kinds of faults, which `faults` implements."""
 
 MAX_LEARNERS: Final = 2
-RANGE_PART_ROWS: Final = 3  # lists are longer, and so take many steps
-WRITE_PART_KEYS: Final = 2  # so do deletions of all keys, and transactions
-WATCH_STEP_COST: Final = 15  # two watchers get a change at once; the others read it from the history
-BUILD_STEPS: Final = 5  # and so do most commits of the database
+RANGE_PART_ROWS: Final = 3  # small, so that range reads take many time slices
+WRITE_PART_KEYS: Final = 2  # likewise for range deletes and transactions
+WATCH_STEP_COST: Final = 15  # two watchers get an event directly; the others catch up from the history
+BUILD_STEPS: Final = 5  # small, so that most database commits take several time slices
 
 
 class Plan:
     """The decisions of one seed."""
 
     def __init__(self, seed: int, members: int = 0, duration_ns: int = 0) -> None:
-        """`members`: how many there are at first; 0: the seed decides."""
+        """`members` is the initial cluster size. With 0, the seed decides."""
         self.seed = seed
         rng = random.Random(f"{seed}/plan")
         self.members = rng.choice((1, 2, 3, 3, 3, 3, 4, 5)) if members == 0 else members
@@ -45,7 +45,7 @@ class Plan:
             ((100 * MILLISECOND, 10), (50 * MILLISECOND, 10), (30 * MILLISECOND, 9))
         )
         self.pre_vote = rng.random() < 0.85
-        self.peer_room = rng.random() < 0.4
+        self.raft_over_connections = rng.random() < 0.4
         self.strict_reconfig = rng.random() < 0.4
         self.snapshot_count = rng.choice((10, 30, 100, 1_000, 10_000))
         self.snapshot_counts_vary = rng.random() < 0.5
@@ -109,12 +109,14 @@ class Plan:
         return BackendOptions(self.batch_interval_ns, self.batch_limit, build_steps=BUILD_STEPS)
 
     def store_options(self) -> StoreOptions:
-        """Return how compactions go."""
+        """Return the MVCC store's cache and compaction options."""
         return StoreOptions(self.cache_bytes, self.compaction_batch, 2 * MILLISECOND, 50, 2)
 
     def describe(self) -> str:
-        """Return the decisions that matter most, in a line."""
-        links = "connections" if self.peer_room else f"loss {self.links.loss}, buffer {self.links.buffer_bytes}"
+        """Return the main settings in one line. The text is part of the trace hash."""
+        links = (
+            "connections" if self.raft_over_connections else f"loss {self.links.loss}, buffer {self.links.buffer_bytes}"
+        )
         return (
             f"{self.members} members, {self.duration_ns // SECOND} s, faults {','.join(self.faults) or 'none'}, "
             f"tick {self.tick_ns // MILLISECOND} ms, "

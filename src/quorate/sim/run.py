@@ -1,4 +1,4 @@
-"""The run of one seed: faults, then a quorum alone, then everybody, then the checks."""
+"""The phases of one seed: inject faults, require progress from a quorum alone, heal all members, check the history."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from quorate.sim.watchers import Stream, watch_script
 from quorate.sim.world import World
 
 _CONVERGE_NS: Final = 60 * SECOND
-_DRAIN_NS: Final = 2 * SECOND  # until what is under way has arrived
-_EXPIRY_NS: Final = 30 * SECOND  # until leases that nobody renews have ended
+_DRAIN_NS: Final = 2 * SECOND  # time for messages in flight to arrive
+_EXPIRY_NS: Final = 30 * SECOND  # time for abandoned leases to expire
 
 
 class Run(World):
-    """The world of a seed, and what happens there."""
+    """One simulation run."""
 
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan, boot)
@@ -37,14 +37,14 @@ class Run(World):
         self.nemesis = Nemesis(self)
 
     def run(self) -> None:
-        """Run all phases. Raises Violation, or whatever a member died of."""
+        """Run all phases. Raises Violation, or the exception that crashed a member."""
         plan = self.plan
         self.say(f"seed {plan.seed}: {plan.describe()}")
         self.start_members()
         self.clock.run_until(self.clock.now_ns + 2 * SECOND)
         self._start_clients()
         Task(self, self.nemesis.script(), rests=False)
-        Task(self, self.nemesis.watch_over(), rests=False)
+        Task(self, self.nemesis.supervise(), rests=False)
         self.clock.run_until(self.clock.now_ns + plan.duration_ns)
         self._quorum_alone()
         self._everybody()
@@ -91,11 +91,11 @@ class Run(World):
         voters = self.voters()
         need = len(voters) // 2 + 1
         if "members" in self.plan.faults:
-            # A member that is being added or promoted may come to count.
+            # A member that is being added or promoted may become a voter.
             need = min(len(voters), (len(self.members()) + 1) // 2 + 1)
         core = rng.sample(voters, rng.randrange(need, len(voters) + 1))
         self.say(f"quorum alone: {','.join(node.name for node in core)}")
-        # Who is about to be added may have come to count a moment later, so it belongs to the quorum.
+        # A node that is about to be added may soon be a voter, so it stays connected to the quorum.
         members = self.members()
         outside = [node.name for node in self.nodes.values() if node not in core and (node in members or node.gone)]
         self.network.faults = LinkFaults()
@@ -108,14 +108,14 @@ class Run(World):
             node.repair()
         self._require_writes(core, "a quorum alone")
 
-    def _require_writes(self, nodes: list[Node], who: str) -> None:
-        """Require that a write through each of these members succeeds, but for those removed meanwhile."""
-        client = Client(self, f"probe-{who.replace(' ', '-')}", None)
+    def _require_writes(self, nodes: list[Node], group: str) -> None:
+        """Require a successful write through each of these members, except those removed meanwhile."""
+        client = Client(self, f"probe-{group.replace(' ', '-')}", None)
         deadline_ns = self.clock.now_ns + _CONVERGE_NS
         waiting = {node.name: node for node in nodes}
         while waiting:
             if self.clock.now_ns > deadline_ns:
-                raise Violation(f"{who} makes no progress: no write through {','.join(waiting)}")
+                raise Violation(f"{group} made no progress: no write succeeded through {','.join(waiting)}")
             for (alarm, member_id), node in zip(self.model.alarms, waiting.values(), strict=False):
                 disarm = AlarmRequest(action=AlarmRequest.DEACTIVATE, memberID=member_id, alarm=AlarmType.Name(alarm))
                 client.call(disarm, node)
@@ -133,7 +133,7 @@ class Run(World):
     # -- The end
 
     def _everybody(self) -> None:
-        """Heal everything, let the clients come to rest, and wait until all members are equal."""
+        """Heal all faults, stop the workload, and wait until all members converge."""
         self.say("everybody")
         self.heal()
         self.active = False
@@ -143,13 +143,13 @@ class Run(World):
         admin.seen_rev = self.model.rev
         Task(self, hash_script(admin))
         for stream in self.streams:
-            stream.rpc.hurry()
+            stream.rpc.stop_throttling()
         self.clock.run_until(self.clock.now_ns + _DRAIN_NS)
         self.wait(_EXPIRY_NS, lambda: not self.model.leases)
         self._settle()
 
     def _settle(self) -> None:
-        """Wait until all members hold the same."""
+        """Wait until all members converge."""
         for wait_ns in become_equal(self):
             self.clock.run_until(self.clock.now_ns + wait_ns)
 
@@ -165,14 +165,14 @@ class Run(World):
             raise Violation("; ".join(problems[:5]) + (f" (and {len(problems) - 5} more)" if len(problems) > 5 else ""))
 
     def counts(self) -> dict[str, int]:
-        """Return what happened, in numbers."""
+        """Return the run's statistics."""
         history, observer = self.history, self.observer
         return {
             "virtual seconds": self.clock.now_ns // SECOND - 1_000,
             "events": self.clock.events,
             "entries": self.model.index,
             "calls": len(history.ops),
-            "answers": sum(op.response is not None for op in history.ops),
+            "responses": sum(op.response is not None for op in history.ops),
             "watchers": len(history.watches),
             "watch events": sum(len(one.events) for watched in history.watches for one in watched.received),
             "renewals": sum(isinstance(op.request, LeaseKeepAliveRequest) for op in history.ops),
@@ -180,13 +180,13 @@ class Run(World):
             "starts": sum(node.starts for node in self.nodes.values()),
             "membership changes": max(0, self.membership.changes - self.plan.members),
             "snapshots installed": observer.snapshots_installed,
-            "quiet moments": self.nemesis.quiet_moments,
-            "quorum images": observer.durable_checks,
+            "quiet periods": self.nemesis.quiet_periods,
+            "durability checks": observer.durable_checks,
             "faults": sum(self.nemesis.counts.values()),
         }
 
     def summary(self) -> str:
-        """Return what happened, in a line."""
+        """Return the trace hash and the statistics in one line."""
         return f"trace {self.clock.trace:08x}, {describe(self.counts())}"
 
 

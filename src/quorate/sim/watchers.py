@@ -1,4 +1,4 @@
-"""Clients that watch: from the past, the head and the future, some slowly, and again elsewhere when it breaks off."""
+"""Simulated watch clients. They start at past, current or future revisions, may read slowly, and resume watches."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Stream:
         return self.rpc.done
 
     def waiting(self) -> bool:
-        """Tell whether a watcher was asked for that is not there yet."""
+        """Return whether a create request is still pending."""
         return bool(self._creating)
 
     def create(self, request: WatchCreateRequest) -> None:
@@ -97,7 +97,7 @@ class Stream:
 
 
 def watch_script(client: Client, streams: list[Stream]) -> Script:
-    """Watch, ask for progress, stall, and begin again where it broke off; `streams` gets each new one."""
+    """Watch, request progress, stall, and resume after the stream ends. Each new stream is appended to `streams`."""
     rng, world = client.rng, client.world
     resume: list[WatchCreateRequest] = []
     while world.active:
@@ -105,10 +105,10 @@ def watch_script(client: Client, streams: list[Stream]) -> Script:
         streams.append(stream)
         for request in resume or [_request(client) for _ in range(rng.randrange(1, 4))]:
             stream.create(request)
-        patience_ns = int(rng.expovariate(1 / (4 * SECOND)))
-        while world.active and not stream.over and patience_ns > 0:
+        remaining_ns = int(rng.expovariate(1 / (4 * SECOND)))
+        while world.active and not stream.over and remaining_ns > 0:
             pause_ns = rng.randrange(20, 400) * MILLISECOND
-            patience_ns -= pause_ns
+            remaining_ns -= pause_ns
             yield pause_ns
             stream.rpc.take()
             if rng.random() < 0.4:

@@ -1,10 +1,10 @@
-"""Connections between members: the peer room at work, its HTTP over virtual TCP.
+"""Connections between members: the production peer transport and its HTTP, over simulated TCP.
 
-    Network (peer) -> Dialer -> Wire: bytes both ways, in order -> Http1Connection -> PeerHandler (peer)
+    Network (peer) -> Dialer -> End <-> End (ordered bytes) -> Http1Connection -> PeerHandler (peer)
 
-A wire keeps what it is given and sends again what was lost, as TCP does. So a cut link is silence, and both ends notice
-by their own time limits; or, by the toss of a coin, the connection breaks. Whoever listens at a URL answers: after a
-member was replaced, that may be its successor, or still the old one.
+Like TCP, a connection retransmits lost data. On a cut link it either goes silent, so that both ends rely on their own
+timeouts, or breaks at random. A dial reaches the process that listens at the URL. After a member was replaced, that may
+be the new member or still the old one.
 """
 
 from __future__ import annotations
@@ -28,24 +28,24 @@ from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import FunctionHandler, HttpReply, HttpRequest
 
-_AGAIN_NS: Final = 200 * MILLISECOND  # until what was lost is sent again
+_RETRANSMIT_NS: Final = 200 * MILLISECOND  # retransmission delay
 _DIAL_NS: Final = 2 * SECOND
 _TICK_NS: Final = 500 * MILLISECOND
-_WINDOW: Final = 512 << 10  # bytes under way before the socket takes no more
+_WINDOW: Final = 512 << 10  # bytes in flight before the socket blocks
 
 
 class End:
-    """One end of a wire, in one process."""
+    """One end of a connection."""
 
     def __init__(self, port: Port, endpoint: Endpoint) -> None:
         self.port = port
         self.endpoint = endpoint
         self.other: End = self
         self.over = False
-        self._sent = 0  # numbers of pieces
+        self._sent = 0  # sequence number of the next segment
         self._due = 0
-        self._early: dict[int, bytes] = {}  # arrived before one that was lost
-        self._under_way = 0
+        self._early: dict[int, bytes] = {}  # segments that arrived out of order
+        self._in_flight = 0
         port.ends[self] = None
         endpoint.wants_write = self._wanted
 
@@ -53,13 +53,13 @@ class End:
         self.port.want(self)
 
     def pump(self) -> None:
-        """Send what the endpoint has to say, and close when it has closed."""
+        """Send the endpoint's pending output, and close if the endpoint has closed."""
         if self.over:
             return
-        if self._under_way < _WINDOW:
+        if self._in_flight < _WINDOW:
             data = self.endpoint.take_output()
             if data:
-                self._under_way += len(data)
+                self._in_flight += len(data)
                 self._send(self._sent, data)
                 self._sent += 1
         if self.endpoint.closed and not self.endpoint.has_output():
@@ -80,11 +80,11 @@ class End:
             if port.node.rng.random() < 0.2:
                 self.cut()
             else:
-                network.clock.later(_AGAIN_NS, again)
+                network.clock.later(_RETRANSMIT_NS, again)
 
         def arrive() -> None:
             if other.port.loop.dead and other.port.node.alive:
-                self._call(self.broken)  # the machine is up again, and does not know the connection: it says so
+                self._call(self.broken)  # the machine has restarted and resets the unknown connection
             else:
                 other.port.loop.call(lambda: other.arrived(number, data))
 
@@ -92,7 +92,7 @@ class End:
         network.send(port.node.name, other.port.node.name, arrive, when_ns, lost=lost)
 
     def arrived(self, number: int, data: bytes) -> None:
-        """A piece has come; b"" is the end."""
+        """Receive a segment. An empty segment means EOF."""
         self._early[number] = data
         while self._due in self._early and not self.over:
             piece = self._early.pop(self._due)
@@ -107,9 +107,9 @@ class End:
                 self.endpoint.lost()
 
     def taken(self, size: int) -> None:
-        """The other end has read: there is room again."""
-        full = self._under_way >= _WINDOW
-        self._under_way -= size
+        """Free window space after the other end has read `size` bytes."""
+        full = self._in_flight >= _WINDOW
+        self._in_flight -= size
         if full and not self.over:
             self._call(self.pump)
 
@@ -118,12 +118,12 @@ class End:
         self.port.ends.pop(self, None)
 
     def cut(self) -> None:
-        """Break the connection; both ends hear of it."""
+        """Break the connection and notify both ends."""
         for end in (self, self.other):
             end._call(end.broken)
 
     def _call(self, call: Callable[[], None]) -> None:
-        """Call in our process, but not within what another, or our own, is doing."""
+        """Call in this end's process as a separate event, never nested in the current one."""
         loop = self.port.loop
         loop.clock.later(0, lambda: loop.call(call))
 
@@ -146,7 +146,7 @@ class Port(Dialer):
         self.loop.later(_TICK_NS, self._tick)
 
     def want(self, end: End) -> None:
-        """Pump an end after this turn."""
+        """Pump an end after this event-loop iteration."""
         self._wanting[end] = None
         if len(self._wanting) == 1:
             self.loop.soon(self.flush)
@@ -164,7 +164,7 @@ class Port(Dialer):
             end.endpoint.tick(now_ns)
 
     def dial(self, url: str, dialled: Dialled) -> None:
-        """Connect to whoever listens at the URL."""
+        """Connect to the process that listens at the URL."""
         node = self.node
         world = self.world
         target = world.listener(url)
@@ -191,12 +191,12 @@ class Port(Dialer):
         name = caller.node.name
         connection = Http1Connection(self._handler(), Limits(), self.loop.monotonic_ns, f"{name}:1", TransportStats())
         connection.handler_failed = _failed
-        ours, theirs = End(self, connection), End(caller, dialled)
-        ours.other, theirs.other = theirs, ours
-        caller.loop.call(theirs.pump)
+        accepted, dialing = End(self, connection), End(caller, dialled)
+        accepted.other, dialing.other = dialing, accepted
+        caller.loop.call(dialing.pump)
 
     def die(self, silently: bool) -> None:
-        """The process has ended. A machine without power says nothing of it."""
+        """Close the sockets of a dead process. With `silently`, as after a power cut, the peers are not notified."""
         for end in list(self.ends):
             end.over = True
             if not silently:
@@ -206,16 +206,16 @@ class Port(Dialer):
 
 def _port_at(world: World, url: str) -> Port | None:
     node = world.listener(url)
-    room = None if node is None or node.parts is None else node.parts.transport
-    return room.port if isinstance(room, PeerRoom) else None
+    transport = None if node is None or node.parts is None else node.parts.transport
+    return transport.port if isinstance(transport, WireTransport) else None
 
 
 def _failed(path: bytes, error: Exception) -> None:
     raise AssertionError(f"the handler of {path!r} failed") from error
 
 
-class PeerRoom(Network):
-    """The peer room's network, whose promises the observer hears."""
+class WireTransport(Network):
+    """The production peer transport, with outgoing Raft messages reported to the observer."""
 
     def __init__(self, world: World, node: Node, parts: ServerParts) -> None:
         self.port = Port(world, node, self._answering)
@@ -239,7 +239,7 @@ class PeerRoom(Network):
 
     def send(self, messages: list[Message]) -> None:
         for message in messages:
-            self.world.observer.promised(self.node, message)
+            self.world.observer.record_sent(self.node, message)
         super().send(messages)
 
 

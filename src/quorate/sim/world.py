@@ -1,4 +1,4 @@
-"""The world of one run: its members, over all their processes, and who can be reached where."""
+"""All members of one run, across restarts, and the lookup of members by ID and URL."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ from quorate.sim.plan import Plan
 
 
 class World(Environment):
-    """All members, and the observer who sees them."""
+    """All members and their observer."""
 
     def __init__(self, plan: Plan, boot: Callable[[World, Node], None]) -> None:
-        """`boot` runs in a process that has started, and makes a member of it."""
+        """`boot` starts the member in a new process."""
         super().__init__(plan)
         self.nodes: dict[str, Node] = {}
         self.member_names: dict[int, str] = {}
         self.observer = Observer(self, self.nodes, self.member_names)
         self.client_names: list[str] = []
         self.initial: dict[str, list[str]] = {}
-        self.active = True  # the clients go on
-        self.resting = False  # they begin nothing new
-        self.faulty = True  # things go wrong; later, what is cut is cut for good
+        self.active = True  # the workload is running
+        self.resting = False  # clients start no new operations
+        self.faulty = True  # the fault phase is running; afterwards, partitions are permanent
         self._boot = boot
 
     def new_node(self, url: str = "") -> Node:
-        """Return a new member's process, not started; `url`: it shall have that of a member before it."""
+        """Return a new node that is not started. Pass `url` to reuse the URL of an earlier member."""
         name = f"n{len(self.nodes) + 1}"
         node = Node(self, name, url, lambda: self._boot(self, node), lambda: self.observer.look(node))
         node.disk.sync_ns = self.plan.sync_ns
@@ -40,7 +40,7 @@ class World(Environment):
         return node
 
     def initial_cluster(self, node: Node) -> dict[str, list[str]]:
-        """Return the members that a starting process is told of."""
+        """Return the initial cluster setting for a starting process."""
         if not node.joining:
             return self.initial
         names = {}
@@ -52,7 +52,7 @@ class World(Environment):
         return self.nodes.get(self.member_names.get(member_id, ""))
 
     def listener(self, url: str) -> Node | None:
-        """Return whose process listens at a URL."""
+        """Return the node that listens at a URL."""
         return self.nodes.get(self.listening.get(url, ""))
 
     def members(self) -> list[Node]:
@@ -66,7 +66,7 @@ class World(Environment):
         for node in self.nodes.values():
             if node.url in urls and node.member_id == 0 and not node.gone:
                 return node
-        # Its machine has left: it had asked a member that lagged, and started as the former one at its URL.
+        # Its node is gone: it queried a lagging member and started with the ID of the URL's previous member.
         another = self.new_node(urls[0])
         another.joining = True
         return another
@@ -76,7 +76,7 @@ class World(Environment):
         return [node for node, member_id in members if member_id not in self.membership.learners]
 
     def heal(self) -> None:
-        """Open all links, and let every machine be well and run."""
+        """Restore all links, clear all machine faults, and start every member."""
         self.network.cut.clear()
         for node in self.nodes.values():
             if not node.gone:

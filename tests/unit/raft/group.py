@@ -1,4 +1,4 @@
-"""A few members on a perfect network, for tests that say exactly what happens."""
+"""A small Raft group on a fault-free network, for tests that script every step."""
 
 from __future__ import annotations
 

@@ -1,18 +1,19 @@
-"""A group of members in a hostile world made from one seed: delays, losses, duplicates, reordering, partitions, crashes
-that lose what was not synced, torn writes, compactions, membership changes, leader transfers; and what must hold in it.
+"""A seeded simulator of a Raft group that checks safety and liveness under faults.
 
     python -m tests.unit.raft.simulator FIRST COUNT [STEPS]     run many seeds; print the first failure and stop
 
-Everything is checked as it happens (paper, figure 3, and thesis 6.4):
+It injects delays, losses, duplicates, reordering, partitions, crashes that lose unsynced data, torn writes,
+compactions, membership changes and leadership transfers. These invariants are checked continuously (paper, figure 3,
+and thesis 6.4):
 
-- election safety: at most one leader a term, at most one vote a term from each member, also across crashes
-- log matching: an (index, term) stands for one entry, with one predecessor, in all logs
-- leader completeness: a new leader's log holds all that was committed before
-- state machine safety: all members apply the same entry at an index, in order, and the same configuration
-- terms and commit indexes of a running member never go back; commits never go beyond what a quorum has synced
-- a read's index is not below any commit index that was known anywhere when the read was asked for
+- Election safety: each term has at most one leader and one vote from each member, even across crashes.
+- Log matching: an (index, term) identifies one entry, with one predecessor, in all logs.
+- Leader completeness: a new leader's log contains every committed entry.
+- State machine safety: all members apply the same entries and configurations, in order.
+- A running member's term and commit index never decrease. Committed entries are synced on a quorum.
+- A read's index is at least the highest commit index on any member when the read was requested.
 
-After the chaos the world heals, and the group must elect a leader, commit something new and converge.
+Finally all faults are healed, and the group must elect a leader, commit a new entry and converge.
 """
 
 from __future__ import annotations
@@ -399,7 +400,7 @@ class World:
             previous = log.term(entry.index - 1)
             known = self.entries.setdefault((entry.index, entry.term), (entry.type, entry.data, previous))
             same = known[:2] == (entry.type, entry.data) and (previous < 0 or known[2] in (previous, -1))
-            require(same, f"log matching: {entry!r} behind {previous}, but {known}")
+            require(same, f"log matching: {entry!r} after {previous}, but {known}")
         for state in ready.read_states:
             asked = self.reads.pop(state.context, None)
             if asked is not None:

@@ -1,4 +1,4 @@
-"""The bytes of raft's types against protobuf, and against what real etcd wrote."""
+"""Compare the encoding of Raft's types with protobuf's and with bytes written by upstream etcd."""
 
 from __future__ import annotations
 

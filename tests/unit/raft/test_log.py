@@ -1,4 +1,4 @@
-"""The log over its storage: against a naive twin that is one list, and the storage's own rules."""
+"""Compare the Raft log with a model that is a single list, and test the storage's own rules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Votes and commit arithmetic against a dumb twin that tries every answer."""
+"""Compare election results and commit indexes with a brute-force model."""
 
 from __future__ import annotations
 

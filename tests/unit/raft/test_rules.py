@@ -1,5 +1,7 @@
-"""The rules that the scripts leave out. Each test names the section of the paper (P), of the thesis (T), or the etcd
-behaviour that it holds us to."""
+"""Raft rules that etcd-io/raft's scripts do not cover.
+
+Each test cites the section of the paper (P) or thesis (T), or the etcd behaviour, that it checks.
+"""
 
 from __future__ import annotations
 

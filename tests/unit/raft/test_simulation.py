@@ -1,4 +1,4 @@
-"""A bounded number of simulated worlds; `python -m tests.unit.raft.simulator` runs any number."""
+"""Run a fixed number of Raft simulator seeds. `python -m tests.unit.raft.simulator` runs any number."""
 
 from __future__ import annotations
 
