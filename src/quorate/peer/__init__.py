@@ -1,9 +1,17 @@
-"""The network between members: etcd's rafthttp, over HTTP/1.1.
+"""Communication between members: etcd's rafthttp protocol over HTTP/1.1.
 
-Reading order: `codec` (bytes of the streams), `exchange` (one HTTP request in the client's role), `versions` (who may
-talk to whom), `stream` (the endless ones), `pipeline` (single messages), `owner` (what these tell their peer),
-`snapsend` and `snapreceive` (the database), `peer` (all of them for one member), `forward` (questions to one member),
-`network` (all members: the server's Transport), `handler` and `web` (what the peer port answers).
+Reading order:
 
-Sans-IO: `exchange.Dialer` is the seam to sockets on the client's side, `wire.web` on the server's.
+    codec                  wire format of the Raft streams
+    exchange, pool         the HTTP client, and its pool of persistent connections
+    versions               identity headers, and the version and cluster ID checks
+    owner                  callbacks from streams and pipelines to their peer
+    stream, pipeline       long-lived Raft streams, and single messages sent by POST
+    probing, peer          health probes, and all connections to one member
+    snapsend, network      outgoing snapshots, and the server's `Transport` to all members
+    inbox, snapreceive     incoming messages and snapshots
+    handler, web           HTTP handlers of the peer port
+    metrics                Prometheus samples
+
+This package is sans-IO. It reaches sockets through `exchange.Dialer` as a client, and through `wire.web` as a server.
 """

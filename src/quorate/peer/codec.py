@@ -1,19 +1,20 @@
-"""The bytes of raft's streams: "message" for all kinds of messages, "msgapp" (version 2) with MsgApp nearly bare.
+"""Wire formats of the Raft streams: "message" for any message, and the compact "msgapp" (version 2) for MsgApp.
 
     message   | u64 length | Message |  ...
     msgapp    | 00 |                                                  link heartbeat
-              | 01 | u64 n | n times ( u64 length | Entry ) | u64 commit |   MsgApp that continues the one before
-              | 02 | u64 length | Message |                           any message; what follows continues it
+              | 01 | u64 n | n times ( u64 length | Entry ) | u64 commit |   MsgApp that continues the previous one
+              | 02 | u64 length | Message |                           any message; form 01 can continue it
 
-Numbers are big-endian. On a msgapp stream both ends remember the (term, index) where the last message ended, 0/0 at the
-start; form 01 may be used by a MsgApp of that log term and index whose own term is the same. Example of form 01, one
-entry of term 2, index 6 with data "a", commit 5:
+Numbers are big-endian. Both ends of a msgapp stream remember the (term, index) at which the last message ended,
+initially (0, 0). A MsgApp can use form 01 if its log term and index equal that pair and its own term is the same. This
+example of form 01 has one entry (term 2, index 6, data "a") and commit index 5:
 
     01 0000000000000001 0000000000000009 08001002180622 0161 0000000000000005
 
-The heartbeat of a message stream is a message of type MsgHeartbeat from nobody to nobody; a writer sends it so that the
-reader sees that the connection lives. Decoders take input in pieces of any size, cost linear time, and raise ValueError
-for anything malformed, after which the connection is to be closed. They check form, not sense: that is raft's business.
+On a message stream, the link heartbeat is a MsgHeartbeat whose sender and recipient are 0. It shows the reader that the
+connection is alive. Decoders accept input in chunks of any size and take linear time. They raise ValueError for
+malformed input, and the caller must then close the connection. They check only the format; Raft validates the content.
+
 Source: etcd server/etcdserver/api/rafthttp/{message_codec,msgappv2_codec}.go.
 """
 
@@ -41,7 +42,7 @@ _BODY: Final = 6
 
 
 def frame(data: bytes) -> bytes:
-    """Return data behind its length."""
+    """Prefix data with its length."""
     return len(data).to_bytes(8, "big") + data
 
 
@@ -49,12 +50,12 @@ MESSAGE_HEARTBEAT: Final = frame(encode_message(Message(MSG_HEARTBEAT)))
 
 
 def is_link_heartbeat(message: Message) -> bool:
-    """Tell whether a message only says that the connection lives."""
+    """Return whether a message is only a link heartbeat."""
     return message.type == MSG_HEARTBEAT and message.frm == 0 and message.to == 0
 
 
 class EntryRun:
-    """The encoded form of a run of entries, kept for the next follower, which is mostly sent the same run."""
+    """Cache of the last encoded run of entries, because the next follower usually gets the same run."""
 
     def __init__(self) -> None:
         self._first: Entry | None = None
@@ -63,13 +64,13 @@ class EntryRun:
         self._bytes = b""
 
     def encode(self, entries: list[Entry]) -> bytes:
-        """Return each entry behind its length, all joined."""
+        """Return the concatenated entries, each prefixed with its length."""
         count = len(entries)
         if count == 0:
             return b""
         first = entries[0]
         last = entries[count - 1]
-        # A run is contiguous and entries are immutable: the same ends mean the same run.
+        # Runs are contiguous and entries are immutable, so runs with the same first and last entry are equal.
         if first is self._first and last is self._last and count == self._count:
             return self._bytes
         parts: list[bytes] = []
@@ -107,10 +108,10 @@ class AppEncoder:
 
 
 class Frames:
-    """Input of which whole pieces are taken; linear, however it arrives."""
+    """An input buffer that takes linear time regardless of how the input is split."""
 
     def __init__(self) -> None:
-        self._parts: list[bytes] = []  # what has arrived behind `_data`
+        self._parts: list[bytes] = []  # input received after `_data`
         self._parts_bytes = 0
         self._data = b""
         self._pos = 0
@@ -121,7 +122,7 @@ class Frames:
         self._parts_bytes += len(data)
 
     def take(self, size: int) -> bytes | None:
-        """Return the next `size` bytes; None when they are not all there."""
+        """Return the next `size` bytes, or None if they have not all arrived."""
         end = self._pos + size
         if end > len(self._data):
             if end > len(self._data) + self._parts_bytes:
@@ -139,7 +140,7 @@ class Frames:
 def _length(data: bytes) -> int:
     value = int.from_bytes(data, "big")
     if value > MAX_MESSAGE_BYTES:
-        raise ValueError(f"a message of {value} bytes is too long")
+        raise ValueError(f"Raft message of {value} bytes exceeds the limit of {MAX_MESSAGE_BYTES}")
     return value
 
 
@@ -178,7 +179,7 @@ class AppDecoder:
         self._remote = remote
         self._frames = Frames()
         self._state = _KIND
-        self._size = 1  # of the piece that is read next
+        self._size = 1  # size of the field that is read next
         self._left = 0  # entries still to come
         self._entries: list[Entry] = []
         self._bytes = 0
@@ -225,7 +226,7 @@ class AppDecoder:
     def _count(self, piece: bytes) -> None:
         self._left = int.from_bytes(piece, "big")
         if self._left > MAX_ENTRIES:
-            raise ValueError(f"a message of {self._left} entries is too long")
+            raise ValueError(f"Raft message with {self._left} entries exceeds the limit of {MAX_ENTRIES}")
         self._entries = []
         self._bytes = 0
         self._expect(_ENTRY_LENGTH if self._left else _COMMIT, 8)
@@ -234,7 +235,7 @@ class AppDecoder:
         self._entries.append(decode_entry(piece))
         self._bytes += len(piece)
         if self._bytes > MAX_MESSAGE_BYTES:
-            raise ValueError("a message is too long")
+            raise ValueError(f"Raft message exceeds the limit of {MAX_MESSAGE_BYTES} bytes")
         self._left -= 1
         self._expect(_ENTRY_LENGTH if self._left else _COMMIT, 8)
 

@@ -1,23 +1,23 @@
-"""One HTTP/1.1 request in the client's role: sans-IO.
+"""A sans-IO HTTP/1.1 client for one request.
 
     exchange = Exchange(clock, request_of(b"GET", url, "/members", headers, body), reply, silence_ns)
-    dialer.dial(url, exchange)          # the runtime connects and carries bytes; or calls `refused`
+    dialer.dial(url, exchange)          # the runtime connects and moves the bytes, or calls `refused`
 
-A `Reply` hears of the response: `on_head` once, `on_body` for bytes as they come, and `on_end` exactly once, with ""
-when the response is complete and with the reason otherwise. The body of the request is given whole, or pulled from a
-`Source` piece by piece as the socket takes it (chunked).
+A `Reply` receives the response: `on_head` once, `on_body` as data arrives, and `on_end` exactly once, with "" on
+success or else the error. The request body is either given at once, or pulled from a `Source` and sent in chunks as the
+socket accepts them.
 
-`silence_ns` is how long nothing may arrive while a response is due: the time limit of a request, and the sign of life
-that an endless response must give. It begins to count when the connection stands; how long connecting may take is the
-dialer's business. While a source is being sent, progress in either direction counts.
+`silence_ns` is the idle timeout while a response is expected. It serves as both the timeout of a request and the
+liveness check of an endless response. It starts when the connection is established; the dialer has its own connect
+timeout. While a source is being sent, progress in either direction resets it.
 
-An exchange has a connection of its own, unless `calls` lets it have one that is kept.
+Each exchange has its own connection, unless `pool` runs it on a persistent one.
 
-Responses are parsed here and not by h11, which serves `wire.http1`: a stream between members is a response, and what a
-turn has to say a chunk of it. For a chunk of 300 bytes h11 takes 18 microseconds, this 3; for one of a megabyte 4,500
-on the loop, this 50. Requests of members are few and short, so those go through h11.
+Responses are parsed here and not by h11, because a Raft stream is an HTTP response with one chunk per event-loop
+iteration. h11 takes 18 microseconds for a 300-byte chunk and 4,500 for a 1 MB chunk; this parser takes 3 and 50.
+Incoming requests are few and short, so `wire.http1` parses those with h11.
 
-Left out: trailers, redirects, upgrades, HTTP/2.
+Not supported: trailers, redirects, upgrades, HTTP/2.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ Field = tuple[bytes, bytes]
 MAX_HEAD_BYTES: Final = 64 << 10
 MAX_CHUNK_LINE: Final = 1024
 
-# How the response's body is framed, and where in it we are.
+# Parser states.
 _HEAD: Final = 0
 _LENGTH: Final = 1
 _TO_END: Final = 2
@@ -47,29 +47,29 @@ _DONE: Final = 7
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Reply:
-    """Whoever waits for the response."""
+    """The receiver of a response."""
 
     def on_head(self, status: int, headers: list[Field]) -> None:
-        """The status and the headers, with lower-case names."""
+        """Handle the status and the headers, whose names are in lower case."""
 
     def on_body(self, data: bytes) -> None:
-        """More of the body."""
+        """Handle more of the body."""
 
     def on_end(self, error: str) -> None:
-        """It is over: "" when the response is complete."""
+        """Handle the end of the exchange. `error` is "" if the response is complete."""
         raise NotImplementedError
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Source:
-    """The body of a request, piece by piece."""
+    """A request body that is produced in chunks."""
 
     def next_piece(self) -> bytes:
-        """Return more of it; b"" at the end."""
+        """Return the next chunk, or b"" at the end."""
         raise NotImplementedError
 
     def close(self) -> None:
-        """The body is sent, or not wanted any more. Called once."""
+        """Called once, when the body has been sent or is no longer needed."""
         raise NotImplementedError
 
 
@@ -82,14 +82,14 @@ def header_of(headers: list[Field], name: bytes) -> bytes | None:
 
 
 class Dialled(Endpoint):
-    """What a dialer carries bytes for."""
+    """The endpoint of an outgoing connection."""
 
     def use_proxy(self, origin: bytes, authorization: bytes) -> None:
         """The connection leads to an HTTP proxy, so requests need an absolute URL that begins with `origin`."""
         raise NotImplementedError
 
     def refused(self, reason: str) -> None:
-        """There was no connection."""
+        """The connection could not be established."""
         raise NotImplementedError
 
 
@@ -104,7 +104,7 @@ class Exchange(Dialled):
         silence_ns: int,
         source: Source | None = None,
     ) -> None:
-        """`request` is what `request_of` makes; `source` has the body if that is to come in chunks."""
+        """`request` comes from `request_of`. `source` provides the body of a chunked request."""
         super().__init__()
         self.reusable = False  # the response is complete, and its connection can carry another request
         self._clock = clock
@@ -112,7 +112,7 @@ class Exchange(Dialled):
         self._source = source
         self._reply: Reply | None = reply
         self._silence_ns = silence_ns
-        self._since_ns = 0  # when something last arrived or left; 0 before the connection stands
+        self._since_ns = 0  # time of the last progress; 0 until the connection is established
         self._state = _HEAD
         self._left = 0
         self._buffer = b""
@@ -124,7 +124,7 @@ class Exchange(Dialled):
             self._out = [line.replace(b" ", b" " + origin, 1), b"\r\n", credentials, rest]
 
     def take_output(self) -> bytes:
-        """Return what is to be sent now; the rest of a source follows when the socket takes more."""
+        """Return the bytes to send now. The rest of a source follows when the socket accepts more."""
         if self._since_ns == 0:
             self._since_ns = self._clock()
         self._signalled = False
@@ -170,7 +170,7 @@ class Exchange(Dialled):
         self._end(reason)
 
     def tick(self, now_ns: int) -> None:
-        """Give up on silence."""
+        """Enforce the idle timeout."""
         if not self.closed and self._since_ns and now_ns - self._since_ns > self._silence_ns:
             self._end("i/o timeout")
 
@@ -178,7 +178,7 @@ class Exchange(Dialled):
         self.cancel()
 
     def cancel(self) -> None:
-        """Break off; the reply hears nothing more."""
+        """Abort the exchange without calling the reply again."""
         self._reply = None
         self._end("")
 
@@ -230,7 +230,7 @@ class Exchange(Dialled):
                 pos = end
             elif state == _DONE:
                 self.reusable = False
-                pos = end  # nothing was asked for that this could answer
+                pos = end  # discard unexpected data after the response
             else:
                 after = self._line(data, pos)
                 if after < 0:
@@ -245,7 +245,7 @@ class Exchange(Dialled):
             self._end("")
 
     def _line(self, data: bytes, pos: int) -> int:
-        """Parse the head, a chunk's size, or a trailer; return where it ended, -1 when it is not all there."""
+        """Parse the head, a chunk size or a trailer. Return its end offset, or -1 if it is incomplete."""
         if self._state == _HEAD:
             found = data.find(b"\r\n\r\n", pos)
             if found < 0:
@@ -284,7 +284,7 @@ class Exchange(Dialled):
             headers.append((name.lower(), value.strip()))
         status = int(parts[1])
         if status < 200:
-            return  # the final one follows
+            return  # an informational response; the final one follows
         self.reusable = parts[0] == b"HTTP/1.1" and (header_of(headers, b"connection") or b"").lower() != b"close"
         self._frame_body(status, headers)
         if self._reply is not None:
@@ -307,7 +307,7 @@ class Exchange(Dialled):
 
 
 def request_of(method: bytes, url: str, path: str, headers: list[Field], body: bytes | None = b"") -> bytes:
-    """Return a request to a member at "scheme://host:port"; without a body (None) that follows in chunks."""
+    """Encode a request to "scheme://host:port". If `body` is None, the body follows in chunks."""
     lines = [method + b" " + path.encode() + b" HTTP/1.1", b"Host: " + url.partition("://")[2].encode()]
     lines += [name + b": " + value for name, value in headers]
     if body is None:
@@ -321,7 +321,7 @@ TOO_LONG: Final = "response is too long"
 
 
 class WholeReply(Reply):
-    """Gathers a response and hands it over at once: `then(status, body, error)`, status 0 with an error."""
+    """Collects a response and then calls `then(status, body, error)`. After an error the status is 0."""
 
     def __init__(self, limit: int, then: Callable[[int, bytes, str], None]) -> None:
         self._limit = limit
@@ -335,13 +335,13 @@ class WholeReply(Reply):
         self._status = status
 
     def on_body(self, data: bytes) -> None:
-        """Keep it, up to the limit."""
+        """Keep the data, up to the limit."""
         self._size += len(data)
         if self._size <= self._limit:
             self._body.append(data)
 
     def on_end(self, error: str) -> None:
-        """Hand everything over."""
+        """Pass the result to the callback."""
         if not error and self._size > self._limit:
             error = TOO_LONG
         if error:
@@ -352,8 +352,8 @@ class WholeReply(Reply):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Dialer:
-    """What connects to other members. The runtime implements it on sockets, the simulation in its network."""
+    """Opens connections to other members. The runtime uses sockets, and the simulator its virtual network."""
 
     def dial(self, url: str, dialled: Dialled) -> None:
-        """Connect to "scheme://host:port" and carry the bytes, or call `refused` later. Never raises."""
+        """Connect to "scheme://host:port" and move the bytes, or call `refused` later. Never raises."""
         raise NotImplementedError

@@ -1,12 +1,13 @@
-"""What the peer port answers.
+"""HTTP handler for the Raft endpoints of the peer port.
 
-    POST /raft                          one message: 204
-    GET  /raft/stream/{msgapp,message}/<id>   a stream to that member, endless
-    POST /raft/snapshot                 a database and its message: 204
-    anything else                       `PeerWeb` (whole requests and replies), else 404
+    POST /raft                                one message; 204
+    GET  /raft/stream/{msgapp,message}/<id>   an endless stream to that member
+    POST /raft/snapshot                       a snapshot message and its database; 204
+    anything else                             passed to `web.PeerWeb`
 
-Checks come in etcd's order, with its replies: method, version, cluster, then the rest; `versions` and `inbox` say more.
-Nothing that a peer sends can stop this member.
+Requests are checked in etcd's order and get etcd's responses: method, version, cluster ID (see `versions`), then the
+content (see `inbox`). Malformed input from a peer must never stop this member.
+
 Source: etcd server/etcdserver/api/rafthttp/http.go.
 """
 
@@ -39,7 +40,7 @@ from quorate.version import ETCD_VERSION
 from quorate.wire.web import STREAMED, Field, HttpHandler, HttpReply, HttpRequest
 
 MAX_MESSAGE_BYTES: Final = 64 << 20
-MAX_SNAPSHOTS: Final = 4  # coming in at once; each may take 64 MB before it is known who sends it
+MAX_SNAPSHOTS: Final = 4  # concurrent incoming snapshots; each can use 64 MB before its sender is known
 MAX_REQUEST_BYTES: Final = 64 << 10
 SILENCE_NS: Final = 10 * SECOND
 FSYNC_SECONDS: Final = tuple([0.001 * 2**step for step in range(14)])
@@ -49,10 +50,10 @@ _CALLER: Final = "rafthttp/http.go"
 
 
 class PeerHandler(HttpHandler):
-    """Answers other members."""
+    """Serves Raft requests from other members."""
 
     def __init__(self, loop: Loop, disk: Disk, log: Log, network: Network, snap_dir: str, others: HttpHandler) -> None:
-        """`others` answers what is not raft's."""
+        """`others` handles the paths that are not Raft's."""
         self.db_fsync_seconds = Histogram(FSYNC_SECONDS)
         self.db_save_seconds = Histogram(SAVE_SECONDS)
         self._loop = loop
@@ -63,13 +64,13 @@ class PeerHandler(HttpHandler):
         self._others = others
         self._inbox = Inbox(network, log)
         self._cluster: Field = (CLUSTER_ID, network.identity.cluster_text)
-        self._refusal = ("", b"", b"")  # the last one that was logged, and when
+        self._refusal = ("", b"", b"")  # the last rejection that was logged: reason, sender, cluster ID
         self._refusal_ns = 0
-        self._receiving = 0  # how many snapshots are coming in
-        self._received = 0  # numbers the files of snapshots coming in
+        self._receiving = 0  # incoming snapshots in progress
+        self._received = 0  # counter for the names of their temporary files
 
     def body_limit(self, request: HttpRequest) -> int:
-        """Let a snapshot stream in; messages are as long as their entries."""
+        """Return the body size limit. Snapshots are streamed, and a message must fit the largest entries."""
         path = request.path()
         if path == b"/raft/snapshot":
             return STREAMED
@@ -91,7 +92,7 @@ class PeerHandler(HttpHandler):
     # -- Common
 
     def _admit(self, request: HttpRequest, reply: HttpReply, method: bytes, more: list[Field]) -> bool:
-        """Check method, version and cluster; when one does not fit, answer."""
+        """Check the method, version and cluster ID. If one is wrong, send the error and return False."""
         if request.method != method:
             reply.error(405, "Method Not Allowed", [(b"Allow", method)])
             return False
@@ -103,14 +104,14 @@ class PeerHandler(HttpHandler):
         return True
 
     def _log_refusal(self, headers: list[Field], refusal: str) -> None:
-        """Say who is refused and why; the same again only after a while, for members dial ten times a second."""
-        now_ns, told = (
+        """Log a rejected request. Repeats are rate-limited, because members redial ten times a second."""
+        now_ns, rejection = (
             self._loop.monotonic_ns(),
             (refusal, value_of(headers, FROM), value_of(headers, CLUSTER_ID)),
         )
-        if told == self._refusal and now_ns - self._refusal_ns < SILENCE_NS:
+        if rejection == self._refusal and now_ns - self._refusal_ns < SILENCE_NS:
             return
-        self._refusal, self._refusal_ns = told, now_ns
+        self._refusal, self._refusal_ns = rejection, now_ns
         text = "failed version compatibility check" if refusal == INCOMPATIBLE else "request cluster ID mismatch"
         identity = self._network.identity
         fields: dict[str, object] = {
@@ -130,7 +131,7 @@ class PeerHandler(HttpHandler):
         self._log.warn(_CALLER, text, **fields, error=refusal)
 
     def _add_remote(self, request: HttpRequest) -> None:
-        """Be able to answer a sender whom we do not know yet."""
+        """Register an unknown sender, so that it can get responses."""
         member_id = id_of(request.headers, FROM)
         urls = urls_of(request.headers)
         if member_id and urls and member_id not in self._network.server.cluster.removed:
@@ -195,11 +196,11 @@ class PeerHandler(HttpHandler):
             return
         self._add_remote(request)
         if self._receiving >= MAX_SNAPSHOTS:
-            reply.error(503, "too many snapshots are coming in", [self._cluster])
+            reply.error(503, "too many concurrent incoming snapshots; retry later", [self._cluster])
             return
         member_id = id_of(request.headers, FROM)
         if member_id not in self._network.peers or self._network.peers[member_id].remote:
-            member_id = 0  # anybody may claim to be somebody: no metrics of their own
+            member_id = 0  # unknown senders share one metric label, because they can claim any ID
         self._network.snapshots_received.setdefault(member_id, TransferStats()).inflights += 1
         self._receiving += 1
         self._received += 1

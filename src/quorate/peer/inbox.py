@@ -1,7 +1,6 @@
-"""Raft messages that come by POST, alone or before a database: checked, given to raft, and answered.
+"""Check Raft messages that arrive by POST, alone or with a snapshot, pass them to Raft, and respond.
 
-A message that raft must not see is answered with 403 when its sender was removed, which ends the sender, and with 500
-otherwise.
+A message from a removed member is rejected with 403, which makes the sender exit. Any other rejection is a 500.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from quorate.wire.web import Field, HttpReply
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Inbox:
-    """The way of such a message. `database`: one has come with it."""
+    """Handles posted messages. In its methods, `database` is true if a database came with the message."""
 
     def __init__(self, network: Network, log: Log) -> None:
         self._network = network
@@ -27,7 +26,7 @@ class Inbox:
         self._cluster: Field = (CLUSTER_ID, network.identity.cluster_text)
 
     def check(self, message: Message, database: bool) -> tuple[int, str]:
-        """Return (204, "") for a message that raft may see, else the status and text to answer."""
+        """Return (204, "") if Raft may process the message, or else the status and text of the error."""
         refusal = self._network.refusal(message, database)
         if not refusal:
             return 204, ""
@@ -38,14 +37,14 @@ class Inbox:
         return 500, f"failed to process raft message ({refusal})"
 
     def process(self, message: Message, database: bool) -> tuple[int, str]:
-        """Step a message, if it passes the check; returns what the check does."""
+        """Pass a message to Raft if `check` accepts it. Return the result of the check."""
         status, text = self.check(message, database)
         if status == 204:
             self._network.server.raft.step(message)
         return status, text
 
     def respond(self, reply: HttpReply, status: int, text: str) -> None:
-        """Answer what came of it; 403 is JSON, as etcd has it."""
+        """Send the result. A 403 has a JSON body, as in etcd."""
         if status == 204:
             reply.respond(204, [self._cluster], b"")
         elif status == 403:

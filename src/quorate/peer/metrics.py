@@ -1,4 +1,4 @@
-"""What the network counts, by the names of etcd's metrics (rafthttp, snap and membership/metrics.go)."""
+"""Peer network metrics, under etcd's names (metrics.go in rafthttp, snap and membership)."""
 
 from __future__ import annotations
 

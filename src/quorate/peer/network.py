@@ -1,14 +1,20 @@
-"""All other members: the server's `Transport` over rafthttp.
+"""The server's `Transport` to all other members, over rafthttp.
 
     server --send--> peers --streams, POST--> other members
     other members --streams, POST--> peers, handler --step--> server
 
-Contract: nothing here blocks, and nothing promises that a message arrives; what surely does not is reported to raft.
-Of a batch of messages only the MsgAppResp that accepts most leaves, as it says all that the others say. A MsgSnap waits
-for a view of the database (server.snapshots) and goes its own way.
+Nothing here blocks, and delivery is not guaranteed. Messages that are known to be lost are reported to Raft. Of the
+accepting MsgAppResp messages in a batch, only the one with the highest index is sent to each member, because it implies
+the others. A MsgSnap waits for a view of the database (`server.consensus.snapshots`) and uses its own connection.
 
-Messages that come are checked for what raft cannot know: that the sender was not removed and that we are meant.
-Source: etcd server/etcdserver/api/rafthttp/transport.go, server/etcdserver/raft.go (processMessages).
+Incoming messages get the checks that Raft cannot make: the sender has not been removed, and this member is the
+recipient.
+
+The network also sends requests that are not Raft messages: lease and promotion requests to the leader, and hash
+requests to any member. A lease request may be delivered twice.
+
+Source: etcd server/etcdserver/api/rafthttp/transport.go, server/etcdserver/raft.go (processMessages),
+server/lease/leasehttp/http.go, server/etcdserver/cluster_util.go (promoteMemberHTTP) and corrupt.go.
 """
 
 from __future__ import annotations
@@ -16,27 +22,52 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from google.protobuf.message import DecodeError
 from mypy_extensions import mypyc_attr
 
+from quorate import errors
 from quorate.base.histogram import Histogram
+from quorate.base.protowire import BYTES, FieldScanner, signed
 from quorate.base.units import MILLISECOND, SECOND
+from quorate.errors import NO_LEADER, RpcError
 from quorate.interfaces import Log, Loop, Timer
 from quorate.membership.member import hex_id
 from quorate.membership.version import Version
-from quorate.peer.exchange import Dialer
-from quorate.peer.forward import Forward
-from quorate.peer.peer import Peer, PeerStats
+from quorate.peer.exchange import TOO_LONG, Dialer, Exchange, Field, WholeReply, request_of
+from quorate.peer.peer import Peer, PeerOwner, PeerStats
+from quorate.peer.pool import ConnectionPool
 from quorate.peer.snapsend import REMOVED, SnapshotSend
-from quorate.peer.versions import FROM_REMOVED, Identity
+from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED, Identity
+from quorate.proto.lease_pb2 import LeaseInternalRequest
+from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest
 from quorate.raft.types import MSG_APP_RESP, MSG_SNAP, Message, Snapshot
 from quorate.server.core import Server
+from quorate.server.shared.encode import AT_ONCE_BYTES
+from quorate.server.shared.lease_lists import LeaseView
+from quorate.server.shared.peer_hash import HASH_KV_PATH, PeerHash, hash_question, read_hash
 from quorate.storage.view import ReadView
 
 REMOTES_MAX: Final = 32
 TICK_NS: Final = 500 * MILLISECOND
 PROBE_NS: Final = 4 * SECOND
 TRANSFER_SECONDS: Final = tuple([0.1 * 2**step for step in range(10)])
+LEADER_LIMIT_NS: Final = 5 * SECOND  # timeout for each of the leader's URLs
+MAX_HASH_REPLY_BYTES: Final = 64 << 10
+MAX_PROMOTED_BYTES: Final = 1 << 20
 
+CONNECTION_LOST: Final = RpcError(errors.UNAVAILABLE, "etcdserver: request timed out, possibly due to connection lost")
+
+TOO_MANY_KEYS: Final = RpcError(
+    errors.RESOURCE_EXHAUSTED,
+    "etcdserver: the lease has too many keys to list through a follower; send the request to the leader",
+)
+
+Answered = Callable[[int, bytes, str], None]  # status, body, error
+Ask = Callable[[str, int, Answered], None]  # URL, timeout in nanoseconds, callback
+
+_NO_URL: Final = "no peer URL"
+_PROTOBUF: Final[list[Field]] = [(b"Content-Type", b"application/protobuf")]
+_ANSWERS: Final = (200, 404, 412, 413)
 _CALLER: Final = "rafthttp/transport.go"
 
 
@@ -50,7 +81,7 @@ class TransferStats:
         self.seconds = Histogram(TRANSFER_SECONDS)
 
     def ended(self, ok: bool, seconds: float) -> None:
-        """Count one that was in flight."""
+        """Record the end of a transfer."""
         self.inflights -= 1
         if ok:
             self.success += 1
@@ -60,27 +91,29 @@ class TransferStats:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Network(Forward):
-    """The network of one member. `start` it with the server; `peers` and the counts are read-only for others."""
+class Network(PeerOwner):
+    """One member's connections to all others. `peers` and the statistics are read-only for other modules."""
 
-    server: Server  # from `start` on; nobody sends or receives before
+    server: Server  # set by `start`; nothing is sent or received before that
 
     def __init__(self, loop: Loop, log: Log, dialer: Dialer, identity: Identity) -> None:
         super().__init__(loop, log, dialer, identity)
+        self.peers: dict[int, Peer] = {}
         self.stats: dict[int, PeerStats] = {}
         self.snapshots_sent: dict[int, TransferStats] = {}
         self.snapshots_received: dict[int, TransferStats] = {}
-        self.flush_sockets: Callable[[], None] | None = None  # writes what the peer port's connections have queued
+        self.flush_sockets: Callable[[], None] | None = None  # writes the queued output of the peer port's connections
+        self._pool = ConnectionPool(loop, dialer)
         self._sends: dict[SnapshotSend, None] = {}
-        self._timer: Timer | None = None  # from `start` on
+        self._timer: Timer | None = None  # set by `start`
         self._probe_ns = 0
         self._stopped = False
-        self._disowned_by: set[int] = set()
+        self._removal_reported_by: set[int] = set()
 
-    # -- Life
+    # -- Lifecycle
 
     def start(self, server: Server) -> None:
-        """Begin to talk to the members that were added, for this server."""
+        """Connect to the members that have been added, and deliver their messages to `server`."""
         self.server = server
         for peer in list(self.peers.values()):
             peer.start()
@@ -122,7 +155,10 @@ class Network(Forward):
         self.log.info(_CALLER, "added remote peer", **fields, **{"remote-peer-urls": list(urls)})
 
     def add_remote(self, member_id: int, urls: list[str]) -> None:
-        """Be able to answer a member that we do not know yet. Anybody may claim to be one: only the last few count."""
+        """Add a sender that is not a known member yet, so that it can get responses.
+
+        Any sender can claim to be a member, so only the most recent REMOTES_MAX are kept.
+        """
         if not self._stopped and member_id not in self.peers and member_id != self.identity.member_id and urls:
             remotes = [known for known, peer in self.peers.items() if peer.remote]
             if len(remotes) >= REMOTES_MAX:
@@ -145,7 +181,7 @@ class Network(Forward):
     def remove_peer(self, member_id: int) -> None:
         peer = self.peers.pop(member_id, None)
         if peer is not None:
-            # The member should still hear that it is removed: what is queued leaves at the end of this turn.
+            # Queued messages are still sent at the end of this iteration, so the member can learn of its removal.
             peer.stop()
             for send in self._sends:
                 if send.to == member_id:
@@ -154,7 +190,7 @@ class Network(Forward):
             self.log.info(_CALLER, "removed remote peer", **fields)
 
     def reset_peers(self, members: dict[int, list[str]]) -> None:
-        """Talk to exactly these members: after a snapshot replaced the membership."""
+        """Replace the set of peers, after a snapshot has replaced the membership."""
         for member_id in list(self.peers):
             if member_id not in members:
                 self.remove_peer(member_id)
@@ -175,7 +211,7 @@ class Network(Forward):
         peer = self.peers.get(member_id)
         return None if peer is None or peer.active_since_ns == 0 else peer.version
 
-    # -- Out
+    # -- Outgoing messages
 
     def send(self, messages: list[Message]) -> None:
         peers = self.peers
@@ -212,7 +248,7 @@ class Network(Forward):
         self.server.snapshots.make(lambda snapshot, view: self._snapshot_made(message, snapshot, view))
 
     def _snapshot_made(self, message: Message, snapshot: Snapshot, view: ReadView) -> None:
-        """The view that belongs to a snapshot message is there: send both."""
+        """Send a snapshot message with its database view, which is now available."""
         peer = self.peers.get(message.to)
         if peer is None or self._stopped:
             view.close()
@@ -249,10 +285,10 @@ class Network(Forward):
                 peer.posted(send.url, send.sent_bytes)
         self.server.raft.report_snapshot(send.to, not error)
 
-    # -- In
+    # -- Incoming messages
 
     def refusal(self, message: Message, database: bool = False) -> str:
-        """Return why a message must not reach raft, "" when it may; `database`: one has come with it."""
+        """Return why a message must not reach Raft, or "". `database` is true if a database came with it."""
         if message.frm in self.server.cluster.removed:
             return FROM_REMOVED
         if message.to != self.identity.member_id:
@@ -271,7 +307,7 @@ class Network(Forward):
                 self.server.raft.step(message)
 
     def unreachable(self, peer_id: int) -> None:
-        """Tell raft, after the present call: it may be raft's own send that has failed."""
+        """Report to Raft after the current call, because the failure may have happened inside Raft's own send."""
         self.loop.soon(lambda: self._report_unreachable(peer_id))
 
     def _report_unreachable(self, peer_id: int) -> None:
@@ -279,14 +315,210 @@ class Network(Forward):
             self.server.raft.report_unreachable(peer_id)
 
     def removed(self, peer_id: int) -> None:
-        self._disowned_by.add(peer_id)
+        self._removal_reported_by.add(peer_id)
 
     def disowned_by(self) -> set[int]:
-        return self._disowned_by
+        return self._removal_reported_by
+
+    # -- Requests other than Raft messages
+
+    def renew_lease(
+        self, leader_id: int, lease_id: int, limit_ns: int, then: Callable[[int, RpcError | None], None]
+    ) -> None:
+        def ended(status: int, body: bytes, error: str) -> None:
+            ttl_s = 0
+            problem = None if status in (200, 404) else _problem(status, error)
+            if status == 200:
+                try:
+                    ttl_s = LeaseKeepAliveResponse.FromString(body).TTL
+                except DecodeError:
+                    problem = CONNECTION_LOST
+            then(ttl_s, problem)
+
+        request = LeaseKeepAliveRequest(ID=lease_id).SerializeToString()
+        self._ask_lessor(leader_id, "/leases", request, limit_ns, ended)
+
+    def lease_time_to_live(
+        self,
+        leader_id: int,
+        lease_id: int,
+        keys: bool,
+        limit_ns: int,
+        then: Callable[[LeaseView | None, RpcError | None], None],
+    ) -> None:
+        def ended(status: int, body: bytes, error: str) -> None:
+            view: LeaseView | None = None
+            problem: RpcError | None = None
+            if status == 200:
+                try:
+                    view = _view_of(body)
+                except ValueError:
+                    problem = CONNECTION_LOST
+            elif error == TOO_LONG:
+                problem = TOO_MANY_KEYS
+            elif status == 413:
+                problem = RpcError(errors.RESOURCE_EXHAUSTED, body.decode(errors="replace").strip())
+            elif status != 404:
+                problem = _problem(status, error)
+            then(view, problem)
+
+        inner = LeaseTimeToLiveRequest(ID=lease_id, keys=keys)
+        request = LeaseInternalRequest(LeaseTimeToLiveRequest=inner).SerializeToString()
+        self._ask_lessor(leader_id, "/leases/internal", request, limit_ns, ended)
+
+    def _ask_lessor(self, leader_id: int, path: str, request: bytes, limit_ns: int, then: Answered) -> None:
+        def ask(url: str, url_limit_ns: int, answered: Answered) -> None:
+            self._pool.ask(url, path, _PROTOBUF, request, url_limit_ns, answered)
+
+        self._ask(leader_id, limit_ns, LEADER_LIMIT_NS, ask, _is_answer, then)
+
+    def promote_member(
+        self, leader_id: int, member_id: int, token: bytes, limit_ns: int, then: Callable[[RpcError | None], None]
+    ) -> None:
+        def ended(status: int, body: bytes, error: str) -> None:
+            if error:
+                then(_problem(status, error))
+            elif status == 200:
+                then(None)
+            elif status == 404:
+                then(errors.MEMBER_NOT_FOUND)
+            elif status == 412:
+                then(errors.LEARNER_NOT_READY if b"in sync with leader" in body else errors.MEMBER_NOT_LEARNER)
+            else:
+                text = body.decode("utf-8", "replace")
+                then(RpcError(errors.UNKNOWN, f"member promote: unknown error({text})"))
+
+        headers: list[Field] = [(b"Authorization", token)] if token else []
+        ask = self._once(b"POST", f"/members/promote/{member_id}", headers, b"", MAX_PROMOTED_BYTES)
+        self._ask(leader_id, limit_ns, LEADER_LIMIT_NS, ask, _is_answer, ended)
+
+    def hash_kv(self, member_id: int, rev: int, limit_ns: int, then: Callable[[PeerHash], None]) -> None:
+        """Request a member's hash at a revision. `limit_ns` applies to each of its URLs."""
+
+        def is_answer(status: int, body: bytes, error: str) -> bool:
+            return not _hash_of(member_id, status, body, error).error
+
+        def ended(status: int, body: bytes, error: str) -> None:
+            then(_hash_of(member_id, status, body, error))
+
+        headers: list[Field] = [(b"Content-Type", b"application/json"), (CLUSTER_ID, self.identity.cluster_text)]
+        ask = self._once(b"GET", HASH_KV_PATH, headers, hash_question(rev), MAX_HASH_REPLY_BYTES)
+        self._ask(member_id, None, limit_ns, ask, is_answer, ended)
+
+    def _once(self, method: bytes, path: str, headers: list[Field], body: bytes, max_bytes: int) -> Ask:
+        """Return a request function that uses a new connection, so that each URL gets the request at most once."""
+
+        def ask(url: str, limit_ns: int, answered: Answered) -> None:
+            request = request_of(method, url, path, headers, body)
+            reply = WholeReply(max_bytes, answered)
+            self.dialer.dial(url, Exchange(self.loop.monotonic_ns, request, reply, limit_ns))
+
+        return ask
+
+    def _ask(
+        self,
+        member_id: int,
+        limit_ns: int | None,
+        url_limit_ns: int,
+        ask: Ask,
+        is_answer: Callable[[int, bytes, str], bool],
+        then: Answered,
+    ) -> None:
+        """Try each of a member's URLs until one responds.
+
+        `limit_ns` is the total timeout (None for no total limit), and `url_limit_ns` the timeout for each URL.
+        """
+        member = self.peers.get(member_id)
+        if member is None or not member.urls:
+            then(0, b"", _NO_URL)
+            return
+        all_ns = url_limit_ns * len(member.urls) if limit_ns is None else limit_ns
+        _Round(self.loop, member, all_ns, url_limit_ns, ask, is_answer, then).resume()
+
+
+class _Round:
+    """One request that tries a member's URLs in turn, and reports each failed URL to the `Peer`."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        member: Peer,
+        limit_ns: int,
+        url_limit_ns: int,
+        ask: Ask,
+        is_answer: Callable[[int, bytes, str], bool],
+        then: Answered,
+    ) -> None:
+        self._loop = loop
+        self._member = member
+        self._end_ns = loop.monotonic_ns() + limit_ns
+        self._url_limit_ns = url_limit_ns
+        self._ask = ask
+        self._is_answer = is_answer
+        self._then = then
+        self._urls = member.urls_in_turn()
+
+    def resume(self) -> None:
+        """Send the request to the next URL."""
+        self._ask(self._urls[0], min(self._end_ns - self._loop.monotonic_ns(), self._url_limit_ns), self._ended)
+
+    def _ended(self, status: int, body: bytes, error: str) -> None:
+        url = self._urls.pop(0)
+        answered = self._is_answer(status, body, error)
+        if error and not answered:
+            self._member.url_failed(url)
+        if answered or not self._urls or self._loop.monotonic_ns() >= self._end_ns:
+            self._then(status, body, error)
+        else:
+            self.resume()
+
+
+def _is_answer(status: int, _body: bytes, error: str) -> bool:
+    return status in _ANSWERS or error == TOO_LONG
+
+
+def _hash_of(member_id: int, status: int, body: bytes, error: str) -> PeerHash:
+    return PeerHash(member_id, error) if error else read_hash(member_id, status, body)
+
+
+def _problem(status: int, error: str) -> RpcError:
+    """Return the error for a client whose forwarded request got no usable response."""
+    if error == _NO_URL:
+        return NO_LEADER
+    return errors.TIMEOUT if status == 408 else CONNECTION_LOST
+
+
+def _view_of(body: bytes) -> LeaseView:
+    """Parse a LeaseInternalResponse, whose keys are its last fields. Raises ValueError."""
+    ttl_s = remaining_s = 0
+    outer = FieldScanner(body)
+    while outer.next():
+        if outer.number != 1 or outer.wire != BYTES:
+            continue
+        inner = FieldScanner(body, outer.start, outer.end)
+        while inner.next():
+            if inner.number == 3:
+                remaining_s = signed(inner.value)
+            elif inner.number == 4:
+                ttl_s = signed(inner.value)
+            elif inner.number == 5:
+                return LeaseView(ttl_s, remaining_s, _parts(body, inner.tag_at, outer.end))
+    return LeaseView(ttl_s, remaining_s, [])
+
+
+def _parts(body: bytes, start: int, end: int) -> list[bytes]:
+    """Split encoded fields into chunks at field boundaries, so that they can be forwarded in time slices."""
+    parts: list[bytes] = []
+    fields = FieldScanner(body, start, end)
+    while fields.next():
+        if fields.end - start >= AT_ONCE_BYTES or fields.end == end:
+            parts.append(body[start : fields.end])
+            start = fields.end
+    return parts
 
 
 def _needed_responses(messages: list[Message]) -> list[Message]:
-    """Return the MsgAppResp that must be sent: to each member the one that accepts most, and the last that rejects."""
+    """Return the MsgAppResp messages to send: for each member, the highest acceptance and the last rejection."""
     accepts: dict[int, Message] = {}
     rejects: dict[int, Message] = {}
     for message in messages:

@@ -1,4 +1,4 @@
-"""What streams and pipelines tell whoever they belong to."""
+"""The callbacks through which streams and pipelines report to their peer."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ class Owner:
         raise NotImplementedError
 
     def received(self, messages: list[Message], size: int) -> None:
-        """Take messages that came, in so many bytes."""
+        """Handle received messages, which took `size` bytes on the wire."""
         raise NotImplementedError
 
     def reader_up(self, kind: int, version: Version) -> None:
-        """A reader's stream stands, to a member of this version."""
+        """A reader has established its stream to a member that runs `version`."""
         raise NotImplementedError
 
     def reader_down(self, kind: int, url: str, reason: str) -> None:
-        """A reader's stream is gone, or could not be had."""
+        """A reader has lost its stream, or failed to open it."""
         raise NotImplementedError
 
     def writer_down(self, kind: int, reason: str) -> None:
@@ -33,21 +33,21 @@ class Owner:
         raise NotImplementedError
 
     def drained(self) -> None:
-        """Some of what waited in a stream or the pipeline has left."""
+        """Some data queued in a stream or the pipeline has been sent."""
         raise NotImplementedError
 
     def posted(self, url: str, size: int) -> None:
-        """A message has arrived by POST."""
+        """A message was delivered by POST."""
         raise NotImplementedError
 
     def post_failed(self, url: str, reason: str) -> None:
-        """A message has not arrived by POST."""
+        """A POST failed."""
         raise NotImplementedError
 
     def in_other_cluster(self, cluster: str) -> None:
-        """The peer refuses us, for it is in another cluster."""
+        """The peer rejected this member because the peer belongs to another cluster."""
         raise NotImplementedError
 
     def removed(self) -> None:
-        """The other member says that we are not in the cluster any more."""
+        """The peer reports that this member has been removed from the cluster."""
         raise NotImplementedError

@@ -1,13 +1,15 @@
-"""One other member: its streams, its pipeline, and what we know of its health.
+"""The connections to one other member, and its health.
 
-Which way a message takes: what carries clients' data (MsgApp, MsgProp) on the msgapp stream, everything else on the
-message stream, so that no heartbeat waits behind a large value on a slow link. (etcd writes proposals to the message
-stream, and reads them from both.) Without the msgapp stream all take the other one, and without that the pipeline. A
-message for which there is no room is dropped, and raft hears that the member is unreachable. Nobody repeats a proposal:
-who makes them asks for `room` first.
+Messages with client data (MsgApp, MsgProp) use the msgapp stream, and all others the message stream, so that heartbeats
+never wait behind a large value on a slow link. (etcd writes proposals to the message stream, but reads them from both.)
+If the msgapp stream is down, everything uses the message stream. If that is down too, the pipeline is used. When a
+queue is full, the message is dropped and the member is reported to Raft as unreachable. Dropped proposals are never
+retried, so the proposer must call `has_capacity` first.
 
-A member is active from the first success (a stream stands, a POST was answered) to the next failure. A `remote` is a
-member that we only answer: somebody new, who talks to us before its own entry has reached us. It has no streams.
+A member is active from the first success (an established stream or a successful POST) until the next failure. A
+`remote` is a new member that contacts this one before its membership entry has arrived. It has no streams and only gets
+responses.
+
 Source: etcd server/etcdserver/api/rafthttp/{peer,remote,peer_status,urlpick}.go.
 """
 
@@ -42,7 +44,7 @@ _STATUS: Final = "rafthttp/peer_status.go"
 
 
 class PeerStats:
-    """Counts for the metrics; they outlive a peer that is removed and added again."""
+    """Counters for the metrics. They are kept when a peer is removed and added again."""
 
     def __init__(self) -> None:
         self.sent_bytes = 0
@@ -55,7 +57,7 @@ class PeerStats:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class PeerOwner(Transport):
-    """The network that peers belong to: what they share, and whom they tell."""
+    """What a `Peer` needs from the network: shared objects and callbacks. `network.Network` implements it."""
 
     def __init__(self, loop: Loop, log: Log, dialer: Dialer, identity: Identity) -> None:
         self.loop = loop
@@ -65,7 +67,7 @@ class PeerOwner(Transport):
         self.runs = EntryRun()
 
     def received(self, peer_id: int, messages: list[Message]) -> None:
-        """Take messages from a peer."""
+        """Handle messages from a peer."""
         raise NotImplementedError
 
     def unreachable(self, peer_id: int) -> None:
@@ -73,7 +75,7 @@ class PeerOwner(Transport):
         raise NotImplementedError
 
     def removed(self, peer_id: int) -> None:
-        """A peer says that we are not in the cluster any more."""
+        """A peer reports that this member has been removed from the cluster."""
         raise NotImplementedError
 
 
@@ -85,7 +87,7 @@ class Peer(Owner):
         self.urls = list(urls)
         self.remote = remote
         self.stats = stats
-        self.version: Version | None = None  # as it last said, on a stream
+        self.version: Version | None = None  # as last reported on a stream
         self.active_since_ns = 0
         self._loop = loop = owner.loop
         self._log = owner.log
@@ -93,10 +95,10 @@ class Peer(Owner):
         self._owner = owner
         self._picked = 0
         self._stopped = False
-        self._read = [False, False]  # which kinds of stream from the peer stand
-        self._failure = ""  # the last one that was logged
-        self._other_cluster = ""  # the peer's, when that was logged
-        self._waiting: Callable[[], None] | None = None  # for room
+        self._read = [False, False]  # by stream kind: whether the stream from the peer is established
+        self._failure = ""  # the last failure that was logged
+        self._other_cluster = ""  # the peer's cluster ID, once a mismatch has been logged
+        self._waiting: Callable[[], None] | None = None  # called when there is capacity for proposals again
         self.pipeline = Pipeline(loop, owner.dialer, identity, self)
         self.apps = StreamWriter(loop, identity, MSGAPP, self, owner.runs)
         self.messages = StreamWriter(loop, identity, MESSAGE, self, owner.runs)
@@ -111,7 +113,7 @@ class Peer(Owner):
             reader.start()
 
     def stop(self) -> None:
-        """Close everything, for good."""
+        """Close all connections permanently."""
         self._stopped = True
         for reader in self._readers:
             reader.stop()
@@ -122,27 +124,27 @@ class Peer(Owner):
         self.drained()
 
     def update(self, urls: list[str]) -> None:
-        """Take other URLs; what stands goes on."""
+        """Change the URLs. Established connections stay open."""
         picked = self.url()
         self.urls = list(urls)
         self._picked = urls.index(picked) if picked in urls else 0
 
-    # -- Out
+    # -- Sending
 
     def send(self, message: Message) -> None:
-        """Add a message to the next `flush`, or drop it and report that."""
+        """Add a message to the next `flush`, or drop it and report the member as unreachable."""
         writer = self._stream(message.type == MSG_APP or message.type == MSG_PROP)
         if writer is None:
             if not self.pipeline.post(encode_message(message)):
                 self._drop()
             return
-        news = writer.without_waiting(message)
-        if news is None:
+        unsent = writer.without_queued_entries(message)
+        if unsent is None:
             return
         if writer.full():
             self._drop()
         else:
-            writer.add(news)
+            writer.add(unsent)
 
     def _stream(self, with_data: bool) -> StreamWriter | None:
         if with_data and self.apps.attached:
@@ -150,25 +152,25 @@ class Peer(Owner):
         return self.messages if self.messages.attached else None
 
     def has_capacity(self, then: Callable[[], None]) -> bool:
-        """Tell whether there is room for proposals; if there is none, `then` is called as soon as there is."""
-        if self._roomy():
+        """Return whether proposals can be queued. If not, `then` is called as soon as they can."""
+        if self._accepts_proposals():
             return True
         self._waiting = then
         return False
 
-    def _roomy(self) -> bool:
+    def _accepts_proposals(self) -> bool:
         writer = self._stream(True)
-        return self.pipeline.roomy() if writer is None else writer.roomy()
+        return self.pipeline.accepts_proposals() if writer is None else writer.accepts_proposals()
 
     def drained(self) -> None:
-        """See whether there is room for proposals now."""
+        """Notify the waiting proposer if there is capacity now."""
         waiting = self._waiting
-        if waiting is not None and self._roomy():
+        if waiting is not None and self._accepts_proposals():
             self._waiting = None
             waiting()
 
     def flush(self) -> None:
-        """Queue what was added on the streams."""
+        """Queue the added messages on the streams."""
         self.stats.sent_bytes += self.apps.flush() + self.messages.flush()
 
     def _drop(self) -> None:
@@ -179,34 +181,34 @@ class Peer(Owner):
         """The peer has opened a stream."""
         writer = self.apps if kind == MSGAPP else self.messages
         if writer.attached:
-            self._owner.unreachable(self.id)  # what the stream before has not delivered is lost
+            self._owner.unreachable(self.id)  # undelivered messages of the previous stream are lost
         writer.attach(reply)
         self.drained()
         self._established("writer", kind)
 
     def tick(self, now_ns: int) -> None:
-        """Keep the streams alive, and the log informed."""
+        """Send link heartbeats, enforce write timeouts, and log probe results."""
         self.apps.tick(now_ns)
         self.messages.tick(now_ns)
         self._probing.tick(now_ns)
 
     def probe(self) -> None:
-        """See whether the peer answers; one that we only answer is left alone."""
+        """Send a health probe, unless the peer is a `remote`."""
         if not self.remote and self.urls:
             self._probing.ask(self.url())
 
-    # -- What streams and pipeline tell
+    # -- Callbacks from the streams and the pipeline
 
     def url(self) -> str:
         return self.urls[self._picked % len(self.urls)] if self.urls else ""
 
     def urls_in_turn(self) -> list[str]:
-        """Return all URLs, the one to dial first."""
+        """Return all URLs, starting with the current one."""
         first = self._picked % max(1, len(self.urls))
         return self.urls[first:] + self.urls[:first]
 
     def url_failed(self, url: str) -> None:
-        """Dial another URL than this one the next time."""
+        """Switch to the next URL if the current one has failed."""
         if url == self.url():
             self._picked += 1
 
@@ -223,10 +225,10 @@ class Peer(Owner):
         self.url_failed(url)
         if self.active_since_ns:
             self.stats.received_failures += 1
-        stood, self._read[kind] = self._read[kind], False
-        if stood:
+        established, self._read[kind] = self._read[kind], False
+        if established:
             self._lost("reader", kind, reason)
-        self._deactivate("read" if stood else "dial", KINDS[kind], reason)
+        self._deactivate("read" if established else "dial", KINDS[kind], reason)
 
     def writer_down(self, kind: int, reason: str) -> None:
         if self._stopped:
@@ -242,7 +244,11 @@ class Peer(Owner):
         self._activate()
 
     def post_failed(self, url: str, reason: str) -> None:
-        """A POST was not answered as it should be. Beside a stream that stands it was a snapshot's, and says little."""
+        """Handle a failed POST.
+
+        While the message stream is established, only snapshots are posted, and their failure does not make the peer
+        inactive.
+        """
         self.url_failed(url)
         self.stats.sent_failures += 1
         if not self.messages.attached:
@@ -250,7 +256,7 @@ class Peer(Owner):
         self._owner.unreachable(self.id)
 
     def in_other_cluster(self, cluster: str) -> None:
-        """The peer refuses us, for it is in another cluster: say so, once."""
+        """Log a cluster ID mismatch, once for each cluster ID."""
         if cluster == self._other_cluster:
             return
         self._other_cluster = cluster

@@ -1,7 +1,9 @@
-"""Single messages by POST /raft: while no stream stands, and to members that are not peers yet.
+"""Send single messages by POST /raft, while no stream is established and to members that are not peers yet.
 
-At most WORKERS requests are under way at a time; QUEUE messages wait, more are dropped. A status other than 204, or no
-answer, is reported as unreachable, unless it says that this member was removed.
+At most WORKERS requests are in flight, and QUEUE more messages can wait. Further messages are dropped. If there is no
+response, or its status is not 204, the member is reported as unreachable. The exception is a response that says that
+this member has been removed.
+
 Source: etcd server/etcdserver/api/rafthttp/pipeline.go.
 """
 
@@ -30,36 +32,36 @@ class Pipeline:
         self._identity = identity
         self._owner = owner
         self._queue: deque[bytes] = deque()
-        self._under_way: dict[Exchange, None] = {}
+        self._in_flight: dict[Exchange, None] = {}
         self._stopped = False
 
     def post(self, message: bytes) -> bool:
-        """Send an encoded message; False when there is no room for it."""
+        """Send an encoded message. Return False if the queue is full or the pipeline is stopped."""
         if self._stopped or len(self._queue) >= QUEUE:
             return False
         self._queue.append(message)
         self._next()
         return True
 
-    def roomy(self) -> bool:
-        """Tell whether nothing waits."""
+    def accepts_proposals(self) -> bool:
+        """Return whether the queue is empty."""
         return not self._queue
 
     def _next(self) -> None:
-        while self._queue and len(self._under_way) < WORKERS:
+        while self._queue and len(self._in_flight) < WORKERS:
             self._post(self._owner.url(), self._queue.popleft())
 
     def _post(self, url: str, message: bytes) -> None:
         size = len(message)
 
         def ended(status: int, body: bytes, error: str) -> None:
-            self._under_way.pop(exchange, None)
+            self._in_flight.pop(exchange, None)
             self._ended(url, size, status, body, error)
 
         headers: list[Field] = [(b"Content-Type", b"application/protobuf"), *self._identity.headers]
         request = request_of(b"POST", url, "/raft", headers, message)
         exchange = Exchange(self._loop.monotonic_ns, request, WholeReply(1 << 16, ended), LIMIT_NS)
-        self._under_way[exchange] = None
+        self._in_flight[exchange] = None
         self._dialer.dial(url, exchange)
 
     def _ended(self, url: str, size: int, status: int, body: bytes, error: str) -> None:
@@ -77,6 +79,6 @@ class Pipeline:
     def stop(self) -> None:
         self._stopped = True
         self._queue.clear()
-        for exchange in list(self._under_way):
+        for exchange in list(self._in_flight):
             exchange.cancel()
-        self._under_way = {}
+        self._in_flight = {}

@@ -1,15 +1,15 @@
-"""Short requests to other members, over connections that are kept for the next one.
+"""A pool of persistent connections for short requests to other members.
 
-    pool.ask(url, path, headers, body, limit_ns, then)     # then(status, body, error), status 0 with an error
+    pool.ask(url, path, headers, body, limit_ns, then)     # then(status, body, error); status is 0 after an error
 
-A request takes a connection that is free, else it waits for one, while up to DIALLING_MAX more are being made: so a
-burst opens few where answers come quickly, and up to CONNECTIONS_MAX where they take long. One that has been free for
-IDLE_NS is closed, long before the other side would do that.
+A request uses an idle connection, or else waits while up to DIALLING_MAX new ones are opened. A burst therefore opens
+few connections if responses are fast, and up to CONNECTIONS_MAX if they are slow. A connection is closed after IDLE_NS
+without use, long before the other side would close it.
 
-The other side may close a free connection at any time, and a request that is just leaving is then lost. So one that
-fails on a connection that has served before is asked once more; whoever asks must not mind that it arrives twice.
+The other side can still close an idle connection just as a request is sent. A request that fails on a reused connection
+is therefore retried once, so requests must be idempotent.
 
-Source: etcd's client/pkg/transport/timeout_transport.go (1024 free connections a member), Go's net/http/transport.go.
+Source: etcd's client/pkg/transport/timeout_transport.go (1024 idle connections per member), Go's net/http/transport.go.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from quorate.base.units import SECOND
 from quorate.interfaces import Loop
 from quorate.peer.exchange import TOO_LONG, Dialer, Dialled, Exchange, Field, WholeReply, request_of
 
-CONNECTIONS_MAX: Final = 256  # to one URL
+CONNECTIONS_MAX: Final = 256  # per URL
 DIALLING_MAX: Final = 4
 IDLE_NS: Final = 60 * SECOND
 MAX_REPLY_BYTES: Final = 64 << 20
@@ -31,7 +31,7 @@ Callback = Callable[[int, bytes, str], None]
 
 
 class ConnectionPool:
-    """All requests of one member."""
+    """This member's pooled connections to all URLs."""
 
     def __init__(self, loop: Loop, dialer: Dialer) -> None:
         self._loop = loop
@@ -40,7 +40,7 @@ class ConnectionPool:
         self._stopped = False
 
     def ask(self, url: str, path: str, headers: list[Field], body: bytes, limit_ns: int, then: Callback) -> None:
-        """POST a request. `limit_ns`: how long the answer may take, with the wait for a connection."""
+        """POST a request. The timeout `limit_ns` includes the wait for a connection."""
         if self._stopped:
             then(0, b"", "closed")
             return
@@ -58,13 +58,13 @@ class ConnectionPool:
 
 
 class _Request:
-    """One request, as it is sent."""
+    """An encoded request with its deadline and callback."""
 
     def __init__(self, data: bytes, deadline_ns: int, then: Callback) -> None:
         self.data = data
         self.deadline_ns = deadline_ns
         self.then = then
-        self.repeated = False
+        self.retried = False
 
 
 class _UrlPool:
@@ -76,17 +76,17 @@ class _UrlPool:
         self._url = url
         self._waiting: deque[_Request] = deque()
         self._all: dict[_Connection, None] = {}
-        self._free: list[_Connection] = []  # the one that was used last is last
+        self._free: list[_Connection] = []  # the most recently used is last
         self._dialling = 0
         self._stopped = False
 
     def ask(self, request: _Request) -> None:
-        """Send a request, or let it wait."""
+        """Send a request, or queue it until a connection is available."""
         self._waiting.append(request)
         self.resume()
 
     def resume(self) -> None:
-        """Give up requests whose time is over, and send others as there are connections."""
+        """Fail expired requests, send queued ones on idle connections, and dial more connections if needed."""
         now_ns = self.loop.monotonic_ns()
         while self._waiting and self._waiting[0].deadline_ns <= now_ns:
             self._waiting.popleft().then(0, b"", "i/o timeout")
@@ -110,7 +110,7 @@ class _UrlPool:
         self.resume()
 
     def refused(self, connection: _Connection, reason: str) -> None:
-        """There is no new connection. What waits would fare no better: whoever asks knows when to ask again."""
+        """Dialing has failed. Fail all queued requests too, and let their callers decide when to retry."""
         self._dialling -= 1
         self._all.pop(connection, None)
         waiting = self._waiting
@@ -125,15 +125,15 @@ class _UrlPool:
         self.resume()
 
     def failed(self, request: _Request, served: bool, error: str) -> None:
-        """A connection has closed under a request; `served`: it had answered others before."""
+        """A connection closed during a request. `served` is true if it had served earlier requests."""
         again = served and request.deadline_ns > self.loop.monotonic_ns() and error != TOO_LONG and not self._stopped
         if again:
-            # The others that are free are most probably as dead: the other side has started again, say.
+            # The other idle connections are probably dead too, for example after a restart of the other member.
             free, self._free = self._free, []
             for connection in free:
                 connection.close()
-        if again and not request.repeated:
-            request.repeated = True
+        if again and not request.retried:
+            request.retried = True
             self._waiting.appendleft(request)
         else:
             request.then(0, b"", error)
@@ -150,7 +150,7 @@ class _UrlPool:
 
 
 class _Connection(Dialled):
-    """One connection, which carries one request after the other."""
+    """A connection that carries one request at a time."""
 
     def __init__(self, pool: _UrlPool) -> None:
         super().__init__()
@@ -159,7 +159,7 @@ class _Connection(Dialled):
         self._served = False
         self._exchange: Exchange | None = None
         self._request: _Request | None = None
-        self._free_ns = 0  # since when there is no request
+        self._free_ns = 0  # when the connection became idle
         self._proxy: tuple[bytes, bytes] | None = None
 
     def use_proxy(self, origin: bytes, authorization: bytes) -> None:
@@ -184,7 +184,7 @@ class _Connection(Dialled):
             self.close()
             self._pool.failed(request, served, error)
             return
-        # Free before the answer is given: whoever gets it often has the next request at once.
+        # Release the connection before the callback, which often sends the next request immediately.
         if exchange.reusable:
             self._free_ns = self._pool.loop.monotonic_ns()
             self._pool.free(self)
@@ -193,7 +193,7 @@ class _Connection(Dialled):
         request.then(status, body, "")
 
     def close(self) -> None:
-        """Close the connection; a request under way fails."""
+        """Close the connection. A request in flight fails."""
         self.refused("closed")
 
     def refused(self, reason: str) -> None:
@@ -222,7 +222,7 @@ class _Connection(Dialled):
         return self._exchange is not None and self._exchange.has_output()
 
     def receive(self, data: bytes) -> None:
-        """Take bytes of a response; nothing else can be meant for us."""
+        """Handle response bytes. Data without a pending request closes the connection."""
         if self._exchange is None:
             self.close()
         else:
@@ -238,7 +238,7 @@ class _Connection(Dialled):
         self.part()
 
     def tick(self, now_ns: int) -> None:
-        """Give up on silence, and on being of use."""
+        """Enforce the request timeout and the idle timeout."""
         self._pool.resume()
         if self._exchange is not None:
             self._exchange.tick(now_ns)

@@ -1,7 +1,8 @@
-"""Whether another member answers GET /raft/probing: its health and its clock for the log, round trips for the metrics.
+"""Probe a member with GET /raft/probing. Log failures and clock drift, and record round-trip times for the metrics.
 
-A member that does not answer is in the log at once, and every 5 s from then on; one that does is looked at every 30 s.
-etcd says each of this twice, for it probes over the connections of snapshots, too.
+An unreachable member is logged at once and then every 5 s. The results of a healthy member are checked every 30 s. etcd
+logs each of these lines twice, because it also probes over its snapshot connections.
+
 Source: etcd server/etcdserver/api/rafthttp/probing_status.go, github.com/xiang90/probing.
 """
 
@@ -29,7 +30,7 @@ _CALLER: Final = "rafthttp/probing_status.go"
 
 
 class Probing:
-    """What the probes of one member have found."""
+    """The probe results for one member."""
 
     def __init__(self, loop: Loop, log: Log, dialer: Dialer, member_id: int, rtt_seconds: Histogram) -> None:
         self._loop = loop
@@ -37,11 +38,11 @@ class Probing:
         self._dialer = dialer
         self._member_id = member_id
         self._rtt_seconds = rtt_seconds
-        self._ended = False  # the first one
-        self._error = ""  # of the last one
+        self._ended = False  # whether any probe has completed
+        self._error = ""  # error of the last probe
         self._rtt_ns = 0  # smoothed
-        self._drift_ns = 0  # how far our clock is ahead
-        self._look_ns = 0  # when the log is to hear of it
+        self._drift_ns = 0  # how far the local clock is ahead
+        self._next_check_ns = 0  # when to check the results next
 
     def ask(self, url: str) -> None:
         began_ns = self._loop.monotonic_ns()
@@ -64,15 +65,15 @@ class Probing:
         try:
             then_s = datetime.fromisoformat(json.loads(body)["Now"]).timestamp()
         except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
-            self._drift_ns = 0  # it does not tell the time
+            self._drift_ns = 0  # the response has no valid time
         else:
             self._drift_ns = self._loop.time_ns() - int(then_s * SECOND) - self._rtt_ns // 2
 
     def tick(self, now_ns: int) -> None:
-        """Tell the log what is wrong, when it is time to. Called often."""
-        if not self._ended or now_ns < self._look_ns:
+        """Log any problem if a check is due."""
+        if not self._ended or now_ns < self._next_check_ns:
             return
-        self._look_ns = now_ns + (UNHEALTHY_NS if self._error else HEALTHY_NS)
+        self._next_check_ns = now_ns + (UNHEALTHY_NS if self._error else HEALTHY_NS)
         ids: dict[str, object] = {
             "round-tripper-name": "ROUND_TRIPPER_RAFT_MESSAGE",
             "remote-peer-id": hex_id(self._member_id),

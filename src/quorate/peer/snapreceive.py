@@ -1,11 +1,12 @@
-"""Receiving a snapshot: the database goes to the disk, whole and synced, before raft hears of the message.
+"""Receive a snapshot. The database is written, fsynced and validated before Raft sees the message.
 
-    body -> tmp<n> (written and synced in the storage thread) -> <index>.snap.db -> MsgSnap is stepped -> 204
+    body -> tmp<n> (written and fsynced in the storage thread) -> <index>.snap.db -> MsgSnap is stepped -> 204
 
-What is no database, or not all of one, goes no further: once raft has taken the message, there is no way back.
-At most QUEUED_BYTES wait for the disk; then the sender is not read. Anything that goes wrong closes and removes the tmp
-file and is answered with an error: the sender reports the failure to its raft and tries again. What a crash leaves
-behind is removed at the next start.
+An invalid or incomplete database is rejected here, because Raft cannot undo a snapshot that it has accepted. When more
+than QUEUED_BYTES are waiting for the disk, reading from the sender is paused. On any failure the temporary file is
+closed and removed, and the sender gets an error, which it reports to its own Raft for a retry. Files left by a crash
+are removed at the next start.
+
 Source: etcd server/etcdserver/api/rafthttp/http.go (snapshotHandler), api/snap/db.go.
 """
 
@@ -29,7 +30,7 @@ SYNC_BYTES: Final = 64 << 20
 
 
 class SnapshotReceive:
-    """One snapshot that comes in. `ended(self, ok)` is called once, before the sender is answered."""
+    """One incoming snapshot. `ended(self, ok)` is called once, before the response is sent."""
 
     def __init__(
         self,
@@ -43,7 +44,7 @@ class SnapshotReceive:
         self.bytes = 0
         self.began_ns = loop.monotonic_ns()
         self.message: Message | None = None
-        self.error = ""  # why it has failed
+        self.error = ""  # the reason for a failure
         self._loop = loop
         self.file = file
         self._request = request
@@ -56,20 +57,20 @@ class SnapshotReceive:
         self._queued = 0
         self._writing = False
         self._complete = False
-        self._over = False
+        self._done = False
 
     def start(self) -> None:
-        """Take the body from now on."""
+        """Start receiving the body."""
         self._request.on_body = self._on_body
         self._request.on_body_end = self._on_body_end
         self._reply.on_end = self._broken
 
     def _broken(self) -> None:
-        if not self._complete:  # else it is of use without its sender
+        if not self._complete:  # a complete snapshot is usable even if its sender has disconnected
             self._fail(0, "unexpected EOF")
 
     def _on_body(self, data: bytes) -> None:
-        if self._over:
+        if self._done:
             return
         self.bytes += len(data)
         if self.message is None:
@@ -86,7 +87,7 @@ class SnapshotReceive:
             self._head = [b"".join(self._head)]
         length = int.from_bytes(self._head[0][:8], "big")
         if length > MAX_HEAD_BYTES:
-            self._fail(400, "failed to read the snapshot's message: it is too long")
+            self._fail(400, "failed to read the snapshot message: it exceeds the size limit")
             return
         if self._head_bytes < 8 + length:
             return
@@ -102,7 +103,7 @@ class SnapshotReceive:
             return
         status, text = self._inbox.check(message, True)
         if status != 204:
-            self._fail(status, text)  # before its database fills the disk
+            self._fail(status, text)  # reject it before its database fills the disk
             return
         self.message = message
         self._add(data[8 + length :])
@@ -117,7 +118,7 @@ class SnapshotReceive:
                 self._request.pause_body()
 
     def _on_body_end(self) -> None:
-        if self._over:
+        if self._done:
             return
         if self.message is None:
             self._fail(400, "unexpected EOF")
@@ -126,8 +127,8 @@ class SnapshotReceive:
         self._write()
 
     def _write(self) -> None:
-        """Let the storage thread write what is there."""
-        if self._writing or self._over:
+        """Hand the queued data to the storage thread."""
+        if self._writing or self._done:
             return
         self._writing = True
         name = ""
@@ -142,7 +143,7 @@ class SnapshotReceive:
 
     def _written(self, _result: object, error: BaseException | None) -> None:
         self._writing = False
-        if self._over:
+        if self._done:
             self._discard()
         elif error is not None:
             self._fail(500, f"failed to save KV snapshot ({error})")
@@ -155,36 +156,36 @@ class SnapshotReceive:
             self._fail(500, f"failed to save KV snapshot ({error})")
             return
         assert self.message is not None
-        self._over = True
+        self._done = True
         status, text = self._inbox.process(self.message, True)
         self.error = text
         self._ended(self, status == 204)
         self._inbox.respond(self._reply, status, text)
 
     def _fail(self, status: int, text: str) -> None:
-        if self._over:
+        if self._done:
             return
-        self._over = True
+        self._done = True
         self.error = text
         self._head = []
         self._queue = []
         self._ended(self, False)
         if not self._writing:
             self._discard()
-        self._request.resume_body()  # the rest is read past: a sender that nobody reads would never go away
+        self._request.resume_body()  # read and discard the rest, or the sender would stay blocked forever
         if status:
             self._inbox.respond(self._reply, status, text)
 
     def _discard(self) -> None:
-        # What could not be removed is removed at the next start.
+        # If this fails, the file is removed at the next start.
         self._loop.work(self.file.discard, lambda _result, _error: None)
 
 
 class IncomingFile:
-    """The file while it comes in. Only the storage thread uses it, so whatever fails, `discard` finds all there is."""
+    """The file of an incoming snapshot. Only the storage thread uses it, so `discard` can always clean up."""
 
     def __init__(self, loop: Loop, disk: Disk, directory: str, name: str) -> None:
-        self.sync_ns = 0  # how long all syncs took
+        self.sync_ns = 0  # total time spent in fsync
         self._loop = loop
         self._disk = disk
         self._directory = directory
@@ -194,14 +195,14 @@ class IncomingFile:
         self._synced = 0
 
     def save(self, data: bytes, name: str) -> object:
-        """Add a piece; a name says that it is the last."""
+        """Append a chunk. A non-empty `name` marks the last chunk, and is the file's final name."""
         self.add(data)
         if name:
             self.finish(name)
         return None
 
     def add(self, data: bytes) -> None:
-        """Append, and sync now and then: the log would wait long for one sync of a whole database."""
+        """Append data, with periodic fsyncs. One fsync of a whole database would delay WAL fsyncs for too long."""
         file = self._file
         if file is None:
             file = self._file = self._disk.open(self._path, create=True)
@@ -211,7 +212,7 @@ class IncomingFile:
             self._sync(file)
 
     def finish(self, name: str) -> None:
-        """Make it durable under its final name. Raises CorruptError when it is no whole database, OSError."""
+        """Make the file durable under its final name. Raises CorruptError for an invalid database, or OSError."""
         file = self._file
         assert file is not None
         self._sync(file)
@@ -220,7 +221,7 @@ class IncomingFile:
         Db.open(self._disk, self._path, NullLog(), read_only=True).close()
         final = f"{self._directory}/{name}"
         if self._disk.exists(final):
-            self._disk.remove(self._path)  # sent twice; both are the state at that index
+            self._disk.remove(self._path)  # received twice; both files hold the state at that index
         else:
             self._disk.rename(self._path, final)
         self._disk.sync_dir(self._directory)
@@ -232,7 +233,7 @@ class IncomingFile:
         self._synced = self._size
 
     def discard(self) -> object:
-        """Close and remove it, if it is there."""
+        """Close and remove the file, if it exists."""
         file = self._file
         self._file = None
         if file is not None:

@@ -1,9 +1,10 @@
-"""Sending a snapshot: POST /raft/snapshot with the message and, behind it, the database as of the message's index.
+"""Send a snapshot: POST /raft/snapshot with the message, followed by the database as of the message's index.
 
-    | u64 length | Message of type MsgSnap | bytes of a db file up to the end of the body (chunked) |
+    | u64 length | Message of type MsgSnap | the database file, up to the end of the chunked body |
 
-The database comes from a pinned view, piece by piece as the socket takes it, so that writes go on and memory stays
-small. 204 says that the other member has the file and has stepped the message.
+The database is read from a pinned view as the socket accepts data, so writes continue and memory use stays small.
+Status 204 means that the other member has stored the file and passed the message to Raft.
+
 Source: etcd server/etcdserver/api/rafthttp/snapshot_sender.go.
 """
 
@@ -24,13 +25,13 @@ from quorate.storage.view import ReadView
 
 PIECE_BYTES: Final = 256 << 10
 SILENCE_NS: Final = 30 * SECOND
-"""How long nothing may move: the receiver answers only after its fsync, which may take long for a large file."""
+"""The idle timeout. It is long because the receiver responds only after it has fsynced the file."""
 
 REMOVED: Final = "the member has been permanently removed from the cluster"
 
 
 class SnapshotSend(Source):
-    """One snapshot on its way: the body of its request. `then(self, error, seconds)` is called once."""
+    """One outgoing snapshot, which is the body of its own request. `then(self, error, seconds)` is called once."""
 
     def __init__(
         self, loop: Loop, message: Message, view: ReadView, then: Callable[[SnapshotSend, str, float], None]
@@ -62,7 +63,7 @@ class SnapshotSend(Source):
         self._view.close()
 
     def cancel(self) -> None:
-        """Break off, if it is not over yet."""
+        """Abort the transfer if it is still running."""
         if self._exchange is not None:
             self._exchange.refused("stopped")
 

@@ -1,17 +1,18 @@
-"""The two endless streams between a pair of members, in both directions.
+"""The long-lived Raft streams between two members: two kinds in each direction, so four connections.
 
-Whoever wants to receive dials: its `StreamReader` sends GET /raft/stream/<kind>/<own id>, and the other member's
-`StreamWriter` puts messages into the body of the response, which never ends. So a pair of members has four connections.
-A reader that loses its stream dials again, at most every 100 ms, another of the peer's URLs each time. A writer has a
-stream or has none; a new one replaces the old.
+The receiver dials. Its `StreamReader` sends GET /raft/stream/<kind>/<own id>, and the other member's `StreamWriter`
+writes messages into the endless response body. A reader that loses its stream redials after 100 ms, with the peer's
+next URL. A writer has at most one stream, and a new one replaces the old.
 
-Signs of life: a writer sends a link heartbeat three times in a reader's timeout, a reader gives up after a read timeout
-(5 s unless `Identity` says otherwise) of silence, a writer after a write timeout in which its connection has taken
-nothing. To see that it takes something, however slowly, a writer hands over what is much in pieces, each when the one
-before is taken; behind more that left at once it waits as long as for so many pieces. Up to MAX_QUEUED_BYTES wait;
-beyond that messages are dropped, and raft hears of it. Proposals are not even made while more than ROOMY_BYTES wait, as
-nobody would repeat them. Entries that wait already are not queued again: raft repeats
-them with each heartbeat until they are answered for, and a slow link would carry nothing but copies.
+Liveness: a writer sends three link heartbeats per read timeout. A reader drops its stream after a read timeout without
+data (5 s by default, see `Identity`). A writer drops its stream after a write timeout in which the connection accepted
+nothing. To notice slow progress, the writer passes large output to the connection one chunk at a time. If the
+connection last accepted several chunks' worth at once, the timeout is multiplied by that number.
+
+Backpressure: above MAX_QUEUED_BYTES, messages are dropped and Raft is notified. Proposals are held back above
+PROPOSAL_QUEUE_BYTES, because a dropped proposal is never retried. Entries that are still queued are not queued again.
+Raft resends them with each heartbeat until they are acknowledged, so a slow link would otherwise carry only duplicates.
+
 Source: etcd server/etcdserver/api/rafthttp/stream.go.
 """
 
@@ -35,9 +36,9 @@ from quorate.peer.exchange import Dialer, Exchange, Field, Reply, request_of
 from quorate.peer.owner import Owner
 from quorate.peer.versions import (
     CLUSTER_ID,
+    DEFAULT_VERSION,
     MISMATCH,
     RAFT_TO,
-    UNSAID,
     VERSION,
     Identity,
     compatible,
@@ -55,9 +56,9 @@ KINDS: Final = ("stream MsgApp v2", "stream Message")
 
 REDIAL_NS: Final = 100 * MILLISECOND
 MAX_QUEUED_BYTES: Final = 64 << 20
-ROOMY_BYTES: Final = 8 << 20
-AT_ONCE_BYTES: Final = 512 << 10  # what a turn's messages may have together to leave in this turn
-OUTPUT_BYTES: Final = 2 * AT_ONCE_BYTES  # what a connection must give at once so that they do
+PROPOSAL_QUEUE_BYTES: Final = 8 << 20
+IMMEDIATE_BYTES: Final = 512 << 10  # messages up to this total size are sent in the same event-loop iteration
+OUTPUT_BYTES: Final = 2 * IMMEDIATE_BYTES  # the output per iteration that a connection must allow for that
 PIECE_BYTES: Final = 64 << 10
 
 
@@ -72,8 +73,8 @@ class StreamReader(Reply):
         self._kind = kind
         self._owner = owner
         self._url = ""
-        self._exchange: Exchange | None = None  # once it is cancelled, nothing more is heard of it
-        self._decoder: AppDecoder | MessageDecoder | None = None  # while the stream stands
+        self._exchange: Exchange | None = None  # makes no further callbacks once it is canceled
+        self._decoder: AppDecoder | MessageDecoder | None = None  # set while the stream is established
         self._timer: Timer | None = None
         self._stopped = False
 
@@ -88,14 +89,14 @@ class StreamReader(Reply):
         self._dialer.dial(url, self._exchange)
 
     def stop(self) -> None:
-        """Close, for good."""
+        """Close the stream permanently."""
         self._stopped = True
         if self._timer is not None:
             self._timer.cancel()
         self._cancel()
 
     def on_head(self, status: int, headers: list[Field]) -> None:
-        """See whether the stream stands."""
+        """Check whether the peer has accepted the stream."""
         refusal = self._refusal(status, headers)
         if refusal:
             self._break(refusal)
@@ -105,14 +106,14 @@ class StreamReader(Reply):
             self._decoder = MessageDecoder()
 
     def _refusal(self, status: int, headers: list[Field]) -> str:
-        """See what the peer says to our request; "" when the stream stands, else why not."""
+        """Return why the response does not establish a stream, or "" if it does."""
         if status == 410 and value_of(headers, CLUSTER_ID) == self._identity.cluster_text:
             self._owner.removed()
             return "removed member"
         if status == 412:
             cluster = value_of(headers, CLUSTER_ID)
             if cluster in (b"", self._identity.cluster_text):
-                return "incompatible version, or another member is meant"
+                return "peer rejected the stream: incompatible version, or a different member is at its URL"
             self._owner.in_other_cluster(cluster.decode("latin-1"))
             return MISMATCH
         if status == 404:
@@ -120,7 +121,7 @@ class StreamReader(Reply):
         if status != 200:
             return f"unhandled http status {status}"
         version = version_of(headers, VERSION)
-        if version is None or version == UNSAID or not compatible(version, UNSAID):
+        if version is None or version == DEFAULT_VERSION or not compatible(version, DEFAULT_VERSION):
             return "unsupported stream type"
         self._owner.reader_up(self._kind, version)
         return ""
@@ -145,7 +146,7 @@ class StreamReader(Reply):
             self._exchange.cancel()
 
     def on_end(self, error: str) -> None:
-        """The stream is gone: dial again in a moment."""
+        """Report the lost stream and schedule a redial."""
         self._decoder = None
         if self._stopped:
             return
@@ -155,7 +156,7 @@ class StreamReader(Reply):
 
 
 class StreamWriter:
-    """Writes to whatever stream the peer has opened last."""
+    """Writes to the stream that the peer opened most recently."""
 
     def __init__(self, loop: Loop, identity: Identity, kind: int, owner: Owner, runs: EntryRun) -> None:
         self._loop = loop
@@ -167,13 +168,13 @@ class StreamWriter:
         self._encoder = AppEncoder(runs)
         self._reply: HttpReply | None = None
         self._parts: list[bytes] = []
-        self._queue: deque[bytes] = deque()  # pieces, behind what the reply has
+        self._queue: deque[bytes] = deque()  # chunks not yet passed to the reply
         self._queued = 0
-        self._term = 0  # of the last entries that were added: the leader's, and the last index
+        self._term = 0  # the leader's term and the last index of the most recently added entries
         self._index = 0
-        self._given = 0  # bytes that the reply got since the connection took all that it had
-        self._taken = 0  # bytes that the connection took then: it takes nothing more until most of them have left
-        self._stuck_ns = 0  # since when the connection has taken nothing
+        self._given = 0  # bytes passed to the reply since it last drained
+        self._taken = 0  # bytes in the last drain; the connection accepts no more until most of them are sent
+        self._stuck_ns = 0  # when the connection stopped accepting data
         self._beat_ns = 0  # when the last link heartbeat was sent
 
     @property
@@ -181,7 +182,7 @@ class StreamWriter:
         return self._reply is not None
 
     def attach(self, reply: HttpReply) -> None:
-        """Write here from now on; `reply` has been started."""
+        """Switch to a new stream. `reply` must have been started."""
         self.close()
         self._reply = reply
         self._encoder = AppEncoder(self._runs)
@@ -191,18 +192,17 @@ class StreamWriter:
         self.beat()
 
     def full(self) -> bool:
-        """Tell whether so much is queued that a message must be dropped."""
+        """Return whether the queue is so long that messages must be dropped."""
         return self._queued > MAX_QUEUED_BYTES
 
-    def roomy(self) -> bool:
-        """Tell whether so little is queued that proposals may follow."""
-        return self._queued <= ROOMY_BYTES
+    def accepts_proposals(self) -> bool:
+        """Return whether the queue is short enough for more proposals."""
+        return self._queued <= PROPOSAL_QUEUE_BYTES
 
-    def without_waiting(self, message: Message) -> Message | None:
-        """Return a message without those of its entries that still wait here; None when all do.
+    def without_queued_entries(self, message: Message) -> Message | None:
+        """Return the message without the entries that are already queued, or None if all of them are.
 
-        The others must not be left out with them: raft takes them for sent, and the follower could use nothing of what
-        comes behind the gap.
+        The new entries must be kept. Raft considers them sent, and the follower cannot use anything after a gap.
         """
         reply, entries = self._reply, message.entries
         if reply is None or not entries or message.type != MSG_APP:
@@ -229,7 +229,7 @@ class StreamWriter:
             self._parts.append(frame(encode_message(message)))
 
     def flush(self) -> int:
-        """Queue what was added on the stream, and return how many bytes that is."""
+        """Queue the added messages on the stream, and return their size in bytes."""
         if not self._parts:
             return 0
         data = b"".join(self._parts)
@@ -242,7 +242,7 @@ class StreamWriter:
         if reply is None:
             return
         ahead = reply.queued_bytes()
-        if not self._queue and ahead + len(data) <= AT_ONCE_BYTES:
+        if not self._queue and ahead + len(data) <= IMMEDIATE_BYTES:
             self._give(reply, data)
             return
         for start in range(0, len(data), PIECE_BYTES):
@@ -252,7 +252,7 @@ class StreamWriter:
             self._give_piece(reply)
 
     def _drained(self) -> None:
-        """The connection has taken what it had."""
+        """Pass on the next chunk, now that the connection has accepted the previous output."""
         self._stuck_ns = 0
         self._taken = self._given
         self._given = 0
@@ -275,7 +275,7 @@ class StreamWriter:
             self._write(LINK_HEARTBEAT if self._kind == MSGAPP else MESSAGE_HEARTBEAT)
 
     def tick(self, now_ns: int) -> None:
-        """Send a link heartbeat when it is due; give up a stream that takes nothing. Called often."""
+        """Send a link heartbeat if one is due, and enforce the write timeout."""
         reply = self._reply
         if reply is None:
             return

@@ -1,7 +1,8 @@
-"""What members tell each other in HTTP headers, and who may talk to whom by it.
+"""The identity headers of peer requests, and the checks that decide which members may communicate.
 
-Each request carries the sender's id, its version, the lowest cluster version that it can be part of, the cluster's id
-and its own peer URLs. A receiver refuses first an incompatible version, then another cluster.
+Each request carries the sender's ID, version and peer URLs, the lowest cluster version that it supports, and the
+cluster ID. The receiver checks the version first and then the cluster ID.
+
 Source: etcd server/etcdserver/api/rafthttp/{util,http}.go.
 """
 
@@ -26,15 +27,15 @@ INCOMPATIBLE: Final = "incompatible version"
 MISMATCH: Final = "cluster ID mismatch"
 FROM_REMOVED: Final = "cannot process message from removed member"
 
-# A member that says nothing of its version is older than the header.
-UNSAID: Final = Version(2, 0)
+# The version assumed for a member that sends no version header.
+DEFAULT_VERSION: Final = Version(2, 0)
 
 
 CONNECTION_LIMIT_NS: Final = 5 * SECOND
 
 
 class Identity:
-    """Who this member is, to others, and how long a connection to them may be silent, or take nothing."""
+    """This member's identity headers, and the read and write timeouts of its peer connections."""
 
     def __init__(
         self,
@@ -58,7 +59,7 @@ class Identity:
         ]
 
     def refusal(self, headers: list[Field]) -> str:
-        """Return why a request with these headers must be refused, "" when it is one of ours."""
+        """Return why a request with these headers must be rejected, or "" if it is acceptable."""
         version = version_of(headers, VERSION)
         lowest = version_of(headers, MIN_VERSION)
         if version is None or lowest is None or not compatible(version, lowest):
@@ -69,9 +70,10 @@ class Identity:
 
 
 def says_removed(status: int, body: bytes) -> bool:
-    """Tell whether the answer to a POST says that its sender is no member any more, which ends the sender.
+    """Return whether the response to a POST says that this member has been removed, which makes it exit.
 
-    The status is not enough: a member may answer 403 to a message that was meant for the one before it at its URL.
+    The status alone is not enough. A member may also return 403 for a message that was addressed to an earlier member
+    at the same URL.
     """
     return status == 403 and FROM_REMOVED.encode() in body
 
@@ -82,10 +84,10 @@ def value_of(headers: list[Field], name: bytes) -> bytes:
 
 
 def version_of(headers: list[Field], name: bytes) -> Version | None:
-    """Return the version in a header, 2.0.0 when it is absent, None when it is not a version."""
+    """Return the version in a header: 2.0.0 if the header is absent, None if it is malformed."""
     text = value_of(headers, name)
     if not text:
-        return UNSAID
+        return DEFAULT_VERSION
     try:
         return parse_version(text.decode("latin-1"))
     except ValueError:
@@ -107,5 +109,5 @@ def urls_of(headers: list[Field]) -> list[str]:
 
 
 def compatible(version: Version, min_cluster: Version) -> bool:
-    """Tell whether a member of that version and demands can be in a cluster with us."""
+    """Return whether a member with this version and minimum cluster version can share a cluster with this one."""
     return not (version.minor_version() < MIN_CLUSTER_VERSION or SERVER_VERSION.minor_version() < min_cluster)

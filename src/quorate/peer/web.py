@@ -1,11 +1,11 @@
-"""What the peer port answers beside raft: leases, promotions, hashes, the downgrade job.
+"""HTTP handler for the peer port's endpoints other than Raft: leases, promotion, hashes and the downgrade status.
 
-    POST /leases             LeaseKeepAliveRequest -> LeaseKeepAliveResponse, by the leader only
-    POST /leases/internal    LeaseInternalRequest -> LeaseInternalResponse, by the leader only
+    POST /leases             LeaseKeepAliveRequest -> LeaseKeepAliveResponse, on the leader only
+    POST /leases/internal    LeaseInternalRequest -> LeaseInternalResponse, on the leader only
     POST /members/promote/<decimal id>   -> the members as JSON
-    GET  /members/hashkv     {"revision":N} in the body -> the hash of that revision as JSON
+    GET  /members/hashkv     {"revision":N} in the body -> the hash at that revision as JSON
     GET  /downgrade/enabled  -> true or false
-    anything else            the handler below (/members, /version, /raft/probing, 404)
+    anything else            passed to the next handler (/members, /version, /raft/probing, 404)
 
 Source: etcd server/lease/leasehttp/http.go, server/etcdserver/{corrupt.go,api/etcdhttp/peer.go}.
 """
@@ -33,7 +33,7 @@ from quorate.server.shared.lease_lists import LeaseView
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
 
 APPLY_LIMIT_NS: Final = 1 * SECOND
-KEYS_LIMIT_NS: Final = 5 * SECOND  # to list a lease's keys as well
+KEYS_LIMIT_NS: Final = 5 * SECOND  # timeout if the lease's keys are requested too
 
 LEASE_NOT_FOUND: Final = "lease not found"
 NOT_PRIMARY: Final = "not a primary lessor"
@@ -49,7 +49,7 @@ _PROMOTE_STATUS: Final = {
 
 
 class PeerWeb(HttpHandler):
-    """Answers other members' requests that are not raft's."""
+    """Serves requests from other members that are not Raft messages."""
 
     def __init__(self, loop: Loop, identity: Identity, server: Server, others: HttpHandler) -> None:
         self._loop = loop
@@ -96,7 +96,7 @@ class PeerWeb(HttpHandler):
         if not self._server.raft.leading:
             reply.error(400, NOT_PRIMARY)
             return
-        # What comes later than that is not sent any more.
+        # After the timeout response, a late result is discarded.
         limit_ns = KEYS_LIMIT_NS if keys else APPLY_LIMIT_NS
         timer = self._loop.later(limit_ns, lambda: reply.error(408, LEASE_TIMEOUT))
 
@@ -154,7 +154,7 @@ class PeerWeb(HttpHandler):
         elif server.raft.leading:
             server.members.promote(int(text), then)
         else:
-            then(errors.NOT_LEADER)  # a request is passed on once, never in circles
+            then(errors.NOT_LEADER)  # a request is forwarded only once, to prevent loops
 
     def _hash_kv(self, request: HttpRequest, reply: HttpReply) -> None:
         if not self._allow(request, reply, b"GET"):

@@ -1,4 +1,4 @@
-"""The bytes of the streams: etcd's vectors, any message both ways, pieces of any size, and nonsense."""
+"""Stream codecs: etcd's test vectors, round trips, arbitrary chunking and malformed input."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from quorate.peer.codec import (
 from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_VOTE, Entry, Message
 
-# As a real 3.5.1 writes it between two members.
+# As etcd 3.5.1 writes it between two members.
 REAL_HEARTBEAT = bytes.fromhex("000000000000001e08081000180020002800300040004a0a12080a0228001000180050005800")
 
 
@@ -122,7 +122,7 @@ def test_messages_arrive_as_they_were_sent(messages: list[Message], sizes: list[
 
 @settings(max_examples=300, deadline=None)
 @given(st.binary(max_size=200), st.lists(st.integers(1, 20), max_size=10))
-def test_nonsense_is_a_value_error_or_waits_for_more(data: bytes, sizes: list[int]) -> None:
+def test_malformed_input_raises_value_error_or_waits_for_more(data: bytes, sizes: list[int]) -> None:
     for decoder in (AppDecoder(1, 2), MessageDecoder()):
         try:
             for piece in pieces(data, sizes):
@@ -142,7 +142,7 @@ def test_nonsense_is_a_value_error_or_waits_for_more(data: bytes, sizes: list[in
     ],
 )
 def test_absurd_lengths_are_refused_at_once(decoder: MessageDecoder | AppDecoder, data: bytes) -> None:
-    with pytest.raises(ValueError, match=r"too long|unexpected"):
+    with pytest.raises(ValueError, match=r"exceeds the limit|unexpected"):
         decoder.feed(data)
 
 

@@ -1,4 +1,4 @@
-"""One HTTP request in the client's role: framings, pieces, sources, silence, nonsense."""
+"""The HTTP client: body framing, chunked input, streamed requests, timeouts and malformed responses."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def test_a_body_up_to_the_end_of_the_connection() -> None:
         (b"x" * 70_000, "header is too long"),
     ],
 )
-def test_what_goes_wrong_is_told_once(data: bytes, error: str) -> None:
+def test_an_error_is_reported_once(data: bytes, error: str) -> None:
     source = Pieces([b"never"])
     made, heard, _ = exchange(source)
     if data:

@@ -1,4 +1,4 @@
-"""Three servers in virtual time that talk through the peer room: its requests go to its handlers, byte for byte."""
+"""Three servers in virtual time that exchange real bytes through the peer clients and handlers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from quorate.peer.handler import PeerHandler
 from quorate.peer.network import Network
 from quorate.peer.snapreceive import QUEUED_BYTES, WRITE_BYTES
 from quorate.peer.snapsend import SILENCE_NS as SNAPSHOT_SILENCE_NS
-from quorate.peer.stream import MAX_QUEUED_BYTES, ROOMY_BYTES
+from quorate.peer.stream import MAX_QUEUED_BYTES, PROPOSAL_QUEUE_BYTES
 from quorate.peer.versions import Identity
 from quorate.peer.web import PeerWeb
 from quorate.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
@@ -117,7 +117,7 @@ class VirtualDialer(Dialer):
 
 class World:
     def __init__(self, max_pending_bytes: int = 1 << 30, log: Log | None = None) -> None:
-        """`log`: what the first member's peer room says."""
+        """`log`: receives the log lines of the first member's network."""
         self.max_pending_bytes = max_pending_bytes
         self.log = log or NullLog()
         self.loop = FakeLoop(3)
@@ -128,7 +128,7 @@ class World:
         self.behind_ns = 0  # its clock
         self.cables: list[Cable] = []
         self.dials = 0
-        self.received_bytes = 0  # by those who dialled
+        self.received_bytes = 0  # by the dialing side
         self.handlers: dict[str, HttpHandler] = {}
         self.servers: dict[str, Server] = {}
         self.networks: dict[str, Network] = {}
@@ -238,7 +238,7 @@ def test_members_talk_on_four_streams_a_pair(world: World) -> None:
 
 
 class Warnings(NullLog):
-    """What was warned of, with the seconds since the first tick."""
+    """Records warnings, with the seconds since the first tick."""
 
     def __init__(self) -> None:
         self.world: World | None = None
@@ -296,7 +296,7 @@ def test_a_member_says_that_its_clock_is_ahead_of_another_ones(behind_ms: int, t
         assert "error" not in fields
 
 
-def test_a_member_that_was_cut_off_comes_back_by_a_snapshot(world: World) -> None:
+def test_a_partitioned_member_comes_back_by_a_snapshot(world: World) -> None:
     leader = world.leader()
     away = next(name for name in NAMES if name != leader)
     world.cut = {away}
@@ -535,7 +535,7 @@ def test_nothing_is_sent_twice_to_a_member_behind_a_slow_link(world: World) -> N
     assert peer.stats.sent_failures == 0
 
 
-def test_a_large_put_through_a_follower_behind_a_slow_link_leaves_the_leader_in_touch(world: World) -> None:
+def test_a_large_put_through_a_slow_follower_keeps_the_leader_connected(world: World) -> None:
     leader = world.leader()
     slow, away = [name for name in NAMES if name != leader]
     term = world.servers[leader].raft.term
@@ -550,7 +550,7 @@ def test_a_large_put_through_a_follower_behind_a_slow_link_leaves_the_leader_in_
 
 
 def burst(world: World, asked: Server) -> list[Answer]:
-    """Put more through a follower than its stream to the leader, which takes nothing, may hold; two turns' worth."""
+    """Put more through a follower than its stream to the leader, which is stalled, can queue, in two iterations."""
     value = bytes(1 << 20)
     first = [
         world.put(asked.config.name, b"k%d" % number, value) for number in range(MAX_QUEUED_BYTES // len(value) + 1)
@@ -561,7 +561,7 @@ def burst(world: World, asked: Server) -> list[Answer]:
     return first + more
 
 
-def test_writes_through_a_follower_wait_until_there_is_room_towards_the_leader(world: World) -> None:
+def test_writes_through_a_follower_wait_for_queue_capacity(world: World) -> None:
     leader = world.leader()
     asked = world.servers[next(name for name in NAMES if name != leader)]
     peer = world.networks[asked.config.name].peers[world.servers[leader].member_id]
@@ -569,13 +569,13 @@ def test_writes_through_a_follower_wait_until_there_is_room_towards_the_leader(w
         disk.lose_writes = 1 << 60  # nobody will cut the power, and keeping what was not synced takes time
     world.stuck = {leader}
     answers = burst(world, asked)
-    assert ROOMY_BYTES < peer.apps._queued <= ROOMY_BYTES + PROPOSED_BYTES
+    assert PROPOSAL_QUEUE_BYTES < peer.apps._queued <= PROPOSAL_QUEUE_BYTES + PROPOSED_BYTES
     world.stuck = set()
     world.wait(*answers)
     assert peer.stats.sent_failures == 0
 
 
-def test_writes_that_wait_for_room_towards_a_leader_go_to_the_next_one(world: World) -> None:
+def test_writes_waiting_for_capacity_go_to_the_new_leader(world: World) -> None:
     old = world.leader()
     asked = world.servers[next(name for name in NAMES if name != old)]
     for disk in world.disks.values():
@@ -584,10 +584,10 @@ def test_writes_that_wait_for_room_towards_a_leader_go_to_the_next_one(world: Wo
     answers = burst(world, asked)
     world.loop.run_until(lambda: all(answer.done for answer in answers))
     lost = sum(answer.error is not None for answer in answers)
-    assert lost << 20 <= ROOMY_BYTES + PROPOSED_BYTES, "what had left for the former leader"
+    assert lost << 20 <= PROPOSAL_QUEUE_BYTES + PROPOSED_BYTES, "what had left for the former leader"
 
 
-def test_who_waits_for_room_hears_when_the_connection_ends(world: World) -> None:
+def test_a_capacity_waiter_is_notified_when_the_connection_closes(world: World) -> None:
     leader = world.leader()
     asked = world.servers[next(name for name in NAMES if name != leader)]
     network, leader_id = world.networks[asked.config.name], world.servers[leader].member_id
@@ -715,7 +715,7 @@ def test_nobody_else_leaves_when_a_member_is_replaced_at_its_url(world: World) -
         (500, "error processing raft message", False),
     ],
 )
-def test_a_member_leaves_only_when_it_is_told_that_it_was_removed(
+def test_a_member_exits_only_on_an_explicit_removal_response(
     world: World, status: int, text: str, leaves: bool, kind: int
 ) -> None:
     network = world.networks["m1"]
@@ -733,7 +733,7 @@ def test_a_member_leaves_only_when_it_is_told_that_it_was_removed(
     assert network.disowned_by() == ({77} if leaves else set())
 
 
-def test_a_snapshot_that_fails_does_not_hide_a_member_whose_streams_stand(world: World) -> None:
+def test_a_failed_snapshot_keeps_a_connected_member_active(world: World) -> None:
     leader = world.leader()
     network = world.networks[leader]
     peer = next(iter(network.peers.values()))
@@ -1050,7 +1050,7 @@ def test_a_renewal_does_not_wait_for_a_frozen_leader_once_there_is_another(world
     assert len(got) == 1
 
 
-def test_a_look_through_a_follower_brings_the_keys_that_are_wanted(world: World) -> None:
+def test_lease_ttl_through_a_follower_returns_the_requested_keys(world: World) -> None:
     leader = world.leader()
     asked = world.servers[next(name for name in NAMES if name != leader)]
     answer = Answer()
@@ -1081,7 +1081,9 @@ def test_a_look_through_a_follower_brings_the_keys_that_are_wanted(world: World)
     assert none is None
     assert (without.ttl_s, without.remaining_s, without.keys) == (60, 58, [])
     assert list(LeaseTimeToLiveResponse.FromString(b"".join(view.keys)).keys) == keys
-    assert max(map(len, view.keys)) < 300_000, "who passes them on has steps to do it in"
+    assert max(map(len, view.keys)) < 300_000, (
+        "the keys must be in chunks, so that they can be forwarded in time slices"
+    )
 
     memory, refused = world.servers[leader].reads.responses.memory, list[RpcError | None]()
     assert memory.take("others", memory.limit, memory.limit)

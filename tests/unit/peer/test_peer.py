@@ -1,4 +1,4 @@
-"""One other member that does not do as it should: it hangs, answers nonsense, or loses what it was sent."""
+"""A peer that misbehaves: it hangs, sends malformed data, or loses messages."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ OURS, THEIRS = 1, 2
 
 
 class Sockets(Dialer):
-    """Remembers who dials where; every connection stands at once."""
+    """Records each dial. Every connection is established at once."""
 
     def __init__(self) -> None:
         self.dialled: list[tuple[str, Dialled]] = []
@@ -35,7 +35,7 @@ class Sockets(Dialer):
 
 
 class Network(PeerOwner):
-    """Notes what a peer tells."""
+    """Records a peer's callbacks."""
 
     def __init__(self) -> None:
         self.fake_loop = FakeLoop(1)
@@ -123,7 +123,7 @@ def test_a_peer_that_hangs_anywhere_in_a_stream_is_dialled_again_at_its_next_url
         STANDS + b"0\r\n\r\n",
     ],
 )
-def test_nonsense_ends_a_stream_and_reaches_nobody(answer: bytes) -> None:
+def test_malformed_data_closes_the_stream_and_is_not_delivered(answer: bytes) -> None:
     network = Network()
     peer, dialled = reading(network)
     dialled[0][1].receive(answer)
@@ -235,4 +235,4 @@ def test_a_peer_that_answers_nothing_is_sent_no_more_than_fits() -> None:
     assert len(network.sockets.dialled) == 2 * WORKERS
     assert not told
     peer.stop()
-    assert told == [True], "nobody will make room any more"
+    assert told == [True], "a stopped peer must release the waiter"

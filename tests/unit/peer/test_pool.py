@@ -1,4 +1,4 @@
-"""Questions to another member: few connections carry many, and one that has died in between costs no answer."""
+"""The connection pool: connections are reused, and a request on a dead connection is retried."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def test_slow_answers_get_more_connections_up_to_a_limit(bench: Bench) -> None:
     assert [answer[2] for answer in bench.answers] == ["i/o timeout"] * 1000
 
 
-def test_what_is_lost_on_a_connection_that_has_died_is_asked_again_once(bench: Bench) -> None:
+def test_a_request_on_a_dead_connection_is_retried_once(bench: Bench) -> None:
     for _ in range(DIALLING_MAX):
         bench.ask()
     bench.loop.advance(100 * MS)
@@ -138,7 +138,7 @@ def test_what_is_lost_on_a_connection_that_has_died_is_asked_again_once(bench: B
     assert bench.sockets.open() == []
 
 
-def test_nobody_there_is_told_to_all_who_wait(bench: Bench) -> None:
+def test_a_dial_failure_fails_all_queued_requests(bench: Bench) -> None:
     bench.sockets.refusing = True
     for _ in range(100):
         bench.ask()
@@ -168,7 +168,7 @@ def test_a_connection_that_cannot_be_used_again_is_closed(bench: Bench, answer: 
     assert bench.sockets.open() == []
 
 
-def test_stopping_ends_what_is_under_way(bench: Bench) -> None:
+def test_stop_fails_requests_in_flight(bench: Bench) -> None:
     bench.sockets.answer = lambda _: None
     for _ in range(DIALLING_MAX + 3):
         bench.ask()
@@ -193,7 +193,7 @@ def test_an_answer_that_takes_too_long_closes_no_other_connection(bench: Bench) 
     assert len(bench.sockets.open()) == len(made) - 1
 
 
-def test_stopping_opens_nothing_for_what_was_under_way_on_a_used_connection(bench: Bench) -> None:
+def test_stop_does_not_retry_a_request_on_a_reused_connection(bench: Bench) -> None:
     bench.ask()
     bench.loop.advance(10 * MS)
     bench.sockets.answer = lambda _: None
@@ -204,7 +204,7 @@ def test_stopping_opens_nothing_for_what_was_under_way_on_a_used_connection(benc
     assert len(bench.sockets.made) == 1
 
 
-def test_what_waits_is_asked_when_all_connections_end_with_their_answers(bench: Bench) -> None:
+def test_queued_requests_are_sent_when_every_response_closes_its_connection(bench: Bench) -> None:
     bench.sockets.answer = lambda _: OK.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")
     bench.sockets.delay_ns = 100 * MS
     for _ in range(CONNECTIONS_MAX + 44):
@@ -213,7 +213,7 @@ def test_what_waits_is_asked_when_all_connections_end_with_their_answers(bench: 
     assert bench.answers == [GOOD] * (CONNECTIONS_MAX + 44)
 
 
-def test_what_waits_is_given_up_in_time_though_nothing_happens(bench: Bench) -> None:
+def test_queued_requests_time_out_without_other_activity(bench: Bench) -> None:
     bench.sockets.answer = lambda _: None
     for _ in range(CONNECTIONS_MAX):
         bench.calls.ask(URL, "/x", [], b"?", 60 * SECOND, lambda *answer: bench.answers.append(answer))

@@ -1,4 +1,4 @@
-"""Signs of life on a stream, by the timeouts that a member is told."""
+"""Link heartbeats and stream timeouts, with the configured timeout values."""
 
 from __future__ import annotations
 
