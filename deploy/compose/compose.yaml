@@ -1,4 +1,4 @@
-# Three members over TLS, as docs/deploying.md starts them. Port 2381 is for probes inside the container.
+# Three members with TLS; see docs/deploying.md. Port 2381 serves metrics and probes inside each container only.
 
 x-member: &member
   image: quorate

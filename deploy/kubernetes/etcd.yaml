@@ -1,6 +1,6 @@
-# A static pod, as kubeadm writes it for Kubernetes 1.37: /etc/kubernetes/manifests/etcd.yaml on each node of the control
-# plane, with the node's name and address in place of NODE_NAME and NODE_ADDRESS (docs/deploying.md). Certificates are
-# kubeadm's own in /etc/kubernetes/pki/etcd, or those of quorate-certs --layout kubeadm.
+# A static pod, modelled on kubeadm's for Kubernetes 1.37. On each control plane node, replace NODE_NAME and NODE_ADDRESS
+# and save it as /etc/kubernetes/manifests/etcd.yaml; see docs/deploying.md. The certificates in /etc/kubernetes/pki/etcd
+# come from kubeadm or from `quorate certs --layout=kubeadm`.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -43,7 +43,7 @@ spec:
         - --peer-key-file=/etc/kubernetes/pki/etcd/peer.key
         - --peer-client-cert-auth=true
         - --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
-        # The same authority signs for clients, the API server among them: only members may come in here.
+        # The same CA signs client certificates, such as the API server's, so restrict the peer port to the members.
         - --peer-cert-allowed-hostname=master1,master2,master3
         - --snapshot-count=10000
         - --watch-progress-notify-interval=5s

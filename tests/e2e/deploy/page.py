@@ -1,22 +1,23 @@
-"""The commands of docs/deploying.md, and of other pages for operators."""
+"""Extract the shell commands from the operator's manual."""
 
 from __future__ import annotations
 
 import re
+import textwrap
 
 from tests.support.oracle import ROOT
 
-_BLOCK = re.compile(r"([^\n]*)\n\n```sh\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+_BLOCK = re.compile(r"^ *```sh\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 
 
-def commands(heading: str, page: str = "deploying.md") -> list[tuple[str, str]]:
-    """Return the blocks of a section, each with the line before it, which says where they are typed."""
+def commands(heading: str, page: str = "deploying.md") -> list[str]:
+    """Return the `sh` blocks between a heading and the next heading of any level."""
     text = (ROOT / "docs" / page).read_text()
-    section = text.split(f"# {heading}\n")[1].split("\n## ")[0]
-    return [(where, block) for where, block in _BLOCK.findall(section)]
+    section = text.split(f"# {heading}\n")[1].split("\n##")[0]
+    return [textwrap.dedent(block) for block in _BLOCK.findall(section)]
 
 
 def healthy(printed: str) -> list[str]:
-    """Return the URLs of other than loopback addresses that `etcdctl endpoint health` has found healthy."""
+    """Return the non-loopback URLs that `etcdctl endpoint health` reported as healthy."""
     found = re.findall(r"^(https://\S+) is healthy: successfully committed proposal", printed, re.MULTILINE)
     return sorted({url for url in found if "127.0.0.1" not in url})

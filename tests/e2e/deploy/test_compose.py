@@ -75,7 +75,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
 
 
 def test_from_nothing_to_a_rolling_restart(machine: Machine, tmp_path: Path) -> None:
-    (_, build), (_, start), (_, restart) = commands("Containers, with compose")
+    build, start, restart = commands("Containers")
     make_base(tmp_path / "base")
     words = build.split()
     assert words[:2] == ["podman", "build"]
@@ -88,9 +88,10 @@ def test_from_nothing_to_a_rolling_restart(machine: Machine, tmp_path: Path) -> 
     assert machine.run("podman run --rm quorate id -u") == "10001\n"
     for command in ("etcd --version", "etcdctl version", "etcdutl version"):
         assert "3.7" in machine.run(f"podman run --rm quorate /usr/local/bin/{command}")
+    assert "doctor" in machine.run("podman run --rm quorate /usr/local/bin/quorate --help")
     machine.run("podman run --rm quorate python -c 'import starlette, uvicorn, opentelemetry.sdk'")
     # The image of a control plane is another target of the same file.
-    (_, image), *_ = commands("Static pods of a Kubernetes control plane")
+    image, _ = commands("Build the image")
     words = image.splitlines()[0].split()
     done = podman("build", "--isolation=chroot", "--env=QUORATE_PURE=1", *words[2:])
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]

@@ -1,4 +1,4 @@
-"""The files in deploy/ say what they mean to say."""
+"""Static checks of the files in deploy/, and of the certificates that they expect."""
 
 from __future__ import annotations
 
@@ -75,9 +75,10 @@ def test_the_image_has_all_extras_and_the_paths_of_the_official_image() -> None:
     text = (DEPLOY / "container" / "Containerfile").read_text()
     (extras,) = re.findall(r"pip install .*/source\[(.*)\]", text)
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    assert set(extras.split(",")) == set(project["optional-dependencies"])
+    optional = project["optional-dependencies"]
+    assert set(extras.split(",")) == {name for name in optional if set(optional[name]) - set(project["dependencies"])}
     (linked,) = re.findall(r"ln -s (.*) /usr/local/bin/", text)
-    assert linked.split() == [f"/opt/quorate/bin/{name}" for name in ("etcd", "etcdctl", "etcdutl")]
+    assert linked.split() == [f"/opt/quorate/bin/{name}" for name in ("etcd", "etcdctl", "etcdutl", "quorate")]
     assert "\nWORKDIR /var/lib/etcd\n" in text
 
 
@@ -178,7 +179,7 @@ def test_no_certificate_outlives_its_authority(tmp_path: Path) -> None:
     assert made[-1].cert.not_valid_after_utc == min(each.cert.not_valid_after_utc for each in made[:2])
 
 
-def test_who_may_come_in() -> None:
+def test_ports_require_tls_and_the_right_certificates() -> None:
     """Nothing in these files opens a port to others without TLS, or the peer port to clients' certificates."""
     pod_words = pod()["spec"]["containers"][0]["command"][1:]
     members = [dict(word.removeprefix("--").split("=", 1) for word in pod_words)]

@@ -102,9 +102,8 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 
 def test_from_nothing_to_a_new_image(site: Site) -> None:
-    (_, image), _, (_, prepare), (_, install), (_, look), (_, update) = commands(
-        "Static pods of a Kubernetes control plane"
-    )
+    image, _ = commands("Build the image")
+    prepare, install, look, update = commands("Without kubeadm")
     target, name = re.findall(r"podman build --target=(\w+) -t (\S+)", image)[0]
     new = name.replace("3.7.4", "3.7.5")
     images = dict.fromkeys((name, new), image_user(target))

@@ -1,7 +1,6 @@
-"""docs/deploying.md, systemd, and what backup.md and migrating.md do there: every command typed on three machines with
-the real systemd.
+"""Run the systemd procedures of the operator's manual on three machines with a real systemd.
 
-Left out is the installation of Quorate itself, which tests/e2e/packaging has; scp is a stand-in that copies.
+The installation of Quorate itself is covered by tests/e2e/packaging. scp is replaced by a local copy.
 """
 
 from __future__ import annotations
@@ -22,8 +21,9 @@ pytestmark = pytest.mark.process
 
 HOSTS = {f"etcd{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
 SERVING = [f"https://{name}:2379" for name in HOSTS]
-(_, PREPARE), (_, INSTALL), (_, LOOK), (_, RESTART), (_, RENEW) = commands("systemd")
-((_, VARIABLES),) = commands("Backups, and what to do when something is lost", "backup.md")
+PREPARE, INSTALL, LOOK = commands("systemd")
+(RESTART,) = commands("Restart the members", "operations.md")
+VARIABLES = ". /etc/etcd/operator.sh\n"
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +39,8 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             machine.run(INSTALL)
         health = [machine.run(LOOK) for machine in made.machines.values()]
         assert healthy(health[-1]) == SERVING
+        for step in commands("Enable authentication"):
+            typed(made.machines["etcd1"], step)
         yield made
     finally:
         made.close()
@@ -51,7 +53,7 @@ def certificate(site: Site) -> str:
 
 
 def typed(machine: Machine, script: str) -> str:
-    """Type commands with etcdctl's variables set, once more while the cluster says that it is not healthy enough."""
+    """Run commands in the operator shell. Retry after `unhealthy cluster`, as the manual says."""
     until = time.monotonic() + 60
     while True:
         try:
@@ -68,60 +70,64 @@ def test_rolling_restart_and_new_certificates(site: Site) -> None:
     assert first.run(owned).split() == ["User=etcd", "etcd", "700", "root", "640"]
 
     for machine in machines:
-        machine.run(RESTART)
+        typed(machine, RESTART)
     assert healthy(machines[2].run(LOOK)) == SERVING
 
+    _, renew, _ = commands("Renew certificates", "security.md")
     shown = certificate(site)
     assert "etcd2, renewed" in first.run(PREPARE)
     for machine in machines:
-        machine.run(RENEW)
+        typed(machine, renew)
     assert certificate(site) != shown
     assert healthy(machines[0].run(LOOK)) == SERVING
 
 
-def test_what_is_lost_comes_back(site: Site) -> None:
-    ((_, save),) = commands("Take a backup", "backup.md")
-    ((_, restore),) = commands("Restore into a new cluster", "backup.md")
-    (_, verify), (_, remove), (_, add), (_, join) = commands("One member is lost, or you doubt its disk", "backup.md")
-    (_, compare), (_, force) = commands("Most members are lost, and one still has its disk", "backup.md")
+def add_member(machine: Machine) -> str:
+    """Follow the procedure, and return the output of its final check."""
+    return [typed(machine, step) for step in commands("Add a member", "operations.md")][-1]
+
+
+def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
+    (verify,) = commands("Verify a data directory", "backup.md")
+    stop, restore, check = commands("Restore a snapshot", "backup.md")
+    position, force, _ = commands("Force a new cluster", "operations.md")
     first, second, third = site.machines.values()
     typed(first, "etcdctl put saved 1")
-    typed(first, save)
+    typed(first, "".join(commands("Take a backup", "backup.md")))
 
-    third.run(f"systemctl stop etcd\n{verify}")
-    typed(first, remove)
-    typed(first, add)
-    third.run(join)
-    assert healthy(typed(third, "etcdctl endpoint health --cluster")) == SERVING
+    typed(third, verify)
+    for step in commands("Remove a member", "operations.md"):
+        typed(third, step)
+    assert healthy(add_member(third)) == SERVING
 
     for machine in (second, third):
         machine.run("systemctl stop etcd; rm -r /var/lib/etcd/member")
-    assert re.search(r"the last at \d+ of term \d+", first.run(compare))
-    first.run(force)
+    assert re.search(r"\d+.* term \d+", typed(first, position))
+    typed(first, force)
     assert len(typed(first, "etcdctl member list").splitlines()) == 1
     for machine in (second, third):
-        typed(first, add.replace("etcd3", machine.name))
-        machine.run(join)
-    first.run(RESTART)
+        add_member(machine)
+    typed(first, RESTART)
     assert healthy(typed(first, "etcdctl endpoint health --cluster")) == SERVING
 
     typed(first, "etcdctl put late 1")
     for machine in (second, third):
         shutil.copy(first.home / "backup.db", machine.home)
-    for machine in site.machines.values():
-        machine.run(restore)
-    assert healthy(second.run(LOOK)) == SERVING
+    for step in (stop, restore):
+        for machine in site.machines.values():
+            typed(machine, step)
+    assert healthy(typed(second, check)) == SERVING
     assert typed(third, "etcdctl get --prefix '' --keys-only").split() == ["saved"]
 
 
 @pytest.mark.oracle
-def test_back_to_etcd_and_in_again(site: Site) -> None:
-    """The other way round than on the page, for the members are ours when it begins."""
+def test_roll_back_to_etcd_and_migrate_again(site: Site) -> None:
+    """The order is the reverse of the page's, because the members start as Quorate."""
     etcd = real_release("3.6", "etcd")
-    ((_, swap),) = commands("In", "migrating.md")
-    (_, back), (_, announce) = commands("Back", "migrating.md")
+    _, _, replace, check, _ = commands("Migrate", "migrating.md")
+    back = "".join(commands("Roll back", "migrating.md"))
     machines = list(site.machines.values())
-    typed(machines[0], announce)
+    typed(machines[0], "".join(commands("Roll back to 3.6", "migrating.md")))
     for machine in machines:
         shutil.copy(etcd, machine.home)
         machine.run("install etcd /usr/local/bin/etcd.old")
@@ -129,7 +135,7 @@ def test_back_to_etcd_and_in_again(site: Site) -> None:
     versions = "etcdctl endpoint status --cluster | cut -d, -f3"
     assert typed(machines[0], versions).split() == ["3.6.17"] * 3
     for machine in machines:
-        assert healthy(typed(machine, swap)) == SERVING
+        assert healthy(typed(machine, replace + check)) == SERVING
     assert typed(machines[0], versions).split() == ["3.7.4"] * 3
 
 

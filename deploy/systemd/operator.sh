@@ -1,0 +1,42 @@
+# shellcheck shell=bash
+# Variables and functions for the procedures in docs/, on a machine that runs one member under systemd.
+# Load it as root with `. /etc/etcd/operator.sh`. Edit the variables if your names or paths differ.
+
+QUORATE_BIN=/opt/quorate/bin
+PATH=$QUORATE_BIN:$PATH
+
+# The cluster. The client certificate must belong to a user with the root role if authentication is enabled.
+INITIAL_CLUSTER=etcd1=https://etcd1:2380,etcd2=https://etcd2:2380,etcd3=https://etcd3:2380
+SSL_DIR=/etc/etcd/ssl
+export ETCDCTL_ENDPOINTS=https://etcd1:2379,https://etcd2:2379,https://etcd3:2379
+export ETCDCTL_CACERT=$SSL_DIR/ca.pem ETCDCTL_CERT=$SSL_DIR/client.pem ETCDCTL_KEY=$SSL_DIR/client-key.pem
+
+# The member on this machine.
+NAME=$HOSTNAME
+CLIENT_URL=https://$NAME:2379
+PEER_URL=https://$NAME:2380
+DATA_DIR=/var/lib/etcd
+CONF=/etc/etcd/etcd.conf
+PROGRAM=/usr/local/bin/etcd
+
+stop_member() {
+    systemctl stop etcd
+}
+
+# Does not wait, because a member becomes ready only when the cluster has quorum.
+start_member() {
+    systemctl start --no-block etcd
+}
+
+# Waits up to two minutes until the member serves a linearizable read.
+wait_member() {
+    local deadline=$((SECONDS + 120))
+    until ETCDCTL_ENDPOINTS=$CLIENT_URL etcdctl get health >/dev/null 2>&1; do
+        if ((SECONDS > deadline)); then
+            echo "$NAME is not ready; read its log with: journalctl -u etcd" >&2
+            return 1
+        fi
+        sleep 1
+    done
+    echo "$NAME is ready"
+}

@@ -1,0 +1,206 @@
+"""Run the procedures of the operator's manual on the one-machine cluster, with TLS and authentication enabled."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.deploy.page import commands
+from tests.e2e.docs.lab import CREATE, HEALTH, MEMBERS, START, Lab, healthy_count
+from tests.support.oracle import real_release
+
+pytestmark = pytest.mark.process
+
+READ = "etcdctl get kept --print-value-only"
+
+
+def start(lab: Lab) -> None:
+    """Start the members, enable authentication, and write a key that every procedure must keep."""
+    lab.run(START)
+    assert healthy_count(lab.run(HEALTH)) == 3
+    enable, status = commands("Enable authentication")
+    assert "Authentication Enabled" in lab.run(enable)
+    assert "Authentication Status: true" in lab.run(status)
+    lab.run("etcdctl put kept yes")
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+    """A running cluster. Each test leaves it healthy."""
+    made = Lab(tmp_path_factory.mktemp("home"))
+    try:
+        made.run(CREATE)
+        start(made)
+        yield made
+    finally:
+        made.close()
+
+
+@pytest.fixture
+def unstarted(tmp_path: Path) -> Iterator[Lab]:
+    """A cluster whose members have never run."""
+    made = Lab(tmp_path)
+    try:
+        made.run(CREATE)
+        yield made
+    finally:
+        made.close()
+
+
+def add_user(lab: Lab) -> None:
+    create, issue, check = commands("Add a user", "security.md")
+    if not (lab.directory / "pki" / "app").exists():
+        lab.run(create + issue)
+    status, output = lab.attempt(check)
+    assert status == 1
+    assert output.startswith("OK\n")
+    assert output.endswith("Error: etcdserver: permission denied\n")
+
+
+def add_member(lab: Lab, member: str) -> str:
+    return [lab.run(step, member) for step in commands("Add a member", "operations.md")][-1]
+
+
+def test_user_with_a_certificate(lab: Lab) -> None:
+    add_user(lab)
+    assert {path.name for path in (lab.directory / "pki/app").iterdir()} == {"ca.pem", "client.pem", "client-key.pem"}
+
+
+def test_nospace(lab: Lab) -> None:
+    (fill,) = commands("Rehearse NOSPACE", "operations.md")
+    confirm, compact, defragment, disarm, check = commands("Recover from NOSPACE", "operations.md")
+    assert "mvcc: database space exceeded" in lab.run(fill)
+    assert "alarm:NOSPACE" in lab.run(confirm)
+    assert "compacted revision" in lab.run(compact)
+    assert lab.run(defragment).count("Finished defragmenting etcd member") == 3
+    assert "alarm:NOSPACE" in lab.run(disarm)
+    assert lab.run(check) == "OK\n1\n"
+
+
+@pytest.mark.long
+def test_routine_procedures(lab: Lab) -> None:
+    lab.doctor(*commands("Routine checks", "operations.md"))
+    assert lab.run(*commands("Defragmentation", "operations.md")).count("Finished defragmenting") == 3
+    (move,) = commands("Move the leader", "operations.md")
+    assert "Leadership transferred" in lab.run(move, "etcd2")
+    save, compare, check = commands("Members hold different data", "backup.md")
+    lab.run(save)
+    assert lab.run(compare) == ""
+    lab.doctor(check)
+
+
+@pytest.mark.long
+def test_passwords_jwt_renewal_and_revocation(lab: Lab) -> None:
+    add_user(lab)
+    (login,) = commands("Passwords", "security.md")
+    assert lab.run(login + "echo $password > password").endswith("OK\n")
+    key, install, check = commands("JWT", "security.md")
+    lab.run(key)
+    lab.run_on_each(install)
+    assert lab.run(f"password=$(cat password)\n{check}") == "/app/owner\nalice\n"
+
+    renew, _, expiry = commands("Renew certificates", "security.md")
+    before = lab.run(expiry)
+    lab.run(renew)
+    assert lab.run(expiry) != before
+
+    revoke, install, check = commands("Revoke a certificate", "security.md")
+    lab.run(check)
+    lab.run(revoke)
+    lab.run_on_each(install)
+    assert lab.attempt(check)[0] != 0
+    assert lab.run(READ) == "yes\n"
+
+
+@pytest.mark.long
+def test_replace_add_and_remove_members(lab: Lab) -> None:
+    lab.destroy("etcd3")
+    for step in commands("Remove a member", "operations.md"):
+        listed = lab.run(step, "etcd3")
+    assert "etcd3" not in listed
+    assert healthy_count(add_member(lab, "etcd3")) == 3
+
+    lab.run("quorate certs --client-cn=root etcd4; on etcd4; create_member")
+    assert healthy_count(add_member(lab, "etcd4")) == 4
+    for step in commands("Remove a member", "operations.md"):
+        listed = lab.run(step, "etcd4")
+    assert len(listed.splitlines()) == 3
+
+
+@pytest.mark.long
+def test_quorum_loss_with_a_surviving_disk(lab: Lab) -> None:
+    position, force, check = commands("Force a new cluster", "operations.md")
+    lab.destroy("etcd1")
+    lab.destroy("etcd3")
+    assert re.search(r"\d+.* term \d+", lab.run(position, "etcd2"))
+    lab.run(force, "etcd2")
+    assert lab.run(check, "etcd2").count(", started, ") == 1
+    assert healthy_count(add_member(lab, "etcd1")) == 2
+    assert healthy_count(add_member(lab, "etcd3")) == 3
+    assert healthy_count(lab.run(*commands("Restart the members", "operations.md"), on="etcd2")) == 3
+    assert lab.run(READ) == "yes\n"
+
+
+@pytest.mark.long
+def test_quorum_loss_without_a_surviving_disk(lab: Lab) -> None:
+    for step in commands("Take a backup", "backup.md"):
+        lab.run(step)
+    lab.run("etcdctl put late yes")
+    for member in MEMBERS:
+        lab.destroy(member)
+    stop, restore, check = commands("Restore a snapshot", "backup.md")
+    lab.run_on_each(stop)
+    assert all("restored snapshot" in output for output in lab.run_on_each(restore))
+    output = lab.run(check)
+    assert healthy_count(output) == 3
+    assert "kept" in output.split()
+    assert "late" not in output.split()
+
+
+def start_upstream(lab: Lab, release: str) -> None:
+    (link,) = commands("Before you start", "migrating.md")
+    lab.run(f"UPSTREAM={real_release(release, 'etcd')}\n{link}")
+    start(lab)
+
+
+def versions(lab: Lab) -> set[str]:
+    """Return the minor versions that the members run."""
+    return {line.split(", ")[2][:3] for line in lab.run("etcdctl endpoint status").splitlines()}
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize("release", ["3.7", "3.6", "3.5"])
+def test_migrate_and_roll_back(unstarted: Lab, release: str) -> None:
+    lab = unstarted
+    start_upstream(lab, release)
+    before, save, replace, check, after = commands("Migrate", "migrating.md")
+    lab.run(before + save)
+    assert [healthy_count(output) for output in lab.run_on_each(replace + check)] == [3, 3, 3]
+    lab.doctor(after)
+    assert versions(lab) == {"3.7"}
+    back = "".join(commands("Roll back", "migrating.md"))
+    if release != "3.7":
+        lab.run("".join(commands("Roll back to 3.6", "migrating.md")))
+    if release == "3.5":
+        via_3_6, downgrade, to_3_5 = commands("Roll back to 3.5", "migrating.md")
+        lab.run_on_each(f"UPSTREAM={real_release('3.6', 'etcd')}\n{via_3_6}{back}")
+        lab.run(downgrade)
+        lab.run_on_each(to_3_5)
+    assert [healthy_count(output) for output in lab.run_on_each(back)] == [3, 3, 3]
+    assert versions(lab) == {release}
+    assert lab.run(READ) == "yes\n"
+
+
+@pytest.mark.oracle
+def test_migrate_from_3_4(unstarted: Lab) -> None:
+    lab = unstarted
+    start_upstream(lab, "3.4")
+    replace, restart, check = commands("Migrate from 3.4", "migrating.md")
+    lab.run_on_each(replace)
+    lab.run_on_each(restart)
+    assert healthy_count(lab.run(check)) == 3
+    assert versions(lab) == {"3.7"}
+    assert lab.run(READ) == "yes\n"
