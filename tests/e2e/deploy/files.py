@@ -1,4 +1,4 @@
-"""What stands in deploy/, as commands and environments that can be started on loopback addresses."""
+"""Read the files in deploy/ as commands and environments that can be started on loopback addresses."""
 
 from __future__ import annotations
 

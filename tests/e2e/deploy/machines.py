@@ -1,10 +1,10 @@
-"""Machines to deploy on: each runs the real systemd in namespaces of its own, on a network that only they share.
+"""Test machines, each of which runs a real systemd in its own namespaces, on a private network.
 
-A machine sees this one's programs through an overlay, and keeps what it writes in memory: users, units, files below
-/etc and /var are its own. It has a name and an address, and the others' names are in its /etc/hosts. Quorate is
-installed in /opt/quorate, which is the environment that the tests run in. Nothing outside notices any of it.
+A machine sees the host's programs through an overlay and keeps its own writes in memory, so it has its own users,
+units, /etc and /var. Its /etc/hosts lists the other machines. /opt/quorate is the Python environment that runs the
+tests. The host is not affected.
 
-It takes root, Linux, systemd, util-linux and iproute2; `missing()` says what is not there.
+This needs root, Linux, systemd, util-linux and iproute2. `missing()` reports what is absent.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""docs/deploying.md, containers: every command typed with the real Podman, on a machine of its own.
+"""Run the container commands of docs/deploying.md with Podman, on a test machine.
 
-It takes Podman and podman-compose, and Debian's packages where the base image cannot be pulled: `make slow` runs it.
-The image is built here, interpreted (QUORATE_PURE=1), for a compiler's minutes show nothing more.
+This needs Podman and podman-compose, and debootstrap if the base image cannot be pulled. `make slow` runs it. The image
+is built without mypyc (QUORATE_PURE=1), because compiling takes minutes and tests nothing more.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""docs/deploying.md, static pods: every command typed on three machines, each with a stand-in for the kubelet.
+"""Run the static pod commands of docs/deploying.md on three machines, each with a fake kubelet.
 
-The stand-in runs the manifest's command as it stands there, as the image's user, with the files of the host that the
-volumes name, and asks the probes. Left out are the rest of the image, which test_compose.py builds, and the container
-around the process.
+The fake kubelet runs the manifest's command as the image's user, with the host files that the volumes name, and calls
+the probes. It uses no container; test_compose.py builds the image.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The command lines of deploy/ really started: over TLS, with probes, through a rolling restart under load."""
+"""Start members with the settings in deploy/, and test TLS, the probes, and a rolling restart under load."""
 
 from __future__ import annotations
 

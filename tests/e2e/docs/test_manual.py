@@ -14,6 +14,7 @@ from tests.support.oracle import real_release
 
 pytestmark = pytest.mark.process
 
+ENABLE_AUTH, AUTH_STATUS = commands("Enable authentication")
 READ = "etcdctl get kept --print-value-only"
 
 
@@ -21,9 +22,7 @@ def start(lab: Lab) -> None:
     """Start the members, enable authentication, and write a key that every procedure must keep."""
     lab.run(START)
     assert healthy_count(lab.run(HEALTH)) == 3
-    enable, status = commands("Enable authentication")
-    assert "Authentication Enabled" in lab.run(enable)
-    assert "Authentication Status: true" in lab.run(status)
+    assert "Authentication Enabled" in lab.run(ENABLE_AUTH)
     lab.run("etcdctl put kept yes")
 
 
@@ -65,6 +64,7 @@ def add_member(lab: Lab, member: str) -> str:
 
 
 def test_user_with_a_certificate(lab: Lab) -> None:
+    assert "Authentication Status: true" in lab.run(AUTH_STATUS)
     add_user(lab)
     assert {path.name for path in (lab.directory / "pki/app").iterdir()} == {"ca.pem", "client.pem", "client-key.pem"}
 
