@@ -1,6 +1,9 @@
-"""What a member answers over HTTP/1.1 beside gRPC: health, version, metrics, and a peer's first questions.
+"""The HTTP/1.1 endpoints of a member: health, version, metrics, debugging, and the bootstrap requests of peers.
 
-Reading order: `mux` (requests, responses, paths, the checks before them), `health` (/health, /livez, /readyz),
-`version` (/version, and /members for peers), `metrics` (the text format and the table of families), `collect`
-(where each number comes from). Sans-IO: a handler gets a request and a `reply` to call once, now or later.
+Reading order: `mux` (requests, responses, routing, CORS and Host checks), `front` (chooses between the mux and the JSON
+gateway), `health` (/health, /livez, /readyz), `version` (/version, and /members for peers), `metrics` and `gofamilies`
+(the text format and the metric families), `collect` (the source of each metric), `debug` (/debug/vars and the log
+level).
+
+The package is sans-IO: a handler gets a request and a `reply` callback, which it calls once, immediately or later.
 """

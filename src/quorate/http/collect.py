@@ -1,9 +1,7 @@
-"""Where each number of /metrics comes from. Called at scrape time, on the loop; reads, and counts nothing.
+"""Collect the values for /metrics. This runs on the event loop at scrape time, and only reads existing counters.
 
-Those who ask at the same time get the same page, which is made in steps.
-
-A family appears only when we count what it stands for. What the process itself uses (memory, descriptors, CPU) is asked
-of the runtime through `process`.
+The page is built in time slices, and concurrent scrapes share one page. A family appears only if Quorate has a value
+for it. Process statistics (memory, file descriptors, CPU) come from the runtime through the `process` callback.
 """
 
 from __future__ import annotations
@@ -42,25 +40,28 @@ FAMILIES = {
     ),
     "quorate_loop_step_seconds": (
         "histogram",
-        "How long single steps kept the event loop, and with it everybody, from everything else.",
+        "The duration of individual event-loop steps. A long step delays all requests on the member.",
     ),
     "quorate_memory_budget_limit_bytes": ("gauge", "The limit of each memory budget (--max-client-memory-bytes)."),
-    "quorate_memory_budget_used_bytes": ("gauge", "The memory that clients hold of each budget."),
+    "quorate_memory_budget_used_bytes": ("gauge", "The memory in use in each budget."),
     "quorate_memory_budget_rejections_total": (
         "counter",
         "The total number of requests refused, connections closed or large revisions delayed by each budget.",
     ),
-    "quorate_info": ("gauge", "Our own version. 1 for the 'version' label."),
-    "quorate_server_entries_total": ("counter", "The total number of log entries that were saved."),
-    "quorate_server_syncs_total": ("counter", "The total number of WAL syncs by where they ran: inline or worker."),
-    "quorate_server_turns_total": ("counter", "The total number of turns of the event loop that had raft work."),
+    "quorate_info": ("gauge", "The Quorate version. 1 for the 'version' label."),
+    "quorate_server_entries_total": ("counter", "The total number of Raft log entries written to the WAL."),
+    "quorate_server_syncs_total": (
+        "counter",
+        "The total number of WAL fsyncs. The 'where' label is inline (event loop) or worker (thread).",
+    ),
+    "quorate_server_turns_total": ("counter", "The total number of event-loop iterations that did Raft work."),
 }
-"""etcd's, and our own."""
+"""etcd's families and Quorate's own. tools/gen_monitoring_doc.py copies the latter to docs/monitoring.md."""
 
 STREAM_NAMES = {b"/etcdserverpb.Watch/Watch": "watch", b"/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 
-METHODS_AT_ONCE = 16
-"""The counts of so many take less than a millisecond."""
+METHODS_PER_SLICE = 16
+"""gRPC methods per time slice. Formatting this many takes less than a millisecond."""
 
 Pauses = Callable[[], tuple[list[tuple[float, float]], float, int]]
 
@@ -79,10 +80,11 @@ class Metrics:
         pauses: Pauses,
         steps: Callable[[], Histogram],
     ) -> None:
-        """Take what to ask, at each scrape.
+        """Store the callbacks that each scrape calls.
 
-        `process` returns the values of families without labels by name; `pauses` those of the garbage collector as
-        (quantile, seconds), their sum and count; `steps` the durations of the event loop's steps.
+        `process` returns the values of families without labels, by name. `pauses` returns the garbage collector's
+        pauses as (quantile, seconds) pairs, their sum and their count. `steps` returns the durations of event-loop
+        steps.
         """
         self.server = server
         self.router = router
@@ -94,27 +96,27 @@ class Metrics:
         self.steps = steps
         self.scrapes = 0
         self.peers: Callable[[], Iterable[tuple[str, Labels, float | Histogram]]] = tuple
-        """What the network to other members counts: family, labels and value."""
+        """The samples of the peer network: family, labels and value."""
 
         self.client_requests: Callable[[], Iterable[tuple[str, bytes, int]]] = tuple
-        """The calls of clients: (type, API version, count)."""
+        """Client request counts: (type, API version, count)."""
 
-        self._asked = 0
+        self._received = 0
         self._page = b""
-        self._page_asked = 0  # how many had asked when it was begun
-        self._work: Iterator[None] | None = None  # on the next one
+        self._page_received = 0  # the number of scrapes received when `_page` was started
+        self._work: Iterator[None] | None = None  # builds the next page
 
     def register(self, mux: Mux) -> None:
         mux.add("/metrics", partial(self.metrics, mux))
 
     def metrics(self, mux: Mux, request: Request, reply: Reply) -> None:
-        """Answer any method with all metrics."""
-        self._asked += 1
-        self.server.loop.scheduler.add(_Scrape(self, self._asked, mux, request, reply))
+        """Respond to any HTTP method with all metrics."""
+        self._received += 1
+        self.server.loop.scheduler.add(_Scrape(self, self._received, mux, request, reply))
 
     def page(self, number: int) -> bytes | None:
-        """Return a page begun after so many had asked; None: a part of it was made, and others are to come."""
-        if self._page_asked >= number:
+        """Return a page that was started after scrape `number` arrived, or do one slice of work and return None."""
+        if self._page_received >= number:
             self.scrapes += 1
             return self._page
         if self._work is None:
@@ -125,8 +127,8 @@ class Metrics:
         return None
 
     def _make(self) -> Iterator[None]:
-        """Make a page, for all who have asked."""
-        asked = self._asked
+        """Build a page for all scrapes received so far."""
+        asked = self._received
         out = Exposition(FAMILIES)
         for add in (_server, _cluster, _mvcc, _disk):
             add(out, self.server)
@@ -138,7 +140,7 @@ class Metrics:
         self._process(out)
         yield
         self._page = out.render()
-        self._page_asked = asked
+        self._page_received = asked
 
     def _process(self, out: Exposition) -> None:
         for name, value in self.process().items():
@@ -171,7 +173,7 @@ class Metrics:
                 out.add("etcd_network_server_stream_failures_total", method.broken, api)
             for code, label in enumerate(CODE_NAMES):
                 out.add("grpc_server_handled_total", method.handled[code], [("grpc_code", label), *labels])
-            if number % METHODS_AT_ONCE == 0:
+            if number % METHODS_PER_SLICE == 0:
                 yield
 
     def _network(self, out: Exposition) -> None:
@@ -201,7 +203,7 @@ class Metrics:
 
 
 class _Scrape(Job):
-    """Somebody who waits for a page, and helps to make it."""
+    """A scrape that waits for a page and drives the work of building it."""
 
     def __init__(self, metrics: Metrics, number: int, mux: Mux, request: Request, reply: Reply) -> None:
         self.client = request.peer
@@ -212,7 +214,7 @@ class _Scrape(Job):
         self._reply = reply
 
     def step(self) -> int:
-        """Make a part of the page, or answer."""
+        """Build one slice of the page, or send the response."""
         page = self._metrics.page(self._number)
         if page is None:
             return MORE

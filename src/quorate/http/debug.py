@@ -1,4 +1,4 @@
-"""/debug/vars: what Go's expvar shows of an etcd, as one JSON object. /config/local/log: setting the log's level.
+"""/debug/vars, the JSON object that Go's expvar serves in etcd, and /config/local/log, which sets the log level.
 
     {
     "cmdline": ["etcd","--name=m1"],
@@ -7,8 +7,8 @@
     "raft.status": {"id":"8e9e05c52164694d","term":2,...,"progress":{"8e9e...":{"match":6,"next":7,"state":...}}}
     }
 
-`memstats` has the names of Go's runtime.MemStats that mean something here (see runtime.usage). The log's level could be
-set by a request up to etcd 3.4; here it can be where profiles are served (--enable-pprof).
+`memstats` has those fields of Go's runtime.MemStats that have a Python equivalent. etcd served /config/local/log up to
+3.4. Quorate serves it with --enable-pprof.
 Source: etcd's server/etcdserver/api/etcdhttp/base.go and metrics (expvar), raft's status.go.
 """
 
@@ -39,8 +39,8 @@ def add_vars(
 ) -> None:
     """Serve /debug/vars.
 
-    `descriptors`: how many the process may open; `memory`: Go's names for what it uses, with the values; `steps`: what
-    kept the event loop longest.
+    `descriptors` returns the file descriptor limit, `memory` the memory statistics under Go's names, and `steps` the
+    longest event-loop steps.
     """
 
     def show(_: Request, reply: Reply) -> None:
@@ -59,7 +59,7 @@ def add_vars(
 
 
 def raft_status(status: Status) -> dict[str, object]:
-    """Return raft's own words for its state."""
+    """Return the Raft status with the field names of etcd's raft library."""
     progress = {
         f"{member:x}": {"match": one.match, "next": one.next, "state": PROGRESS_NAMES[one.state]}
         for member, one in sorted(status.progress.items())
@@ -78,11 +78,11 @@ def raft_status(status: Status) -> dict[str, object]:
 
 
 def add_log_level(mux: Mux, server: Server, set_level: Callable[[str], None]) -> None:
-    """Serve PUT /config/local/log: {"Level":"DEBUG"}. While there are users, one with the root role must ask."""
+    """Serve PUT /config/local/log: {"Level":"DEBUG"}. If authentication is enabled, it requires the root role."""
 
     def change(request: Request, reply: Reply) -> None:
-        asker = Asker(request.headers.get("authorization", "").encode("latin-1", "replace"))
-        refused = server.authorizer.call_error(NEEDS_ROOT, asker)
+        caller = Asker(request.headers.get("authorization", "").encode("latin-1", "replace"))
+        refused = server.authorizer.call_error(NEEDS_ROOT, caller)
         if refused is not None:
             reply(_message(403, refused.text))
             return

@@ -1,4 +1,6 @@
-"""What answers on a client port: the JSON gateway below /v3/, the mux everywhere else, the same checks before both."""
+"""The HTTP handler of a client port. It runs the access checks, then routes /v3/ to the JSON gateway and the rest to
+the mux.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +15,14 @@ _NAMED: Final = "CommonName of client sending a request against gateway will be 
 
 
 class ClientFront(HttpHandler):
-    """A client port's handler; without a gateway, /v3/ is the mux's as well."""
+    """The handler of a client port. If the gateway is disabled, /v3/ goes to the mux too."""
 
     def __init__(
         self, access: AccessController, mux: Mux, gateway: Gateway | None, names_refused: Callable[[], bool]
     ) -> None:
-        """`names_refused` tells whether the gateway refuses clients whose certificate has a CommonName.
+        """`names_refused` returns whether the gateway rejects clients whose certificate has a CommonName.
 
-        Such a name would be a user's on gRPC, and is nobody's on the gateway. Source: etcd's server/embed/serve.go.
+        Over gRPC that name identifies a user, but the gateway would ignore it. Source: etcd's server/embed/serve.go.
         """
         self._access = access
         self._mux = mux

@@ -1,4 +1,4 @@
-"""The families of Go's runtime, which dashboards of any Go program show, with Prometheus' types and help texts."""
+"""The Go runtime's metric families, with the Prometheus client's types and help texts. Go dashboards expect them."""
 
 from __future__ import annotations
 

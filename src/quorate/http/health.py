@@ -1,8 +1,8 @@
-"""/health, as load balancers and old probes ask it, and the /livez and /readyz checks of Kubernetes.
+"""/health for load balancers and older probes, and the Kubernetes-style /livez and /readyz.
 
-/health answers `{"health":"true","reason":""}` with 200, or 503 with the first of: an alarm that is not excluded, no
-leader, a read that fails. `serializable=true` asks for this member alone. /livez and /readyz run named checks, each
-also a path of its own; what fails is listed, and `verbose` lists everything.
+/health returns 200 with `{"health":"true","reason":""}`, or 503 with the first of these reasons: an alarm that is not
+excluded, no leader, or a failed read. `serializable=true` checks only this member, without requiring a leader. /livez
+and /readyz run named checks, each of which also has its own path. The checks are listed on failure, or with `verbose`.
 Source: etcd's server/etcdserver/api/etcdhttp/health.go (3.6).
 """
 
@@ -24,11 +24,11 @@ ALARM_NAMES: Final = {1: "NOSPACE", 2: "CORRUPT"}
 _CALLER: Final = "etcdhttp/health.go"
 
 Callback = Callable[[str], None]
-"""Gets the reason of a failure, or an empty text."""
+"""Receives the reason for a failure, or "" on success."""
 
 
 def answer_health(reason: str, reply: Reply, log: Log, caller: str) -> None:
-    """Answer /health; an empty reason means that all is well."""
+    """Respond to /health. An empty reason means healthy."""
     body = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":"))
     if reason:
         log.warn(caller, "/health error", output=body, status_code=503)
@@ -38,7 +38,7 @@ def answer_health(reason: str, reply: Reply, log: Log, caller: str) -> None:
 
 
 class HealthStats:
-    """What the metrics report about health checks."""
+    """The health check counters for /metrics."""
 
     def __init__(self) -> None:
         self.success = 0
@@ -55,7 +55,7 @@ class HealthStats:
 
 
 class _Read(Completion):
-    """Waits for a range; what it holds does not matter."""
+    """Waits for a Range to complete, and ignores its result."""
 
     def __init__(self, then: Callback) -> None:
         self.then = then

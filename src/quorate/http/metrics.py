@@ -1,12 +1,12 @@
-"""/metrics in the Prometheus text format, and the families of etcd's that we report, with its names, types and help.
+"""The Prometheus text format, and the etcd metric families that Quorate reports, with etcd's names, types and help.
 
     # HELP etcd_server_has_leader Whether or not a leader exists. 1 is existence, 0 is not.
     # TYPE etcd_server_has_leader gauge
     etcd_server_has_leader 1
 
-Numbers are plain integers and `measure.Histogram`s of the rooms; they are read here at scrape time and nowhere else
-touched, so that counting costs the hot path nothing. The format is simple enough to write out; the client library would
-add 40 ms to every start.
+Each package counts in plain integers and `base.histogram.Histogram`s, which are read only at scrape time, so metrics
+add almost nothing to the hot path. The format is handwritten because it is simple, and importing the Prometheus client
+library would add 40 ms to every start.
 Source: https://prometheus.io/docs/instrumenting/exposition_formats (version 0.0.4); names from etcd's metrics.go files.
 """
 
@@ -169,9 +169,9 @@ def format_number(value: float) -> str:
 
 
 class Exposition:
-    """Collects samples by family and renders them, families sorted by name, series by the values of their labels.
+    """Collects samples and renders them. Families are sorted by name, and series by their label values.
 
-    Labels are given in the order of their names.
+    Callers must pass labels sorted by name.
     """
 
     def __init__(self, families: Mapping[str, tuple[str, str]] = FAMILIES) -> None:
@@ -218,7 +218,7 @@ class Exposition:
 
 @lru_cache(4096)
 def _bucket_heads(name: str, labels: tuple[tuple[str, str], ...], bounds: tuple[float, ...]) -> list[str]:
-    """Return what stands before the counts of a histogram's buckets."""
+    """Return the series name and labels that precede the count of each bucket."""
     whole = (*bounds, float("inf"))
     return [f"{name}_bucket{_braces((*labels, ('le', format_number(bound))))} " for bound in whole]
 

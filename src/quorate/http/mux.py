@@ -1,7 +1,7 @@
-"""Requests to handlers by path, with the checks that etcd makes first: CORS, the Host header, OPTIONS.
+"""Route HTTP requests by path, after the checks that etcd makes first: CORS, the Host header and OPTIONS.
 
-A handler is `handler(request, reply)`; it calls `reply` exactly once, at once or in a later turn, on the loop. Paths
-match exactly. Whatever is not there is 404 with the text of Go's net/http.
+A handler is `handler(request, reply)`. It calls `reply` exactly once on the event loop, immediately or later. Paths
+must match exactly. Any other path gets a 404 with the text of Go's net/http.
 Source: etcd's server/embed/serve.go (accessController) and client/pkg/cors.
 """
 
@@ -35,7 +35,7 @@ This requirement has been added to help prevent "DNS Rebinding" attacks (CVE-201
 
 
 class Request:
-    """A request with its whole body. `headers` has lower-case names; a repeated one keeps its first value."""
+    """A request with its complete body. `headers` has lowercase names; a repeated header keeps its first value."""
 
     def __init__(self, method: str, target: str, headers: Mapping[str, str], body: bytes = b"", peer: str = "") -> None:
         path, _, query = target.partition("?")
@@ -55,12 +55,12 @@ Headers = Sequence[tuple[str, str]]
 
 
 def fields(headers: Headers) -> list[Field]:
-    """Return headers as the transport takes them."""
+    """Encode headers for the transport."""
     return [(name.encode("latin-1"), value.encode("latin-1")) for name, value in headers]
 
 
 class Response:
-    """A status, headers and a whole body."""
+    """A status, headers and a complete body."""
 
     def __init__(self, status: int, body: bytes, headers: Headers = (("Content-Type", TEXT),)) -> None:
         self.status = status
@@ -68,7 +68,7 @@ class Response:
         self.headers = list(headers)
 
     def send(self, reply: HttpReply, extra: Headers = ()) -> None:
-        """Send it, `extra` headers first."""
+        """Send the response, with the `extra` headers first."""
         reply.respond(self.status, fields([*extra, *self.headers]), self.body)
 
 
@@ -82,14 +82,14 @@ def text_error(status: int, text: str) -> Response:
 
 
 def not_allowed(allowed: str = "GET") -> Response:
-    """Return 405 with the method that would do."""
+    """Return a 405 response that names the allowed method."""
     response = text_error(405, "Method Not Allowed")
     response.headers.insert(0, ("Allow", allowed))
     return response
 
 
 def prefers_gzip(accept_encoding: str) -> bool:
-    """Tell whether an Accept-Encoding header ranks gzip above identity. As in promhttp, identity wins a tie."""
+    """Return whether an Accept-Encoding header ranks gzip above identity. As in promhttp, identity wins a tie."""
     best = {"gzip": 0.0, "identity": 0.0}
     for item in accept_encoding.split(","):
         name, _, parameter = (each.strip() for each in item.partition(";"))
@@ -118,11 +118,11 @@ class Mux(HttpHandler):
         self.handlers: dict[str, tuple[Handler, str]] = {}
 
     def add(self, path: str, handler: Handler, method: str = "") -> None:
-        """Serve a path; with a method, no other one."""
+        """Register a handler for a path. If `method` is given, other methods are rejected."""
         self.handlers[path] = handler, method
 
     def handle(self, request: HttpRequest, reply: HttpReply, extra: Headers = ()) -> None:
-        """Answer, now or later; `extra` headers come first."""
+        """Respond immediately or later, with the `extra` headers first."""
         path = path_of(request)
         if clean(path) != path:
             redirect(request, reply, fields(extra), clean(path))
@@ -135,7 +135,7 @@ class Mux(HttpHandler):
         self.answer(asked, lambda response: response.send(reply, extra))
 
     def answer(self, request: Request, reply: Reply) -> None:
-        """Have the path's handler answer."""
+        """Call the handler for the request's path."""
         if request.path not in self.handlers:
             reply(text_error(404, "404 page not found"))
             return
@@ -150,17 +150,17 @@ class Mux(HttpHandler):
             self.failed(request, reply, error)
 
     def failed(self, request: Request, reply: Reply, error: Exception) -> None:
-        """An error of a handler is a 500 and a line in the log, never more: the member does not die of a request."""
+        """Log a handler's exception and respond with 500. A request must never crash the member."""
         what = f"{type(error).__name__}: {error}"
         self.log.warn("etcdhttp/base.go", "failed to serve request", path=request.path, error=what)
         reply(text_error(500, "Internal Server Error"))
 
 
 class AccessController:
-    """The checks of a client port, before anything answers."""
+    """The CORS and Host header checks of a client port, which run before any handler."""
 
     def __init__(self, log: Log, origins: Sequence[str], hosts: Sequence[str], secure: bool = False) -> None:
-        """Behind TLS (`secure`) every host is welcome."""
+        """With TLS (`secure`), every Host header is accepted."""
         self.log = log
         self.origins = frozenset(origins)
         self.any_origin = not origins or "*" in origins
@@ -168,7 +168,7 @@ class AccessController:
         self.any_host = secure or not hosts or "*" in hosts or list(hosts) == [""]
 
     def check(self, request: HttpRequest) -> tuple[Response | None, Headers]:
-        """Return the answer that a request gets here already, if any, and the headers that any other answer needs."""
+        """Return the response if the checks decide the request, and the headers to add to any other response."""
         authority = (request.header(b"host") or b"").decode("latin-1")
         host = _host_name(authority)
         if not self.any_host and host not in self.hosts:

@@ -1,4 +1,4 @@
-"""/version for everybody, and for peers /members and /raft/probing.
+"""/version for clients and peers, and /members and /raft/probing for peers.
 
 Source: etcd's server/etcdserver/api/etcdhttp/{version,peer}.go and rafthttp/probing.
 """
@@ -22,34 +22,34 @@ _JSON: Final = (("Content-Type", "application/json"),)
 
 
 class Versions:
-    """Answers about versions and members."""
+    """The handlers for version, member list and probe requests."""
 
     def __init__(self, server: Server) -> None:
         self.server = server
 
     def register_client(self, mux: Mux) -> None:
-        """Add what clients ask."""
+        """Register the paths of a client port."""
         mux.add("/version", self.version, "GET")
 
     def register_peer(self, mux: Mux) -> None:
-        """Add what other members ask before they are peers."""
+        """Register the paths of a peer port, which joining members use too."""
         self.register_client(mux)
         mux.add("/members", self.members, "GET")
         mux.add("/raft/probing", self.probing)
 
     def version(self, _: Request, reply: Reply) -> None:
-        """Answer with the versions of server, cluster and storage."""
+        """Respond with the server, cluster and storage versions."""
         cluster, backend = str(self.server.cluster.version or NOT_DECIDED), self.server.backend
         storage = layout_version(backend.get(META, STORAGE_VERSION), backend.get(META, TERM)) or STORAGE_UNKNOWN
         body = to_json({"etcdserver": ETCD_VERSION, "etcdcluster": cluster, "storage": storage})
         reply(Response(200, body.encode(), _JSON))
 
     def members(self, _: Request, reply: Reply) -> None:
-        """Answer with the members' JSON."""
+        """Respond with the member list as JSON."""
         headers = (*_JSON, ("X-Etcd-Cluster-Id", hex_id(self.server.cluster_id)))
         reply(Response(200, self.server.cluster.members_json(), headers))
 
     def probing(self, _: Request, reply: Reply) -> None:
-        """Answer that we are here, and what our clock says."""
+        """Respond to a peer's probe with the current time."""
         now = datetime.fromtimestamp(self.server.loop.time_ns() / SECOND, UTC).isoformat().replace("+00:00", "Z")
         reply(Response(200, to_json({"OK": True, "Now": now}).encode()))

@@ -1,1 +1,6 @@
-"""Operator tools. `probe`, `doctor` and `keys` are clients of any etcd; `offline` reads a stopped member's files."""
+"""Operator tools.
+
+Reading order: `probe` (collects the state of a cluster), `doctor` (checks that state), `keys` (inspects the keyspace),
+`offline` (reads and changes the files of a stopped member). The first three are clients, and work with upstream etcd
+too.
+"""

@@ -93,7 +93,7 @@ def test_nobody_can_tell_what_is_secret_in_a_value_that_cannot_be_read() -> None
     secret = PROTOBUF + bytes_field(1, names) + bytes_field(2, bytes_field(2, entry))
     deep = b'{"password":"hidden","a":' + b"[" * 200 + b"]" * 200 + b"}"
     for value, note in (
-        (secret + b"\x1a\x7f", "damaged"),
+        (secret + b"\x1a\x7f", "corrupt"),
         (secret.replace(b"v1", b"v9"), "not known"),
         (deep, "nested"),
     ):
@@ -185,7 +185,7 @@ def test_no_note_has_what_an_error_says() -> None:
     def fail(found: Any) -> Any:
         raise ValueError(found)
 
-    assert render(b"hidden", fail).note == "not what it seems to be: ValueError"
+    assert render(b"hidden", fail).note == "failed to decode the value: ValueError"
 
 
 def _digits(shown: dict[str, Any]) -> str:

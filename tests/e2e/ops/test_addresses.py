@@ -19,10 +19,12 @@ from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.keys.times import times_of
 from quorate.ops.probe import cluster, sampler
 from quorate.ops.probe.access import Access, find_endpoints
+from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.cluster import MemberState, fetch_state
+from quorate.ops.probe.ports import PortProbe, probe_tls_port
 from quorate.ops.probe.recorder import Recorder
 from quorate.ops.probe.sampler import Sampler
-from quorate.ops.probe.scrape import Door, Scrape, Validity, knock
+from quorate.ops.probe.scrape import Scrape
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from tests.e2e.ops.front import front
@@ -36,7 +38,7 @@ PAGE = Scrape(200, "OK", "<html>\nWelcome to nginx\n</html>\n", 0.0, ())
 
 
 @pytest.mark.parametrize("served", [PAGE, ValueError("no HTTP"), ConnectionResetError(), ssl.SSLError("no protocol")])
-def test_only_what_it_answers_makes_a_member_one(
+def test_member_is_identified_by_its_status_response(
     served: Scrape | Exception, etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Metrics may be elsewhere, behind a router that has a page in their place."""
@@ -106,7 +108,7 @@ def test_a_member_is_asked_where_somebody_takes_connections() -> None:
 
 
 @pytest.mark.parametrize("url", ["http://etcd-2..svc:2379", "http://127.0.0.1:99999", "http://localhost:99999"])
-def test_where_nobody_can_be(url: str, etcd: EmbeddedMember) -> None:
+def test_invalid_advertised_urls(url: str, etcd: EmbeddedMember) -> None:
     """Members advertise what they were told to."""
 
     async def work() -> None:
@@ -158,7 +160,7 @@ def test_two_addresses_of_one_member_are_one_cluster(etcd: EmbeddedMember) -> No
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["ours", "real"])
-def test_who_came_by_tls_sends_no_secrets_in_clear(kind: str, tmp_path: Path) -> None:
+def test_tls_client_never_sends_credentials_in_plaintext(kind: str, tmp_path: Path) -> None:
     """TLS ends at a balancer, and members advertise their addresses behind it."""
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd")
@@ -177,7 +179,7 @@ def test_who_came_by_tls_sends_no_secrets_in_clear(kind: str, tmp_path: Path) ->
             assert [each.error for each in (await fetch_state(access)).members] == [""]
             asking = Sampler(access, f"http://127.0.0.1:{port}")  # as for a member that was not reached otherwise
             await asking.ask()
-            assert asking.latest().error == "it has no TLS there, and credentials are not sent in clear"
+            assert asking.latest().error == "the endpoint has no TLS; refusing to send credentials in plaintext"
             await asking.close()
             async with access.client() as client:
                 await times_of(client, [1])  # of which nobody knows, so all are asked
@@ -207,7 +209,7 @@ def test_where_credentials_go(named: list[str], found: str, is_safe: bool) -> No
         if is_safe:
             Access(named, **credentials).client(found)
         else:
-            with pytest.raises(EtcdError, match="credentials are not sent in clear"):
+            with pytest.raises(EtcdError, match="refusing to send credentials in plaintext"):
                 Access(named, **credentials).client(found)
     Access(named).client(found)
 
@@ -225,8 +227,8 @@ def test_through_a_proxy(kind: str) -> None:
             ctl = [*OUR_ETCDCTL, f"--endpoints={proxy.endpoint}"]
             found = run(*ctl, "doctor")
             assert found.stdout == (
-                f"not known: who the members are: {proxy.endpoint} is a gRPC proxy; name a member in --endpoints\n"
-                f"1 endpoint, {len(CHECKS)} checks: nothing found\n"
+                f"not checked: member list: {proxy.endpoint} is a gRPC proxy; add a member to --endpoints\n"
+                f"1 endpoint, {len(CHECKS)} checks: no problems found\n"
             )
             assert found.returncode == 0
             told = json.loads(run(*ctl, "history", "a", "-w", "json").stdout)
@@ -243,15 +245,15 @@ def test_through_a_proxy(kind: str) -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["ours", "3.7"])
-def test_a_port_is_open_where_nobody_must_show_a_certificate(kind: str, tmp_path: Path) -> None:
+def test_port_is_open_if_no_certificate_is_required(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd")
     client = authority.issue("client", "client", uses=("client",))
     asking = [f"--trusted-ca-file={authority.cert}", "--client-cert-auth"]
     for flags, is_open in ((server.flags(), True), ([*server.flags(), *asking], False)):
         with tls_member(kind, authority, flags, client) as member:
-            door = asyncio.run(knock(parse_targets([member.url], True)[0]))
-            assert (door.is_open, door.certificate) == (is_open, Validity.of_file(server.cert))
+            probe = asyncio.run(probe_tls_port(parse_targets([member.url], True)[0]))
+            assert (probe.is_open, probe.certificate) == (is_open, Validity.of_file(server.cert))
             tls = TlsOptions(str(authority.cert), str(client.cert), str(client.key))
             (seen,) = asyncio.run(fetch_state(Access([member.url], tls))).members
             assert seen.is_open == is_open
@@ -269,13 +271,13 @@ def test_what_members_show_each_other(kind: str, tmp_path: Path) -> None:
         tls = TlsOptions(str(authority.cert), str(client.cert), str(client.key))
         (seen,) = asyncio.run(fetch_state(Access([f"https://{made.members[0].endpoint}"], tls))).members
         assert seen.certificate == Validity.of_file(server.cert)
-        assert seen.peer_door == Door(Validity.of_file(peer.cert), is_open=False)
+        assert seen.peer_port == PortProbe(Validity.of_file(peer.cert), is_open=False)
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["ours", "3.7"])
-def test_an_intermediate_authority_ends_before_what_it_has_signed(kind: str, tmp_path: Path) -> None:
+def test_intermediate_ca_expires_before_its_leaf(kind: str, tmp_path: Path) -> None:
     root = Authority(tmp_path / "root", "root")
     middle = Authority(tmp_path / "middle", "middle", parent=root, valid=timedelta(hours=2))
     server, client = (middle.issue(name, "etcd", valid=timedelta(days=90), chain=True) for name in ("s", "c"))
@@ -284,5 +286,5 @@ def test_an_intermediate_authority_ends_before_what_it_has_signed(kind: str, tmp
         state = asyncio.run(fetch_state(Access([f"https://{made.members[0].endpoint}"], tls)))
     assert list(state.authorities) == ["CN=root"]
     found = {each.check: each.text for each in run_checks(state)}
-    assert found["client-certificate"].startswith("the intermediate authority CN=middle of this client ends on ")
-    assert found["member-certificate"].startswith("the intermediate authority CN=middle of https://127.0.0.1:")
+    assert found["client-certificate"].startswith("the intermediate CA CN=middle of this client expires on ")
+    assert found["member-certificate"].startswith("the intermediate CA CN=middle of https://127.0.0.1:")

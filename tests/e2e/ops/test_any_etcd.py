@@ -46,7 +46,7 @@ print(session._headers[0][1].decode(), end="")
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["ours", "3.7"])
-def test_who_runs_is_not_called_down_when_nobody_can_log_in(kind: str) -> None:
+def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
     """That takes a majority, which is gone: the moment to decide whether to force a new cluster."""
     with cluster([kind] * 3) as made:
         first, *others = made.members
@@ -55,12 +55,12 @@ def test_who_runs_is_not_called_down_when_nobody_can_log_in(kind: str) -> None:
             each.kill()
         flags = [f"--endpoints={','.join(each.endpoint for each in reversed(made.members))}", "--user=root:secret"]
         found = run(*OUR_ETCDCTL, *flags, "doctor")
-        assert f"{first.endpoint} answers, but nobody can log in there: that takes a majority" in found.stderr
+        assert f"log in to {first.endpoint}: the member is running, but a login requires quorum" in found.stderr
         command = [*OUR_ETCDCTL, *flags, "--command-timeout=1s", "top", "-w", "json"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
             assert top.stdout is not None
             for moment in map(json.loads, top.stdout):
-                if all(each["error"] not in ("", "has not answered yet") for each in moment["members"]):
+                if all(each["error"] not in ("", "waiting for the first response") for each in moment["members"]):
                     break
             top.terminate()
         down = {each["endpoint"]: each["down"] for each in moment["members"]}
@@ -111,7 +111,7 @@ def look_at_all(member: Member) -> None:
     words = (["doctor"], ["du"], ["history", "a"], ["get", "a", "--at=1s"], ["get", "a", "-w", "yaml"])
     for each in words:
         done = run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *each)
-        assert done.stdout or "keeps no times" in done.stderr, done
+        assert done.stdout or "stores no timestamps" in done.stderr, done
     command = [*OUR_ETCDCTL, f"--endpoints={member.endpoint}", "top", "--interval=200ms"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
         assert top.stdout is not None
@@ -125,7 +125,7 @@ def look_at_all(member: Member) -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["ours", "3.4", "3.5", "3.6", "3.7"])
-def test_who_looks_writes_nothing_into_the_log(kind: str) -> None:
+def test_diagnostics_write_no_raft_entries(kind: str) -> None:
     with running(kind) as member, BlockingClient(member.endpoint) as client:
         until(lambda: json.loads(member.get("/version"))["etcdcluster"] != "not_decided")
         client.put("a", "b")
@@ -136,7 +136,7 @@ def test_who_looks_writes_nothing_into_the_log(kind: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-def test_a_cluster_amid_the_upgrade_from_3_4_survives_a_look() -> None:
+def test_diagnostics_are_safe_during_an_upgrade_from_3_4() -> None:
     """Members of 3.4 end for good at an entry for AuthStatus, which those of 3.5 write."""
     with cluster(["3.4", "3.5"]) as made:
         newer = made.members[1]

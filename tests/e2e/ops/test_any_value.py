@@ -46,7 +46,7 @@ def look(value: bytes) -> None:
     read = list(yaml.load_all("---\n".join(documents), yaml.CSafeLoader))
     assert (len(read), read[0], read[2]) == (3, "first", "last")
     for shown in (render(value), render(value, lambda found: redact(found, "/a"))):
-        assert "not what it seems" not in shown.note, shown.note
+        assert "failed to decode the value" not in shown.note, shown.note
         shown.text.encode()
     assert "\n".join(difference(value, b"x")).encode()
 
@@ -70,17 +70,17 @@ def test_what_would_grow_a_hundredfold_is_shown_as_it_is_stored() -> None:
     names = bytes_field(1, b"certificates.k8s.io/v1beta1") + bytes_field(2, b"PodCertificateRequestList")
     for number, form in ((100, YAML), (50_000, HEX)):
         shown = render(PROTOBUF + message_field(1, names) + message_field(2, message_field(2, b"") * number))
-        assert (shown.form, shown.note) == (form, "" if form == YAML else "more than 100,000 parts")
+        assert (shown.form, shown.note) == (form, "" if form == YAML else "more than 100,000 elements")
     many = b"[" + b"1," * 100_000 + b"1]"
-    assert render(many) == Rendered(TEXT, many.decode() + "\n", "more than 100,000 parts")
+    assert render(many) == Rendered(TEXT, many.decode() + "\n", "more than 100,000 elements")
 
 
-def test_half_a_letter_is_replaced_and_whole_ones_stay() -> None:
+def test_lone_surrogates_are_replaced_and_pairs_kept() -> None:
     shown = render(b'{"a":"\\ud83d\\ude00 \\ud83d \\\\ud83d"}')
     assert (shown.form, json.loads(shown.text)) == (JSON, {"a": "\U0001f600 \ufffd \\ud83d"})
 
 
-def test_a_claim_that_nobody_has_looked_at_yet_is_pending() -> None:
+def test_claim_without_status_is_pending() -> None:
     assert yaml.safe_load(document(ODD["a claim without status"]))["status"] == {"phase": "Pending"}
 
 

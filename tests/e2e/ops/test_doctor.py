@@ -1,4 +1,4 @@
-"""`etcdctl doctor`: each check finds its fault, and none finds anything else."""
+"""`quorate doctor`: each check finds its own fault and no other."""
 
 from __future__ import annotations
 
@@ -21,15 +21,16 @@ from quorate.cli.quorate.doctor import as_text
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.target import TlsOptions
 from quorate.errors import INVALID_ARGUMENT
-from quorate.ops.doctor.checks import CHECKS, run_checks
+from quorate.ops.doctor.checks import CHECKS, check_id, run_checks
 from quorate.ops.doctor.divergence import COMPARE
 from quorate.ops.doctor.finding import ERROR, WARNING
 from quorate.ops.probe import cluster as cluster_module
 from quorate.ops.probe.access import Access
+from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.cluster import ClusterState, MemberState, _compare_hashes, fetch_state
 from quorate.ops.probe.metrics import Growth, Metrics
+from quorate.ops.probe.ports import PortProbe
 from quorate.ops.probe.quorum import find_down
-from quorate.ops.probe.scrape import Door, Validity, authorities
 from quorate.ops.probe.statuses import alarms_of, missing_revisions
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
@@ -200,12 +201,12 @@ def _old(state: ClusterState) -> None:
         member.status.version = "3.4.30"
 
 
-def _in_clear(state: ClusterState) -> None:
+def _plaintext_clients(state: ClusterState) -> None:
     for member in state.members[0].members:
         member.clientURLs[:] = [url.replace("https", "http") for url in member.clientURLs]
 
 
-def _peers_in_clear(state: ClusterState) -> None:
+def _plaintext_peers(state: ClusterState) -> None:
     for member in state.members[0].members:
         member.peerURLs[:] = [url.replace("https", "http") for url in member.peerURLs]
 
@@ -259,9 +260,9 @@ FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
     "member-certificate": (WARNING, at_member("certificate", Validity(NOW - 345 * DAY, NOW + 20 * DAY))),
     "client-certificate": (ERROR, fault("client_certificate", Validity(NOW - 366 * DAY, NOW - DAY))),
     "authority-certificate": (WARNING, fault("authorities", {"CN=ca": Validity(NOW - 3630 * DAY, NOW + 20 * DAY)})),
-    "open-to-all": (WARNING, _in_clear),
-    "open-peers": (WARNING, _peers_in_clear),
-    "peer-urls": (ERROR, at_member("peer_door", Door(in_clear=True))),
+    "open-to-all": (WARNING, _plaintext_clients),
+    "open-peers": (WARNING, _plaintext_peers),
+    "peer-urls": (ERROR, at_member("peer_port", PortProbe(plaintext=True))),
     "clocks": (WARNING, at_member("clock_s", -30.0)),
 }
 
@@ -271,7 +272,7 @@ def test_a_healthy_cluster_has_no_finding() -> None:
 
 
 def test_every_check_has_a_planted_fault() -> None:
-    assert list(FAULTS) == [check.__name__.replace("_", "-") for check in CHECKS]
+    assert list(FAULTS) == [check_id(check) for check in CHECKS]
 
 
 def test_members_that_have_just_started_may_still_look_for_each_other() -> None:
@@ -299,8 +300,8 @@ def test_nothing_is_advised_that_needs_a_lost_majority() -> None:
     silent(2, 3)(state)
     state.members[0].status.leader, state.has_quorum = 0, False
     advices = {each.check: each.advice for each in run_checks(state)}
-    assert advices["members-down"].startswith("start the members that are down")
-    assert advices["unstarted"].startswith("start it; ")
+    assert advices["members-down"].startswith("Start the members that are down")
+    assert advices["unstarted"].startswith("Start it. Removing it")
     assert not any("--force-new-cluster" in advice for advice in advices.values())
 
 
@@ -315,7 +316,7 @@ def test_a_new_cluster_is_forced_only_where_too_few_have_ever_run() -> None:
     assert "--force-new-cluster" not in advices["unstarted"]
 
 
-def test_nobody_is_named_whose_data_may_be_the_only_good_ones() -> None:
+def test_divergence_advice_blames_no_member() -> None:
     """Most members may hold the damage: who has joined by a snapshot has copied it."""
 
     def advice(state: ClusterState) -> str:
@@ -338,12 +339,12 @@ def test_nobody_is_named_whose_data_may_be_the_only_good_ones() -> None:
     assert advice(state) == COMPARE
     state = healthy()
     state.alarms = [pb.AlarmMember(alarm=pb.CORRUPT)]
-    assert advice(state).startswith("all members hold the same by now: save a snapshot")
+    assert advice(state).startswith("All members now hold the same data. Save a snapshot")
     _learner(state)  # which tells no hash, and whose data would count once it has a vote
     assert advice(state) == COMPARE
 
 
-def test_nobody_is_removed_while_data_differ() -> None:
+def test_no_removal_is_advised_while_members_diverge() -> None:
     """One of two healthy members is lost: a new one would get the leader's damage, and the healthy one be alone."""
     state = healthy()
     _other_data(state)
@@ -352,9 +353,9 @@ def test_nobody_is_removed_while_data_differ() -> None:
     listed(name="", clientURLs=[])(state)
     found = {each.check: each.advice for each in run_checks(state)}
     assert set(found) == {"members-down", "corrupt", "unstarted"}
-    assert not any("member remove" in each or "replace" in each for each in found.values())
-    assert found["members-down"].startswith("copy its data directory")
-    assert found["members-down"].endswith("remove nobody")
+    assert not any("member remove" in each or "replace" in each.lower() for each in found.values())
+    assert found["members-down"].startswith("Members may have diverged. Back up this member's data directory")
+    assert found["members-down"].endswith("Do not remove any member.")
 
 
 def test_no_alarm_is_disarmed_for_space_while_data_differ() -> None:
@@ -365,21 +366,24 @@ def test_no_alarm_is_disarmed_for_space_while_data_differ() -> None:
     _other_data(state)
     corrupt, no_space, quota = run_checks(state)
     assert (corrupt.check, corrupt.advice) == ("corrupt", COMPARE)
-    assert (no_space.check, no_space.advice) == ("no-space", "see corrupt first; until then neither disarm nor compact")
-    assert (quota.check, quota.advice) == ("quota", "see corrupt first; until then do not compact")
+    assert (no_space.check, no_space.advice) == (
+        "no-space",
+        "Resolve the `corrupt` finding first. Until then, do not disarm alarms or compact.",
+    )
+    assert (quota.check, quota.advice) == ("quota", "Resolve the `corrupt` finding first. Until then, do not compact.")
     state = healthy()
     _fewer_known(state)
     state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.NOSPACE)]
-    assert run_checks(state)[-1].advice.startswith("see member-lists-differ first")
+    assert run_checks(state)[-1].advice.startswith("Resolve the `member-lists-differ` finding first")
 
 
-def test_a_member_that_has_skipped_writes_is_found_while_nobody_writes() -> None:
+def test_skipped_writes_are_found_in_an_idle_cluster() -> None:
     """Its hashes of what it has are right, and a large database is not hashed at all."""
     state = healthy()
     state.missing = {2: 3}
     (found,) = run_checks(state)
     assert (found.check, found.severity, found.advice) == ("corrupt", ERROR, COMPARE)
-    assert found.text == "the revision of https://10.0.0.2:2379 is 3 below others' at the same log entry"
+    assert found.text == "https://10.0.0.2:2379 is 3 revision(s) behind others at the same applied index"
     state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.CORRUPT)]
     assert [each.advice for each in run_checks(state)] == [COMPARE]
 
@@ -423,12 +427,12 @@ def test_releases_that_lose_data_are_left_first() -> None:
     for member in state.members:
         member.status.version = "3.5.2"
     (found,) = run_checks(state)
-    assert (found.check, found.advice.partition(",")[0]) == ("old-version", "upgrade to the newest 3.5 first")
+    assert (found.check, found.advice.partition(",")[0]) == ("old-version", "Upgrade to the latest 3.5 release first")
     for member in state.members[1:]:
         member.status.version = "3.5.26"
     state.members[0].status.version = "3.6.17"
     (found,) = run_checks(state)
-    assert found.advice == "finish the upgrade: first all to the newest 3.5, then on"
+    assert found.advice.startswith("Finish the upgrade. Bring all 3.5 members to the latest 3.5 release before")
 
 
 def test_an_upgrade_waits_for_all_members_and_is_no_downgrade() -> None:
@@ -438,11 +442,11 @@ def test_an_upgrade_waits_for_all_members_and_is_no_downgrade() -> None:
     state = healthy()
     of("version", "3.6.17")(state)
     silent(3)(state)
-    assert advice(state) == "first start all members, then finish the upgrade"
+    assert advice(state) == "Start all members first. Finish the upgrade."
     state = healthy()
     of("version", "3.6.17")(state)
     _downgrade(state)
-    assert advice(state) == "finish the downgrade"
+    assert advice(state) == "Finish the downgrade."
 
 
 def test_a_learner_gets_a_vote_only_where_that_costs_no_quorum() -> None:
@@ -451,28 +455,28 @@ def test_a_learner_gets_a_vote_only_where_that_costs_no_quorum() -> None:
 
     state = healthy()
     _learner(state)
-    assert advices(state) == {"learners": "`etcdctl member promote 4`"}
+    assert advices(state) == {"learners": "Run `etcdctl member promote 4`."}
     state.members[3].status.raftAppliedIndex = 8000
-    assert advices(state)["learners"].startswith("see that it answers, and has all entries")
+    assert advices(state)["learners"].startswith("Check that it responds and has caught up")
     silent(4, down=False)(state)
-    assert advices(state)["learners"].startswith("see that it answers, and has all entries")
+    assert advices(state)["learners"].startswith("Check that it responds and has caught up")
     state.members[3].error = "etcdserver: rpc not supported for learner"  # as with users
-    assert advices(state)["learners"].startswith("`etcdctl member promote 4`, which is refused while")
+    assert advices(state)["learners"].startswith("Run `etcdctl member promote 4`. The leader refuses until")
     silent(4)(state)
     assert list(advices(state)) == ["members-down"]
-    assert advices(state)["members-down"].endswith("then add it with --learner")
+    assert advices(state)["members-down"].endswith("add it again with --learner.")
 
     state = healthy()
     _learner(state)
     silent(3)(state)
-    assert advices(state)["learners"] == "start all members that have a vote before you promote it"
+    assert advices(state)["learners"] == "Start all voters before you promote it."
 
     state = healthy()
     _learner(state)
     for member in state.members[:1]:
         member.members = [member.members[0], member.members[3]]
     state.members = [state.members[0], state.members[3]]
-    assert advices(state)["learners"].startswith("leave it, unless a third member follows")
+    assert advices(state)["learners"].startswith("Promote it only if a third member will follow")
 
 
 @pytest.mark.process
@@ -489,20 +493,20 @@ def test_one_of_the_first_three_has_never_come_up(kind: str) -> None:
         found = json.loads(doctor(first, "-w", "json").stdout)["findings"]
         assert [each["check"] for each in found] == ["unstarted", *ALWAYS.get(kind, [])]
         assert found[0]["severity"] == ERROR
-        assert found[0]["text"].endswith("has never started, and if one more fails, nothing can be written")
+        assert found[0]["text"].endswith("has never started; one more failure will lose quorum")
     finally:
         made.close()
 
 
-def test_who_waits_for_a_majority_takes_connections_and_says_nothing() -> None:
+def test_member_waiting_for_quorum_is_recognized() -> None:
     """As after a power cut with a minority back."""
     with socket.create_server(("127.0.0.1", 0)) as port:
         endpoints = [f"127.0.0.1:{free_port()}", f"127.0.0.1:{port.getsockname()[1]}"]
-        with pytest.raises(EtcdError, match=rf"connections to {endpoints[1]} are taken .* start the other members"):
+        with pytest.raises(EtcdError, match=rf"connections to {endpoints[1]} are accepted .* Start the other members"):
             asyncio.run(fetch_state(Access(endpoints, timeout_s=0.3, connect_timeout_s=0.3)))
 
 
-def test_who_closes_connections_does_not_answer() -> None:
+def test_endpoint_that_closes_connections_is_unresponsive() -> None:
     """As docker-proxy and balancers do for a member that is down; with TLS, asyncio has no word for that."""
 
     async def close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -526,7 +530,7 @@ def test_an_endpoint_without_a_port(words: str) -> None:
     assert done.stderr == "Error: address localhost: missing port in address\n"
 
 
-def test_a_wrong_password_is_told_although_the_first_endpoint_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wrong_password_is_reported_although_the_first_endpoint_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     async def greet(_: object, state: MemberState) -> None:
         state.error = "i/o timeout"
         if state.endpoint == "second":
@@ -538,7 +542,7 @@ def test_a_wrong_password_is_told_although_the_first_endpoint_hangs(monkeypatch:
 
 
 @pytest.mark.parametrize("answers", [True, False])
-def test_who_runs_has_started_although_its_urls_are_not_listed(answers: bool) -> None:
+def test_running_member_without_client_urls_counts_as_started(answers: bool) -> None:
     """It answers at an endpoint that was given, or other members reach it."""
     state = healthy()
     for member in state.members:
@@ -560,7 +564,7 @@ def test_a_member_whose_disk_hangs_has_no_part_in_the_quorum() -> None:
     state.members[1].agrees = False
     assert (state.running_voters(), state.spare_voters()) == (2, 0)
     (found,) = run_checks(state)
-    assert found.text.endswith("it counts as down, and one more that fails stops all writes")
+    assert found.text.endswith("it counts as down; one more failure will lose quorum")
     state.has_quorum = False  # nobody gets anything done, so it says nothing of this one
     assert state.running_voters() == 3
     assert [each.check for each in run_checks(state)] == ["no-agreement"]
@@ -596,18 +600,18 @@ def _forced(state: ClusterState) -> MemberState:
     return saved
 
 
-def test_nobody_is_replaced_where_a_cluster_was_split() -> None:
+def test_no_replacement_is_advised_after_split_brain() -> None:
     state = healthy()
     _forced(state).hashed = pb.HashKVResponse(hash=6, hash_revision=100)
     found = {each.check: each for each in run_checks(state)}
     assert set(found) == {"leaders-differ", "clusters-differ", "member-lists-differ", "corrupt"}
     assert found["clusters-differ"].text.endswith(
-        "separate clusters with the same id: https://10.0.0.1:2379 | https://10.0.0.2:2379, https://10.0.0.3:2379"
+        "separate clusters have the same cluster ID: https://10.0.0.1:2379 | https://10.0.0.2:2379, https://10.0.0.3:2379"
     )
     for each in found.values():
-        assert "replace" not in each.advice
+        assert "replace" not in each.advice.lower()
     for check in ("clusters-differ", "member-lists-differ", "corrupt"):
-        assert "remove nobody yet" in found[check].advice
+        assert "Do not remove any member yet" in found[check].advice
 
 
 def test_a_given_endpoint_that_the_first_member_does_not_list() -> None:
@@ -704,14 +708,14 @@ def _compare(releases: Sequence[str], compacted: int = 8, writes: int = 0) -> tu
 
 @pytest.mark.parametrize("releases", [["3.7.4"] * 3, ["3.5.1"] * 3, ["3.5.1", "3.7.4", "3.5.1"]])
 @pytest.mark.parametrize("compacted", [3, 8])
-def test_damage_is_seen_whatever_was_compacted(releases: list[str], compacted: int) -> None:
+def test_divergence_is_found_at_any_compacted_revision(releases: list[str], compacted: int) -> None:
     assert _compare(releases, compacted) == (["corrupt"], [])
 
 
 def test_what_members_hold_is_not_known_where_their_hashes_are_of_different_revisions() -> None:
     errors, unknown = _compare(["3.7.4"] * 3, writes=1)
     assert errors == []
-    assert ["whether all members hold the same" in each for each in unknown] == [True]
+    assert ["data consistency" in each for each in unknown] == [True]
 
 
 def test_a_large_database_is_hashed_on_request_alone() -> None:
@@ -720,14 +724,14 @@ def test_a_large_database_is_hashed_on_request_alone() -> None:
         member.status.dbSizeInUse = 200_000_000
     asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
     assert clients.seen == []
-    assert "200 MB would hold up who writes; `etcdctl endpoint hashkv --cluster`" in state.unknown[0]
+    assert "200 MB would delay writes; to compare anyway, run `etcdctl endpoint hashkv --cluster`" in state.unknown[0]
     for member in state.members:
         member.metrics = Metrics(f'{GOOD}quorate_info{{version="0.1.0"}} 1\n')
     asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
     assert len(clients.seen) == 6
 
 
-def test_who_does_not_answer_may_be_out_of_reach() -> None:
+def test_unresponsive_member_may_only_be_unreachable() -> None:
     """Through a port-forward to the first member: the addresses of the others lead nowhere from here."""
     members = [pb.Member(ID=number, clientURLs=["http://10.0.0.1:2379"]) for number in (1, 2, 3)]
     two = {2: False, 3: False}
@@ -762,7 +766,7 @@ def test_what_has_become_slow_today_is_not_diluted() -> None:
     state.members[1].metrics = syncs(6)
     (found,) = run_checks(state)
     assert found.check == "slow-sync"
-    assert "half of the syncs of the log now take about 260 ms" in found.text
+    assert "median WAL fsync latency is currently about 260 ms" in found.text
 
 
 def test_a_restart_of_all_members_one_by_one_is_no_trouble() -> None:
@@ -780,7 +784,7 @@ def test_elections_are_not_diluted() -> None:
     state.members[1].before = state.members[1].metrics
     said("etcd_server_leader_changes_seen_total 3\n")(state)
     (found,) = run_checks(state)
-    assert found.text.endswith("has seen 2 changes of the leader just now")
+    assert found.text.endswith("saw 2 leader changes while doctor ran")
 
 
 @pytest.mark.parametrize(("writes", "looks"), [(0, 1), (2, 3), (9, 1)])
@@ -803,12 +807,12 @@ def test_a_member_that_writes_little_is_watched_for_longer(
     assert state.members[0].before is not None
 
 
-def test_the_log_moves_before_the_member_looks_for_it() -> None:
+def test_advice_moves_the_wal_before_setting_wal_dir() -> None:
     """Without its log a member starts as a new one, and forgets what it has promised."""
     state = healthy()
     slow("etcd_disk_wal_fsync_duration_seconds")(state)
     (found,) = run_checks(state)
-    steps = [found.advice.index(step) for step in ("stop the member", "move its folder member/wal", "--wal-dir")]
+    steps = [found.advice.index(step) for step in ("stop the member", "move its member/wal directory", "--wal-dir")]
     assert steps == sorted(steps)
 
 
@@ -817,7 +821,7 @@ def test_the_interval_and_the_timeout_rise_together() -> None:
     slow("etcd_network_peer_round_trip_time_seconds")(state)
     (found,) = run_checks(state)
     assert "--heartbeat-interval" in found.advice
-    assert "--election-timeout to ten times as much" in found.advice
+    assert "--election-timeout to ten times that" in found.advice
 
 
 def test_an_alarm_may_name_no_member() -> None:
@@ -838,21 +842,21 @@ def test_only_voters_count_for_the_quorum() -> None:
     silent(4)(state)
     for member in state.members[:3]:
         member.members = [*member.members, pb.Member(ID=4, name="l", isLearner=True)]
-    assert told(state) == [(WARNING, "1 of 4 do not answer, none of which has a vote")]
+    assert told(state) == [(WARNING, "1 of 4 members is down; learners do not affect quorum")]
     silent(3)(state)
-    assert told(state) == [(ERROR, "2 of 4 do not answer, one more stops all writes")]
+    assert told(state) == [(ERROR, "2 of 4 members are down; one more failure will lose quorum")]
     for member in state.members[:2]:
         member.members = [*member.members, pb.Member(ID=5)]  # one that has never started
-    assert told(state) == [(ERROR, "2 of 4 do not answer, nothing can be written")]
+    assert told(state) == [(ERROR, "2 of 4 members are down; quorum is lost and all writes fail")]
     state.has_quorum = True
-    assert told(state) == [(ERROR, "2 of 4 do not answer, one more stops all writes")]
+    assert told(state) == [(ERROR, "2 of 4 members are down; one more failure will lose quorum")]
     state.has_quorum = False
-    assert told(state) == [(ERROR, "2 of 4 do not answer, nothing can be written")]
+    assert told(state) == [(ERROR, "2 of 4 members are down; quorum is lost and all writes fail")]
     silent(3, 4, down=False)(state)
     assert told(state) == []
 
 
-def test_only_authorities_that_are_needed_count(tmp_path: Path) -> None:
+def test_only_cas_in_use_are_checked(tmp_path: Path) -> None:
     """A trusted file has the old one and the new one for a while, and the system's has many."""
     old, new = [Authority(tmp_path / name, name, valid=days * DAY) for name, days in (("old", 20), ("new", 365))]
     both = tmp_path / "both.pem"
@@ -866,7 +870,7 @@ def test_only_authorities_that_are_needed_count(tmp_path: Path) -> None:
     assert authorities(str(tmp_path / "none.pem"), [by_new]) == {}
 
 
-def test_only_a_lasting_certificate_ends_soon() -> None:
+def test_expiry_threshold_scales_with_certificate_lifetime() -> None:
     """Who gets a new one every day has never more than a day."""
     state = healthy()
     ends = {timedelta(hours=7): [], timedelta(hours=2): [WARNING], timedelta(hours=1): [ERROR], -DAY / 24: [ERROR]}
@@ -876,9 +880,9 @@ def test_only_a_lasting_certificate_ends_soon() -> None:
 
 
 @pytest.mark.parametrize(
-    ("left", "first"), [(DAY, "first add"), (timedelta(minutes=5), "put both"), (-DAY, "put both")]
+    ("left", "first"), [(DAY, "First add"), (timedelta(minutes=5), "Do not restart"), (-DAY, "Do not restart")]
 )
-def test_once_an_authority_has_ended_nobody_restarts_before_the_new_certificates(left: timedelta, first: str) -> None:
+def test_expired_ca_advice_installs_certificates_before_restarts(left: timedelta, first: str) -> None:
     """The certificates of whoever restarts are worth nothing then: it would find no member."""
     state = healthy()
     state.authorities = {"CN=ca": Validity(NOW - 3650 * DAY, NOW + left)}
@@ -891,9 +895,9 @@ def test_the_member_to_defragment_is_named() -> None:
     of("dbSizeQuota", 1_200_000)(state)
     of("dbSizeInUse", 500_000)(state)
     (found,) = run_checks(state)
-    assert (found.check, found.advice.partition(",")[0]) == (
+    assert (found.check, found.advice.partition(". ")[0]) == (
         "quota",
-        "`etcdctl --endpoints=https://10.0.0.2:2379 defrag`",
+        "Run `etcdctl --endpoints=https://10.0.0.2:2379 defrag`",
     )
 
 
@@ -903,7 +907,8 @@ def test_the_smallest_quota_counts_for_all() -> None:
     (found,) = run_checks(state)
     assert (found.check, found.text) == (
         "quota",
-        "https://10.0.0.2:2379 takes 1.1 GB, others take 2.1 GB: once it is full, nobody can write",
+        "https://10.0.0.2:2379 has a quota of 1.1 GB, but others have 2.1 GB; "
+        "the smallest quota limits the whole cluster",
     )
 
 
@@ -925,7 +930,7 @@ def test_tls_without_certificates_of_clients_or_peers() -> None:
     assert found() == ["open-to-all"]
     state.auth_enabled = True
     assert found() == []
-    state.members[2].peer_door = Door(Validity(NOW - 364 * DAY, NOW + DAY), is_open=True)
+    state.members[2].peer_port = PortProbe(Validity(NOW - 364 * DAY, NOW + DAY), is_open=True)
     assert found() == ["member-certificate", "open-peers"]
 
 
@@ -933,22 +938,22 @@ def test_peers_that_come_to_ask_for_certificates_do_not_lose_each_other(tmp_path
     """Restarted one by one they would, with certificates for servers only or with such as --peer-auto-tls makes."""
     authority, state = Authority(tmp_path), healthy()
     shown = [
-        (authority.issue("both").certificate, "restart each with"),
-        (authority.issue("any", uses=()).certificate, "restart each with"),
-        (authority.issue("server", uses=("server",)).certificate, "first give all members"),
-        (authority.certificate, "stop all members"),
+        (authority.issue("both").certificate, "Restart one member at a time with"),
+        (authority.issue("any", uses=()).certificate, "Restart one member at a time with"),
+        (authority.issue("server", uses=("server",)).certificate, "First give all members"),
+        (authority.certificate, "Stop all members"),
     ]
     for certificate, advice in shown:
-        state.members[2].peer_door = Door(
+        state.members[2].peer_port = PortProbe(
             replace(Validity.of_der([certificate.public_bytes(Encoding.DER)]), end=NOW + 90 * DAY), is_open=True
         )
         (found,) = run_checks(state)
         assert (found.check, found.advice[: len(advice)]) == ("open-peers", advice)
 
 
-def test_what_nobody_tells_is_no_fault() -> None:
+def test_unknown_auth_state_is_not_a_finding() -> None:
     state = healthy()
-    _in_clear(state)
+    _plaintext_clients(state)
     state.auth_enabled = None
     assert run_checks(state) == []
 
@@ -980,7 +985,7 @@ def test_nothing_is_found_of_a_healthy_cluster_with_tls(kind: str, tmp_path: Pat
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
-def test_a_cluster_that_gets_ill(kind: str, tmp_path: Path) -> None:
+def test_findings_as_a_cluster_degrades(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 3, ["--quota-backend-bytes=1000000"]) as made:
         first = made.leader()
         frozen, killed = made.followers()
@@ -988,7 +993,8 @@ def test_a_cluster_that_gets_ill(kind: str, tmp_path: Path) -> None:
         always = ALWAYS.get(kind, [])
         well = doctor(first)
         assert (well.returncode, well.stderr) == (len(always), "")
-        assert well.stdout.endswith(f"3 members, {len(CHECKS)} checks: {'1 warning' if always else 'nothing found'}\n")
+        outcome = "1 warning" if always else "no problems found"
+        assert well.stdout.endswith(f"3 members, {len(CHECKS)} checks: {outcome}\n")
         hung = frozen.process
         assert hung is not None
         hung.send_signal(signal.SIGSTOP)
@@ -1009,7 +1015,7 @@ def test_a_cluster_that_gets_ill(kind: str, tmp_path: Path) -> None:
             member.kill()
         dead = doctor(first)
         assert dead.returncode == 2
-        assert "no member tells who belongs to the cluster" in dead.stderr
+        assert "failed to get the member list" in dead.stderr
 
 
 def checks_of(done: subprocess.CompletedProcess[str]) -> list[str]:
@@ -1031,7 +1037,7 @@ def test_a_member_behind_another_address_its_learner_and_its_users(kind: str) ->
         found = doctor(first, "-w", "json", f"--endpoints={learner.endpoint},{first.endpoint}")
         assert checks_of(found) == ["learners", *always, "open-to-all"]
         alone = json.loads(doctor(learner, "-w", "json").stdout)["findings"][0]
-        assert (alone["check"], alone["advice"]) == ("members-unknown", "name a voting member in --endpoints")
+        assert (alone["check"], alone["advice"]) == ("members-unknown", "Add a voter to --endpoints.")
         for words in ("user add root:r", "role add root", "user grant-role root root", "user add ada:a", "auth enable"):
             made.retry(first, *words.split())
         assert checks_of(doctor(first, "-w", "json", "--user=ada:a")) == ["learners", *always]
@@ -1062,7 +1068,7 @@ def test_endpoints_of_two_clusters(tmp_path: Path) -> None:
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["ours", "3.7"])
 def test_members_go_over_to_tls_in_the_order_that_is_advised(kind: str, tmp_path: Path) -> None:
-    """docs/deploying.md, TLS between members."""
+    """The procedure "Enable peer TLS" of the open-peers runbook."""
     authority = Authority(tmp_path)
     pair = authority.issue("peer", "etcd", valid=90 * DAY)
     with cluster([kind] * 3) as made:

@@ -151,7 +151,9 @@ def test_the_command() -> None:
         newest = {"type": "PUT", "mod_revision": 5, "create_revision": 5, "version": 1, "lease": 0, "value": "YWdhaW4="}
         told["history"][0].pop("written", None)
         assert told["history"] == [newest]
-        assert etcdctl(member, "history", "b").stdout == "nothing is kept of this key\n"
+        assert etcdctl(member, "history", "b").stdout == (
+            "no revisions found: the key never existed, or was deleted before the last compaction\n"
+        )
         assert etcdctl(member, "history").returncode == 128
         assert etcdctl(member, "history", "a", "--diff=x").returncode == 128
         etcdctl(member, "compaction", "5")

@@ -87,16 +87,16 @@ def test_what_go_leaves_out_and_what_it_shows_empty() -> None:
         (b"k8s:enc:aescbc:v1:key1:\xff\xfe", "# encrypted by the API server: provider aescbc v1, key key1\n"),
         (
             stored("example.com/v1", "Odd", b""),
-            "# a Kubernetes object of a kind that is not known here: example.com/v1 Odd\n",
+            "# cannot decode Kubernetes object: the kind example.com/v1 Odd is not known\n",
         ),
-        (SECRET[:-3], "# a damaged Kubernetes object: protobuf: field longer than its message\n"),
+        (SECRET[:-3], "# corrupt Kubernetes object: protobuf: field longer than its message\n"),
     ],
 )
 def test_other_values(value: bytes, shown: str) -> None:
     assert document(value) == shown
 
 
-def test_damage_is_told_and_never_breaks_the_reader() -> None:
+def test_corruption_is_reported_and_never_crashes_the_reader() -> None:
     for at in range(len(PROTOBUF), len(SECRET)):
         for byte in (0x00, 0x7F, 0x80, 0xFF):
             with suppress(UnreadableError):

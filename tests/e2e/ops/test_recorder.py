@@ -30,7 +30,9 @@ from tests.support.oracle import free_port
 async def settled(recording: Recorder, members: int) -> Moment:
     """Return the first moment for which all had the time to answer."""
     moment = await recording.next()
-    while len(moment.members) < members or any(each.error == "has not answered yet" for each in moment.members):
+    while len(moment.members) < members or any(
+        each.error == "waiting for the first response" for each in moment.members
+    ):
         moment = await recording.next(moment)
     return moment
 
@@ -54,10 +56,10 @@ def test_metrics_add_up() -> None:
 
 def test_metrics_say_whose_they_are() -> None:
     found = Metrics('etcd_server_id{server_id="8e9e05c52164694d"} 1\n')
-    assert (found.told_by(0x8E9E05C52164694D), found.told_by(1), Metrics("").told_by(1)) == (True, False, True)
+    assert (found.is_from(0x8E9E05C52164694D), found.is_from(1), Metrics("").is_from(1)) == (True, False, True)
 
 
-def test_only_the_second_look_comes_sooner(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_second_sample_comes_sooner(monkeypatch: pytest.MonkeyPatch) -> None:
     """However few moments are kept."""
     pauses = []
     really_sleep = asyncio.sleep
@@ -78,7 +80,7 @@ def test_only_the_second_look_comes_sooner(monkeypatch: pytest.MonkeyPatch) -> N
     assert pauses[0] <= recorder.SOON_S < min(pauses[1:])
 
 
-def test_a_clock_that_is_set_back_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clock_set_back_does_not_block_waiters(monkeypatch: pytest.MonkeyPatch) -> None:
     times = itertools.count(1e9, -3600)
     monkeypatch.setattr(recorder.time, "time", lambda: next(times))
 
@@ -90,7 +92,7 @@ def test_a_clock_that_is_set_back_holds_up_nobody(monkeypatch: pytest.MonkeyPatc
     asyncio.run(asyncio.wait_for(work(), 5))
 
 
-def test_who_waits_hears_that_the_recorder_has_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiter_gets_the_exception_of_the_recorder(monkeypatch: pytest.MonkeyPatch) -> None:
     async def fail(_: Recorder) -> None:
         raise ZeroDivisionError
 
@@ -131,14 +133,14 @@ def test_short_intervals_do_not_fill_the_memory() -> None:
     assert kept == [720, 1800, 1800]
 
 
-def test_who_runs_without_urls_has_started() -> None:
+def test_connected_member_without_urls_has_started() -> None:
     lost = pb.Member(ID=0xA, name="m1")
     known, unknown = _unlisted(lost, [{"a"}]), _unlisted(lost, [{"b"}])
     assert (known.down, known.error) == (False, "its client URLs are not listed")
     assert (unknown.down, unknown.error) == (True, "has never started")
 
 
-def test_who_is_cut_off_does_not_vote() -> None:
+def test_partitioned_member_does_not_count_toward_quorum() -> None:
     well = [Reading("", id=number, leader=1, read_s=0.001) for number in (1, 2, 3)]
     assert Moment(0, tuple(well)).margin == 1
     assert Moment(0, tuple([replace(each, read_s=None) for each in well])).margin == -1  # they agree on nothing

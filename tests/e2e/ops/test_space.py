@@ -312,7 +312,7 @@ FULL = {
 @pytest.mark.parametrize("kind", ["ours", "real"])
 def test_a_cluster_is_read_in_pages(kind: str) -> None:
     """Of others' history there is only what the whole database takes beside its keys."""
-    rest = r"history, and what the file itself needs: \d+ kB \(in use: \d+ kB\)\n"
+    rest = r"history and storage overhead: \d+ kB \(database in use: \d+ kB\)\n"
     with running(kind) as member:
         assert re.sub(rest, "REST", du(member).stdout) == EMPTY[kind]
         for first in (0, 120):

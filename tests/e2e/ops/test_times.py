@@ -194,7 +194,7 @@ def test_our_members_take_notes() -> None:
 
 
 @pytest.mark.process
-def test_another_cluster_tells_no_times(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_times_from_another_cluster_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is where a member advertises itself, seen from here."""
 
     async def note(endpoint: str) -> TimedRevision:
@@ -223,7 +223,7 @@ def test_another_cluster_tells_no_times(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.parametrize(("user", "asked"), [("", 2), ("root", 1)])
-def test_who_is_asked_for_times(user: str, asked: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_which_members_are_queried_for_times(user: str, asked: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Through a tunnel no credentials leave this machine in clear."""
     urls = ["https://10.0.0.1:2379", "http://10.0.0.1:2379"]
     ask = AsyncMock(return_value=TimesOfResponse(unix_nanos=[0]))
@@ -267,7 +267,7 @@ def test_times_of_many_revisions_are_asked_for_in_portions(monkeypatch: pytest.M
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["ours", "real"])
-def test_who_may_not_read_the_clock_reads_the_history(kind: str) -> None:
+def test_history_works_without_permission_to_read_leases(kind: str) -> None:
     """What our member has noted is gone when it starts again."""
     with running(kind) as member:
         for words in (
@@ -281,4 +281,4 @@ def test_who_may_not_read_the_clock_reads_the_history(kind: str) -> None:
         shown = etcdctl(member, "--user=ada:a", "history", "/app/a")
         assert [line.split()[:2] for line in shown.stdout.splitlines()[1:]] == [["3", "-"], ["2", "-"]], shown
         at = etcdctl(member, "--user=ada:a", "get", "/app/a", "--at=1h")
-        assert (at.returncode, "nobody here has noted" in at.stderr) == (1, True), at
+        assert (at.returncode, "no revision is recorded" in at.stderr) == (1, True), at

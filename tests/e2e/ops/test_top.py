@@ -1,4 +1,4 @@
-"""`etcdctl top`: the frame fits any terminal, and the terminal is as before, whatever ends the command."""
+"""`quorate top`: the frame fits any terminal, and the terminal is as before, whatever ends the command."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_all_that_matters_fits_into_eighty_columns() -> None:
 
 def test_a_proxy_is_no_learner() -> None:
     (state, _) = texts(frame.head(Moment(1e9, (reading(2, proxy=True, name=""),)), None))
-    assert state == "1 member  leader 2  term 12  a proxy answers, which does not tell the members"
+    assert state == "1 member  leader 2  term 12  no member list (gRPC proxy)"
 
 
 NAMES = st.text(max_size=40)
@@ -109,7 +109,7 @@ def test_numbers_are_short(number: float | None, shown: str) -> None:
     assert frame.short_count(number) == shown
 
 
-def test_wide_letters_count_twice() -> None:
+def test_wide_characters_take_two_cells() -> None:
     assert (width("日本"), cut("日本語", 5), cut("plain", 3), cut("plain", 0)) == (4, "日本…", "pl…", "")
 
 
@@ -144,7 +144,7 @@ def test_prefixes_wait_for_a_certificate_that_is_being_renewed(monkeypatch: pyte
     outcomes: list[Exception] = [OSError("key values mismatch"), PermissionDeniedError(PERMISSION_DENIED, "no")]
 
     def client(_: Access) -> Any:
-        told.append(live._trouble)
+        told.append(live._error)
         raise outcomes.pop(0)
 
     told: list[str] = []
@@ -153,7 +153,7 @@ def test_prefixes_wait_for_a_certificate_that_is_being_renewed(monkeypatch: pyte
     assert told == ["", "key values mismatch"]
 
 
-def test_writes_are_counted_on_behind_a_compaction() -> None:
+def test_write_counting_resumes_after_a_compaction() -> None:
     """The watched member was away meanwhile."""
     writes = Writes()
     outcomes: list[Any] = [
@@ -194,13 +194,13 @@ def test_a_cluster_live(kind: str) -> None:
             terminal.until(lambda: "requests/s" in terminal.lines[8])
 
             terminal.type("p")
-            terminal.until(lambda: "nothing was written" in terminal.text)
+            terminal.until(lambda: "no recent writes" in terminal.text)
             made.puts(leader, ["/registry/pods/a/b", "x\x1b[2Jy"])
             terminal.until(lambda: "/registry/pods/" in terminal.text and "x.[2Jy" in terminal.text)
             terminal.type("c")
             terminal.until(lambda: "METHOD" in terminal.text)
             terminal.type("s")
-            terminal.until(lambda: ("TOOK" if kind == "ours" else "names slow requests in its log") in terminal.text)
+            terminal.until(lambda: ("TOOK" if kind == "ours" else "details are in the server log") in terminal.text)
 
             terminal.resize(160, 50)
             terminal.until(lambda: "ENDPOINT" in terminal.text and terminal.lines[49].startswith("g graphs"))
@@ -209,7 +209,7 @@ def test_a_cluster_live(kind: str) -> None:
             terminal.resize(80, 24)
 
             made.followers()[0].kill()
-            terminal.until(lambda: "one more failure stops all writes" in terminal.text)
+            terminal.until(lambda: "one more failure will lose quorum" in terminal.text)
             terminal.until(lambda: "  down  " in terminal.text)
             assert b"\x1b[31m" in terminal.raw
 
@@ -257,7 +257,7 @@ def test_a_member_that_others_reach_is_not_down(kind: str) -> None:
 def test_a_learner_alone(kind: str) -> None:
     """It knows who leads by number, and nobody else."""
     with cluster([kind]) as made, top(made.join(kind, "--learner")) as terminal:
-        terminal.until(lambda: "only learners answer" in terminal.text)
+        terminal.until(lambda: "only learners respond" in terminal.text)
         assert f"leader {made.id_of(made.members[0])}" in terminal.text
 
 
@@ -313,7 +313,7 @@ def test_a_signal_at_once_gives_the_terminal_back(stop: signal.Signals) -> None:
     """While `top` still loads what asks the cluster, and at a password's prompt."""
     command = [*TOP, "--endpoints=127.0.0.1:1"]
     with Terminal([*command, "top"], environment()) as terminal:
-        terminal.until(lambda: b"asking the cluster" in terminal.raw)
+        terminal.until(lambda: b"connecting to the cluster" in terminal.raw)
         terminal.process.send_signal(stop)
         assert terminal.end() == -stop
         assert terminal.raw.endswith(LEFT)
@@ -328,16 +328,16 @@ def test_a_signal_at_once_gives_the_terminal_back(stop: signal.Signals) -> None:
 @pytest.mark.process
 def test_a_key_before_the_first_answer() -> None:
     with cluster(["ours"]) as made, top(made.members[0]) as terminal:
-        terminal.until(lambda: b"asking the cluster" in terminal.raw)
+        terminal.until(lambda: b"connecting to the cluster" in terminal.raw)
         terminal.type("s")
         terminal.until(lambda: "TOOK" in terminal.text)
         terminal.type("q")
         assert terminal.end() == 0
 
 
-def test_nobody_answers() -> None:
+def test_no_member_responds() -> None:
     with Terminal([*TOP, "--endpoints=127.0.0.1:1", "top"], environment()) as terminal:
-        terminal.until(lambda: "nobody answers" in terminal.text)
+        terminal.until(lambda: "no member responds" in terminal.text)
         assert "connection refused" in terminal.text
         terminal.type("q")
         assert terminal.end() == 0

@@ -1,69 +1,119 @@
-"""doctor: what is wrong with a cluster, or soon will be, and what mends it."""
+"""`quorate doctor`: check a cluster's health and suggest fixes, or print the runbook for a check."""
 
 from __future__ import annotations
 
 import asyncio
 import io
 import json
+import shutil
 import sys
 import tarfile
 from collections.abc import Iterator
 from dataclasses import asdict, replace
+from difflib import get_close_matches
 
 from google.protobuf import json_format
 
 from quorate.cli.etcdctl.access import access_of, simple_or_json
 from quorate.cli.etcdctl.context import Context
-from quorate.cli.framework.program import ERROR, ExitError
-from quorate.cli.framework.terminal import BOLD, RED, YELLOW, clean, paint
-from quorate.client.errors import EtcdError
+from quorate.cli.framework.program import ERROR, ExitError, bad_args
+from quorate.cli.framework.terminal import BOLD, RED, YELLOW, clean, lively, paint
+from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import path_error
 from quorate.ops.doctor import finding as found
 from quorate.ops.doctor.checks import CHECKS, run_checks
+from quorate.ops.doctor.runbooks import RUNBOOKS
+from quorate.ops.doctor.runbooks import text as runbook_text
 from quorate.ops.probe.cluster import ClusterState, fetch_state
 
-SICK = 2  # the exit status when something is broken; ERROR when something will be, or nobody answers
+EXIT_ERRORS = 2  # exit status for errors, or if no endpoint responds
+MAX_WIDTH = 100  # of wrapped text
+# Words that an operator may try with --explain, and the check to suggest for each.
+TOPICS = {
+    "quorum-loss": "members-down",
+    "quorum": "members-down",
+    "replace-member": "members-down",
+    "divergence": "corrupt",
+    "split-brain": "clusters-differ",
+    "fsync": "slow-sync",
+    "defrag": "fragmented",
+}
 
 
 def run(context: Context) -> None:
-    """Examine the cluster; the exit status is 0, or 1 for warnings, or 2 for errors."""
-    as_program = simple_or_json(context)
+    """Check the cluster. The exit status is 0 without findings, 1 for warnings, and 2 for errors."""
+    wants_json = simple_or_json(context)
+    if check := context.text("explain"):
+        context.print(explain(check, wants_json))
+        return
     access = access_of(context)
     try:
         state = asyncio.run(fetch_state(access))
     except EtcdError as error:
-        raise ExitError(SICK, f"no member tells who belongs to the cluster: {error}") from None
+        raise ExitError(EXIT_ERRORS, f"failed to get the member list: {error}{_hint(error)}") from None
     findings = run_checks(state)
     if context.text("bundle"):
-        pack(context.text("bundle"), replace(state, hot_key=b"(its name is left out)"))
-    context.print(as_json(state, findings) if as_program else as_text(state, findings))
+        pack(context.text("bundle"), replace(state, hot_key=b"(key name omitted)"))
+    context.print(as_json(state, findings) if wants_json else as_text(state, findings))
     if findings:
-        raise ExitError(SICK if findings[0].severity == found.ERROR else ERROR)
+        raise ExitError(EXIT_ERRORS if findings[0].severity == found.ERROR else ERROR)
+
+
+def _hint(error: EtcdError) -> str:
+    """Return what to try when no endpoint responds, unless the error already says so."""
+    if isinstance(error, PermissionDeniedError) or "--explain" in str(error):
+        return ""
+    return (
+        "\nCheck --endpoints and the TLS flags. If the members are down, see `quorate doctor --explain members-down`."
+    )
+
+
+def explain(check: str, wants_json: bool) -> str:
+    """Return the runbook for a check. Raises ExitError if there is no such check."""
+    if check not in RUNBOOKS:
+        nearest = get_close_matches(check.lower()[:100], [*RUNBOOKS, *TOPICS], 1, 0.5)
+        suggestion = f'; did you mean "{TOPICS.get(nearest[0], nearest[0])}"?' if nearest else ""
+        listing = "\n".join([f"  {name:23}{runbook.summary}" for name, runbook in sorted(RUNBOOKS.items())])
+        raise bad_args(f'unknown check "{clean(check)}"{suggestion}\n\nAvailable checks:\n{listing}')
+    if wants_json:
+        return json.dumps(runbook_text.as_dict(check, RUNBOOKS[check])) + "\n"
+    return runbook_text.as_text(check, RUNBOOKS[check], _width(), lambda title: paint(title, BOLD, sys.stdout))
+
+
+def _width() -> int:
+    return min(shutil.get_terminal_size().columns, MAX_WIDTH)
+
+
+def _field(label: str, text: str) -> str:
+    """Return one labeled part of a finding. It is wrapped only on a terminal, so that grep sees whole findings."""
+    head = f"  {label:9}"
+    return runbook_text.wrap(text, _width(), head) if lively(sys.stdout) else head + text
 
 
 def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
     lines = []
     for finding in findings:
-        colour = RED if finding.severity == found.ERROR else YELLOW
-        title = paint(finding.severity, colour, sys.stdout), paint(finding.check, BOLD, sys.stdout)
-        lines.append(f"{': '.join(title)}\n  {clean(finding.text)}\n  Try: {finding.advice}\n\n")
-    lines += [f"not known: {each}\n" for each in unknown(state)]
+        color = RED if finding.severity == found.ERROR else YELLOW
+        title = paint(finding.severity, color, sys.stdout), paint(finding.check, BOLD, sys.stdout)
+        fields = {"Problem:": clean(finding.text), "Fix:": finding.advice, "Runbook:": finding.runbook}
+        lines += [": ".join(title) + "\n", *[_field(*each) + "\n" for each in fields.items()], "\n"]
+    lines += [f"not checked: {each}\n" for each in unknown(state)]
     counts = [sum(finding.severity == each for finding in findings) for each in (found.ERROR, found.WARNING)]
     outcome = ", ".join(
         [f"{n} {name}{'s' * (n > 1)}" for n, name in zip(counts, ("error", "warning"), strict=True) if n]
     )
     seen = f"{len(state.members)} {'member' if state.listed() else 'endpoint'}{'s' * (len(state.members) != 1)}"
-    lines.append(f"{seen}, {len(CHECKS)} checks: {outcome or 'nothing found'}\n")
+    lines.append(f"{seen}, {len(CHECKS)} checks: {outcome or 'no problems found'}\n")
     return "".join(lines)
 
 
 def as_json(state: ClusterState, findings: list[found.Finding]) -> str:
-    told = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
-    return json.dumps({**told, "unknown": unknown(state)}) + "\n"
+    report = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
+    return json.dumps({**report, "unknown": unknown(state)}) + "\n"
 
 
 def unknown(state: ClusterState) -> list[str]:
-    """Return what could not be looked at."""
+    """Return what could not be checked, each with the reason."""
     missing = [each for each in state.answering() if each.metrics is None and not each.is_proxy]
     return [
         *state.unknown,
@@ -72,7 +122,7 @@ def unknown(state: ClusterState) -> list[str]:
 
 
 def pack(path: str, state: ClusterState) -> None:
-    """Write everything that was seen, for a bug report: no keys, no values. Raises ExitError."""
+    """Write the collected state to an archive for a bug report, without keys or values. Raises ExitError."""
     try:
         with tarfile.open(path, "w:gz") as archive:
             for name, text in _files(state):

@@ -1,4 +1,4 @@
-"""du: what fills a cluster, by the levels of its keys' names."""
+"""`quorate du`: show space usage by key prefix."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from quorate.ops.keys.space import Level, Usage, measure
 
 
 def run(context: Context) -> None:
-    """Show what the keys with a prefix take."""
+    """Show the space used by the keys under a prefix."""
     if len(context.args) > 1:
         raise bad_args("du command accepts at most one argument, the prefix")
     depth = context.number("depth")
     if depth < 1:
         raise bad_args("--depth must be at least 1")
-    as_program = simple_or_json(context)
+    wants_json = simple_or_json(context)
     usage = Usage(encode(context.args[0]) if context.args else b"")
     progress = _Progress(usage)
     try:
@@ -30,11 +30,11 @@ def run(context: Context) -> None:
     finally:
         progress.end()
     levels = list(usage.rows(depth))
-    context.print(as_json(usage, levels) if as_program else as_text(usage, levels, context.on("hex")))
+    context.print(as_json(usage, levels) if wants_json else as_text(usage, levels, context.on("hex")))
 
 
 class _Progress:
-    """A bar on a terminal, where more than a page is to be read."""
+    """A progress bar, shown on a terminal if more than one page of keys must be read."""
 
     def __init__(self, usage: Usage) -> None:
         self._usage = usage
@@ -53,7 +53,7 @@ class _Progress:
 
 
 def as_text(usage: Usage, levels: list[Level], hexadecimal: bool = False) -> str:
-    """Return a table: size, history where it is known, share of all, keys, the largest value, and where."""
+    """Format the usage as a table. The HISTORY column is left out if the member does not report it."""
     top = usage.top
     rows = [("SIZE", "HISTORY", "SHARE", "KEYS", "LARGEST", "PREFIX")]
     for level in [*levels, *([top] if levels != [top] else [])]:
@@ -67,17 +67,17 @@ def as_text(usage: Usage, levels: list[Level], hexadecimal: bool = False) -> str
     text = columns([(row[0], *row[2:]) for row in rows], ">>>><")
     if usage.in_use:
         other = human_bytes(max(usage.in_use - top.size, 0))
-        text += f"history, and what the file itself needs: {other} (in use: {human_bytes(usage.in_use)})\n"
+        text += f"history and storage overhead: {other} (database in use: {human_bytes(usage.in_use)})\n"
     return text
 
 
 def as_json(usage: Usage, levels: list[Level]) -> str:
-    """Return the same for programs, in bytes."""
+    """Format the usage as JSON, with sizes in bytes."""
 
-    def told(level: Level) -> dict[str, str | int]:
+    def fields(level: Level) -> dict[str, str | int]:
         name = level.name.decode(errors="backslashreplace")
         history = {"history": level.history} if usage.has_history else {}
         return {"prefix": name, "keys": level.keys, "bytes": level.size, **history, "largestValue": level.largest}
 
     in_use = {"inUse": usage.in_use} if usage.in_use else {}
-    return json.dumps({**told(usage.top), **in_use, "levels": [told(level) for level in levels]}) + "\n"
+    return json.dumps({**fields(usage.top), **in_use, "levels": [fields(level) for level in levels]}) + "\n"

@@ -1,4 +1,4 @@
-"""history: what a key was before, and what has changed from one revision to another."""
+"""`quorate history`: list the revisions of a key, or show the diff between two of them."""
 
 from __future__ import annotations
 
@@ -28,40 +28,40 @@ def run(context: Context) -> None:
     context.expect(1, "history command needs one argument as key")
     limit, since = context.number("limit"), context.number("since")
     if limit < 1 or since < 0:
-        raise bad_args("--limit must be at least 1, and --since no less than 0")
+        raise bad_args("--limit must be at least 1, and --since must not be negative")
     wanted = context.text("diff")
     span = _span(wanted) if wanted else None
-    as_program = simple_or_json(context)
-    if span and as_program:
-        raise bad_args("--diff is for people: with `-w json` take the values")
+    wants_json = simple_or_json(context)
+    if span and wants_json:
+        raise bad_args("--diff cannot be combined with -w json; without --diff, the JSON output contains every value")
     key = encode(context.args[0])
 
-    async def look(client: Client) -> str:
+    async def fetch(client: Client) -> str:
         if span:
             return await _difference(client, key, *span)
         found = await history(client, key, limit=limit, since=since)
         times = await times_of(client, [step.mod_revision for step in found.revisions])
-        return as_json(key, found, times) if as_program else as_text(found, times)
+        return as_json(key, found, times) if wants_json else as_text(found, times)
 
-    context.print(ask(context, look))
+    context.print(ask(context, fetch))
 
 
 def _span(wanted: str) -> tuple[int, int]:
-    """Return the revisions that --diff names; 0 for the one before the other's change."""
+    """Parse --diff into (old, new). If only one revision is given, old is 0, which means the revision before new."""
     match = re.fullmatch(r"(?:(\d+)\.\.)?(\d+)", wanted)
     if match is None or not int(match[2]):
-        raise bad_args(f"--diff wants two revisions (8..12), or one to see what it changed, not {wanted!r}")
+        raise bad_args(f"invalid --diff {wanted!r}: expected two revisions (8..12) or one (12)")
     return int(match[1] or 0), int(match[2])
 
 
 async def _difference(client: Client, key: bytes, old: int, new: int) -> str:
-    """Return what has changed in a key between two revisions, in colours."""
+    """Return the colored diff of a key's value between two revisions."""
     values = []
     for revision in (old or new - 1, new):
         try:
             pair = await client.get(key, revision=revision) if revision else None
         except CompactedError:
-            text = f"revision {revision} is compacted; `etcdctl history KEY` shows what is left"
+            text = f"revision {revision} is compacted; `quorate history KEY` lists the remaining revisions"
             raise ExitError(ERROR, text) from None
         values.append(pair.value if pair else b"")
     lines = difference(values[0], values[1], f"revision {old or new - 1}", f"revision {new}")
@@ -72,12 +72,12 @@ _COLOURS = {"+": GREEN, "-": RED, "@": CYAN}
 
 
 def as_text(found: History, times: Sequence[float | None]) -> str:
-    """Return a line for each revision, newest first, with how many lines it added to the value and removed.
+    """Format one line per revision, newest first, with the number of lines added to and removed from the value.
 
-    `times`: when they were written, if anybody knows.
+    `times` has the write time of each revision, or None if it is unknown.
     """
     if not found.revisions and not found.searched:
-        return "nothing is kept of this key\n"
+        return "no revisions found: the key never existed, or was deleted before the last compaction\n"
     rows = [("REVISION", "WRITTEN", "VERSION", "CHANGE", "SIZE", "LINES", "LEASE")]
     for number, step in enumerate(found.revisions):
         older = found.revisions[number + 1] if number + 1 < len(found.revisions) else None
@@ -86,14 +86,14 @@ def as_text(found: History, times: Sequence[float | None]) -> str:
         time_s = times[number]
         written = "-" if time_s is None else show_time(time_s)
         rows.append((str(step.mod_revision), written, version, step.kind, size, _lines(older, step), lease))
-    end = "there may be more: --limit shows further ones\n" if found.more else ""
+    end = "older revisions may exist; raise --limit to see more\n" if found.more else ""
     if found.searched:
-        end = f"deleted keys of this name were looked for since revision {found.searched}: --since goes further back\n"
+        end = f"searched for deletions back to revision {found.searched}; use --since to search further back\n"
     return columns(rows, "><><>><") + end
 
 
 def _lines(older: Revision | None, step: Revision) -> str:
-    """Return how many lines of a value are new, and how many gone; "" where the value before is not known."""
+    """Return the number of added and removed lines, or "" if the previous value is unknown."""
     if step.kind == DELETE or (older is None and step.version > 1):
         return ""
     changed = difference(older.value if older else b"", step.value)[2:]
@@ -101,8 +101,8 @@ def _lines(older: Revision | None, step: Revision) -> str:
 
 
 def as_json(key: bytes, found: History, times: Sequence[float | None]) -> str:
-    """Return the same for programs, with the names of `get -w json`: keys and values are base64."""
-    told = []
+    """Format the history as JSON. As in `get -w json`, keys and values are base64, and the field names match."""
+    entries = []
     for step, time_s in zip(found.revisions, times, strict=True):
         about: dict[str, str | int | float] = {"type": step.kind.upper(), "mod_revision": step.mod_revision}
         if time_s is not None:
@@ -110,6 +110,6 @@ def as_json(key: bytes, found: History, times: Sequence[float | None]) -> str:
         if step.kind != DELETE:
             about |= {"create_revision": step.create_revision, "version": step.version}
             about |= {"lease": step.lease, "value": base64.b64encode(step.value).decode()}
-        told.append(about)
-    whole = {"key": base64.b64encode(key).decode(), "revision": found.revision, "history": told}
+        entries.append(about)
+    whole = {"key": base64.b64encode(key).decode(), "revision": found.revision, "history": entries}
     return json.dumps({**whole, "more": found.more, "searched_since": found.searched}) + "\n"

@@ -1,1 +1,6 @@
-"""The health checks of `quorate doctor`."""
+"""The health checks of `quorate doctor`.
+
+Reading order: `finding` (the result type), `thresholds`, `checks` (the list of checks, and most of them), `split_brain`
+and `divergence` (separate clusters, and members with different data), `security` (certificates and unauthenticated
+ports), `runbooks` (what to do about each finding).
+"""

@@ -1,7 +1,8 @@
-"""What `etcdctl doctor` looks for: each check tells what is wrong, how it is known, and what mends it.
+"""The checks of `quorate doctor`. Each finding states the problem, the evidence and the fix.
 
-A check is a function that takes a cluster's state and gives its findings; the name of a finding is the function's. What
-needs metrics is silent about members whose metrics could not be read.
+A check is a function that takes a `ClusterState` and yields findings. Its identifier is the function's name with
+dashes, and is the key of its runbook in `runbooks`. A check that needs metrics skips members whose metrics could not be
+read.
 """
 
 from __future__ import annotations
@@ -11,7 +12,8 @@ from itertools import combinations
 
 from quorate.base.units import human_bytes
 from quorate.errors import NOT_SUPPORTED_FOR_LEARNER
-from quorate.ops.doctor.divergence import DECIDE, TWO_CLUSTERS, corrupt, doubt_of
+from quorate.ops.doctor import thresholds
+from quorate.ops.doctor.divergence import DECIDE, TWO_CLUSTERS, corrupt, divergence_check
 from quorate.ops.doctor.finding import ERROR, WARNING, Finding, Found
 from quorate.ops.doctor.security import (
     authority_certificate,
@@ -21,31 +23,27 @@ from quorate.ops.doctor.security import (
     open_to_all,
     peer_urls,
 )
-from quorate.ops.doctor.split_brain import STARTED, leaders_of, lists_differ, names_of, others_of_one_id
-from quorate.ops.probe.cluster import RECENT, ClusterState, MemberState
+from quorate.ops.doctor.split_brain import STARTED, leaders_of, lists_differ, names_of, split_members
+from quorate.ops.probe.cluster import MIN_RECENT_SAMPLES, ClusterState, MemberState
 from quorate.ops.probe.metrics import SYNCS, Metrics, quota_of
 from quorate.proto import rpc_pb2 as pb
 
-CLOCK_S = 2.0
-SETTLED_S = 15  # within which members that have just started find each other
-LAG_ENTRIES = 5000
-HISTORY_REVISIONS = 10_000_000
-LEASES = 10_000
-HOT_WRITES_S = 100
-BACKUP_DAYS = 7
-WATCHED_S, FORESEEN = 600, 24  # growth tells something after so long, and for so many times as long
-SMALL_BYTES = 100_000_000  # databases below are not worth a defragmentation
-OBSERVATIONS = 100  # fewer say nothing about the slowest of a hundred
-SYNC_S, COMMIT_S, PEER_S = 0.1, 0.25, 0.25
-OLDEST = (3, 5)
-LOSING = ("3.5.0", "3.5.1", "3.5.2")
-LOOK = "see `journalctl -u etcd` there"
+CHECK_LOG = "check its log (`journalctl -u etcd`)"
 SNAPSHOTS = "etcd_disk_backend_snapshot_duration_seconds"
 
 
+def check_id(check: Callable[[ClusterState], Found]) -> str:
+    """Return the identifier under which a check reports its findings."""
+    return check.__name__.replace("_", "-")
+
+
 def run_checks(state: ClusterState) -> list[Finding]:
-    """Return what all checks find, errors first."""
-    found = [Finding(check.__name__.replace("_", "-"), *each) for check in CHECKS for each in check(state)]
+    """Run all checks and return their findings, errors first."""
+    found = [
+        Finding(check_id(check), *each, runbook=f"quorate doctor --explain {check_id(check)}")
+        for check in CHECKS
+        for each in check(state)
+    ]
     return sorted(found, key=lambda finding: finding.severity != ERROR)
 
 
@@ -64,176 +62,207 @@ def members_down(state: ClusterState) -> Found:
         return
     voters, running = len(state.voters()), state.running_voters()
     spare = state.spare_voters()
-    then = "nothing can be written" if spare < 0 else "one more stops all writes" if spare == 0 else "writes go on"
-    if running == voters:  # those are learners
-        spare, then = 1, "none of which has a vote"
+    effect = _quorum_effect(spare)
+    if running == voters:  # only learners are down
+        spare, effect = 1, "learners do not affect quorum"
     reasons = "; ".join([f"{member.endpoint}: {member.error}" for member in down])
-    if doubt_of(state):
-        advice = "copy its data directory, which the others may spoil, for they differ; then start it; remove nobody"
+    if divergence_check(state):
+        advice = (
+            "Members may have diverged. Back up this member's data directory before starting it, because the others "
+            "may overwrite it. Do not remove any member."
+        )
     elif running == voters:
-        advice = f"start it, or {LOOK}; one that is lost for good: `etcdctl member remove`, then add it with --learner"
+        advice = (
+            f"Start the learner, or {CHECK_LOG}. If it is permanently lost, remove it with `etcdctl member remove` and "
+            "add it again with --learner."
+        )
     elif spare >= 0:
-        advice = f"start it, or {LOOK}; one that is lost for good: replace it as docs/backup.md tells"
+        advice = f"Start the member, or {CHECK_LOG}. If it is permanently lost, replace it as the runbook describes."
     elif 2 * len(state.started_voters()) > voters:
-        advice = f"start the members that are down, or {LOOK}; if they are lost for good, see docs/backup.md"
+        advice = (
+            "Start the members that are down, or check their logs (`journalctl -u etcd`). If they are permanently "
+            'lost, follow "Recover from quorum loss" in the runbook.'
+        )
     else:
         advice = (
-            "start all members, those that were added, too; if they cannot be: `etcd --force-new-cluster` once on the "
-            "one that has the most (docs/backup.md)"
+            "Start all members, including those that were added but never started. If that is impossible, run "
+            "`etcd --force-new-cluster` once on the member with the newest Raft log, as the runbook describes."
         )
-    text = f"{len(down)} of {len(state.members)} do not answer, {then} ({reasons})"
+    text = f"{len(down)} of {len(state.members)} members {'is' if len(down) == 1 else 'are'} down; {effect} ({reasons})"
     yield ERROR if spare <= 0 else WARNING, text, advice
 
 
+def _quorum_effect(spare: int) -> str:
+    if spare < 0:
+        return "quorum is lost and all writes fail"
+    if spare == 0:
+        return "one more failure will lose quorum"
+    return f"the cluster tolerates {spare} more failure{'s' * (spare > 1)}"
+
+
 def members_unknown(state: ClusterState) -> Found:
-    """Learners that were asked alone: they do not tell who else there is."""
+    """Only learners responded, and they do not serve the member list."""
     if state.listed() or any(member.is_proxy for member in state.answering()):
         return
-    learners = f"only learners were asked ({names_of(state.answering())}), which do not tell who the members are"
-    told = [metrics.peers() for _, metrics in _metrics(state)]
-    if told and not any(told):
-        yield ERROR, f"{learners} and reach none of them", "start the others, and see that all reach each other"
+    learners = f"the member list is not available, because only learners responded ({names_of(state.answering())})"
+    reported = [metrics.peers() for _, metrics in _metrics(state)]
+    if reported and not any(reported):
+        yield ERROR, f"{learners}; they have no peer connection", "Start the voters, and check the peer network."
     else:
-        yield WARNING, learners, "name a voting member in --endpoints"
+        yield WARNING, learners, "Add a voter to --endpoints."
 
 
 def no_leader(state: ClusterState) -> Found:
     lost = [member for member in state.answering() if not member.status.leader]
     if lost:
-        advice = "see that more than half of the members run and reach each other"
-        yield ERROR, f"no leader is known to {names_of(lost)}", advice
+        advice = "Check that a majority of the voters is running and that they can reach each other's peer URLs."
+        yield ERROR, f"no leader on {names_of(lost)}: writes and linearizable reads fail there", advice
 
 
 def no_agreement(state: ClusterState) -> Found:
-    """Members that run and follow a leader who runs, and get nothing done."""
+    """Members respond and follow a running leader, but no linearizable read succeeds."""
     down = {member.id for member in state.members if member.down}
     leaders = {member.status.leader for member in state.answering()} - {0} - down
-    enough = 2 * state.running_voters() >= len(state.voters())  # of a proxy both are 0
+    enough = 2 * state.running_voters() >= len(state.voters())  # both are 0 behind a proxy
     if state.has_quorum is False and leaders and enough:
-        text = "members answer, but agree on nothing: writes and linearizable reads fail"
-        yield ERROR, text, "look at their disks and the network between them"
+        text = "members are reachable but cannot commit: writes and linearizable reads fail"
+        yield ERROR, text, "Check for a full or stalled disk, starting with the leader. Then check the peer network."
 
 
 def stuck(state: ClusterState) -> Found:
-    """Members that follow the leader and get nothing done while others do: they answer, and have no part in writes."""
+    """Members that follow the leader but fail a linearizable read that succeeds on another member."""
     for member in state.stuck():
-        spare = state.spare_voters()
-        then = "one more that fails stops all writes" if spare == 0 else f"{spare} more may fail"
-        text = f"{member.endpoint} answers, but no linearizable read gets done there: it counts as down, and {then}"
-        yield ERROR, text, f"look at the disk of its log, which may hang, and at its network; {LOOK}"
+        effect = _quorum_effect(state.spare_voters())
+        text = f"{member.endpoint} responds but fails linearizable reads, so it counts as down; {effect}"
+        yield ERROR, text, f"Look for a stalled WAL disk or a network problem on that member, and {CHECK_LOG}."
 
 
 def leaders_differ(state: ClusterState) -> Found:
     leaders = leaders_of(state)
     if len(leaders) > 1:
         named = ", ".join([f"{leader:x}" for leader in sorted(leaders)])
-        yield ERROR, f"members follow different leaders: {named}", "if it lasts, see that all peers reach each other"
+        advice = "This is normal during an election. If it persists, check that all members can reach each other."
+        yield ERROR, f"members follow different leaders: {named}", advice
 
 
 def clusters_differ(state: ClusterState) -> Found:
-    """Endpoints of several clusters, of which only the first is looked at; they may have one id."""
+    """The endpoints belong to several clusters, possibly with the same ID. Only the first cluster is checked."""
     if len(state.clusters) > 1:
         named = ", ".join([f"{cluster:x} ({', '.join(endpoints)})" for cluster, endpoints in state.clusters.items()])
-        yield ERROR, f"the endpoints lead to different clusters: {named}", "name the endpoints of one cluster"
-    if apart := others_of_one_id(state):
+        yield ERROR, f"the endpoints belong to different clusters: {named}", "List only one cluster in --endpoints."
+    if apart := split_members(state):
         here = [member for member in state.answering() if member not in apart]
-        text = f"these endpoints lead to separate clusters with the same id: {names_of(here)} | {names_of(apart)}"
-        yield ERROR, text, f"ask each by itself; {DECIDE}"
+        text = f"split brain: separate clusters have the same cluster ID: {names_of(here)} | {names_of(apart)}"
+        yield ERROR, text, f"Run doctor against each side separately. {DECIDE}"
 
 
 def member_lists_differ(state: ClusterState) -> Found:
-    """Members that do not agree on who belongs to the cluster."""
+    """Members that disagree about the cluster's membership."""
     if lists_differ(state):
-        telling = [member for member in state.answering() if member.members]
-        sizes = ", ".join([f"{member.endpoint} knows {len(member.members)}" for member in telling])
-        text = f"members disagree on who belongs to the cluster: {sizes}"
-        yield ERROR, text, f"if it lasts, {TWO_CLUSTERS}"
+        listing = [member for member in state.answering() if member.members]
+        sizes = ", ".join([f"{member.endpoint} lists {len(member.members)}" for member in listing])
+        text = f"members report different member lists: {sizes}"
+        yield ERROR, text, f"Run doctor again to rule out a membership change in progress. {TWO_CLUSTERS}"
 
 
 def peers_apart(state: ClusterState) -> Found:
-    """Members that run and do not reach each other. While a third one leads, nothing else shows it."""
+    """Running members that are not connected to each other. Nothing else shows this while a third member leads."""
     known = {member.ID for member in state.listed()}
     settled = [
         (member, metrics.peers() | (member.before.peers() if member.before else set()))
         for member, metrics in _metrics(state)
-        if member.id in known and metrics.has_met_peers() and state.now.timestamp() - metrics.value(STARTED) > SETTLED_S
+        if member.id in known
+        and metrics.has_met_peers()
+        and state.now.timestamp() - metrics.value(STARTED) > thresholds.PEER_GRACE_S
     ]
     for (one, reached), (other, reaching) in combinations(settled, 2):
         if f"{other.id:x}" not in reached or f"{one.id:x}" not in reaching:
-            text = f"{one.endpoint} and {other.endpoint} do not reach each other: if the leader fails, none may follow"
-            advice = "see that firewalls let both through, and that the peer URLs in `etcdctl member list` are right"
+            text = f"{one.endpoint} and {other.endpoint} are not connected, so the next election may fail"
+            advice = "Check the firewalls in both directions, and the peer URLs in `etcdctl member list`."
             yield WARNING, text, advice
 
 
 def leader_changes(state: ClusterState) -> Found:
-    """Elections again and again: more than a restart of all members brings, one by one."""
+    """More elections than a rolling restart causes."""
     name = "etcd_server_leader_changes_seen_total"
     for member, metrics in _metrics(state):
         changes, hours = metrics.value(name), (state.now.timestamp() - metrics.value(STARTED)) / 3600
         recent = changes - (member.before or metrics).value(name)
-        if recent >= 2 or changes > max(2 * len(state.members), 3 * hours):
-            many, when = (recent, "just now") if recent >= 2 else (changes, f"in {hours:.1f} hours")
-            advice = "look for slow disks, a busy network or processor; or raise --election-timeout"
-            yield WARNING, f"{member.endpoint} has seen {many:.0f} changes of the leader {when}", advice
+        normal = max(
+            thresholds.LEADER_CHANGES_PER_MEMBER * len(state.members), thresholds.LEADER_CHANGES_PER_HOUR * hours
+        )
+        is_recent = recent >= thresholds.RECENT_LEADER_CHANGES
+        if is_recent or changes > normal:
+            many, when = (recent, "while doctor ran") if is_recent else (changes, f"in {hours:.1f} hours")
+            advice = "Look for slow disks, network congestion or CPU starvation. Otherwise raise --election-timeout."
+            yield WARNING, f"{member.endpoint} saw {many:.0f} leader changes {when}", advice
             return
 
 
 def lagging(state: ClusterState) -> Found:
-    """Members that apply late."""
+    """Members whose applied index is far behind."""
     last = max([member.status.raftIndex for member in state.answering()], default=0)
     for member in state.answering():
         behind = last - member.status.raftAppliedIndex
-        if behind > LAG_ENTRIES:
-            yield WARNING, f"{member.endpoint} is {behind} entries behind", "see its disk and its link to the leader"
+        if behind > thresholds.LAG_ENTRIES:
+            text = f"{member.endpoint} is {behind} entries behind in applying the Raft log"
+            yield WARNING, text, "Check its disk, its CPU and its network link to the leader."
 
 
 def even_voters(state: ClusterState) -> Found:
-    """A voter that costs more than it gives."""
+    """An even number of voters, which adds no fault tolerance."""
     voters = len(state.voters())
-    if voters and voters % 2 == 0 and state.running_voters() == voters and state.has_quorum and not doubt_of(state):
-        text = f"{voters} voting members survive the loss of {(voters - 1) // 2}, as {voters - 1} would"
-        yield WARNING, text, "`etcdctl member add` one, or remove one"
+    if (
+        voters
+        and voters % 2 == 0
+        and state.running_voters() == voters
+        and state.has_quorum
+        and not divergence_check(state)
+    ):
+        text = f"{voters} voters tolerate no more failures than {voters - 1} would ({(voters - 1) // 2})"
+        yield WARNING, text, "Add or remove one voter, so that their number is odd."
 
 
 def unstarted(state: ClusterState) -> Found:
-    """Members that have never started, whether they were added or there from the beginning."""
+    """Members that have never started, whether added later or listed in --initial-cluster."""
     led, started = any(each.status.leader for each in state.answering()), state.started()
     for member in state.listed():
         if member not in started:
             text = f"member {member.ID:x} ({', '.join(member.peerURLs)}) has never started"
             needed = not member.isLearner and state.spare_voters() == 0
             remove = f"`etcdctl member remove {member.ID:x}`"
-            advice = f"start it, or {remove}" if led else f"start it; {remove} works once there is a leader"
+            advice = f"Start it, or run {remove}." if led else f"Start it. Removing it with {remove} requires a leader."
             yield (
                 ERROR if needed else WARNING,
-                f"{text}, and if one more fails, nothing can be written" if needed else text,
-                "start it" if doubt_of(state) else advice,
+                f"{text}; {_quorum_effect(0)}" if needed else text,
+                "Start it." if divergence_check(state) else advice,
             )
 
 
 def learners(state: ClusterState) -> Found:
-    """Learners that run. One that is down is no candidate, and one whose data may be damaged neither."""
+    """Running learners. Promotion is not suggested for one that is down, or while members may have diverged."""
     down = {member.id for member in state.members if member.down}
     for member in state.started_learners():
-        if member.ID not in down and not doubt_of(state):
-            yield WARNING, f"{member.name} is still a learner and has no vote", _promotion(state, member)
+        if member.ID not in down and not divergence_check(state):
+            yield WARNING, f"{member.name} is still a learner and does not vote", _promotion(state, member)
 
 
 def _promotion(state: ClusterState, learner: pb.Member) -> str:
-    """Return what to do with a learner. Where it has a vote, the others must still suffice without it."""
+    """Return the advice for a learner. After a promotion, the other voters must still form a quorum without it."""
     voters, running = len(state.voters()), state.running_voters()
     if running < voters or state.has_quorum is False:
-        return "start all members that have a vote before you promote it"
+        return "Start all voters before you promote it."
     if running <= (voters + 1) // 2:
-        return "leave it, unless a third member follows: of two that have a vote, neither may fail"
+        return "Promote it only if a third member will follow, because two voters tolerate no failure."
     last = max([member.status.raftIndex for member in state.answering()], default=0)
     for member in state.answering():
-        if member.id == learner.ID and last - member.status.raftAppliedIndex <= min(last // 10, LAG_ENTRIES):
-            return f"`etcdctl member promote {learner.ID:x}`"
+        lag = last - member.status.raftAppliedIndex
+        if member.id == learner.ID and lag <= min(last // 10, thresholds.LAG_ENTRIES):
+            return f"Run `etcdctl member promote {learner.ID:x}`."
     if any(NOT_SUPPORTED_FOR_LEARNER.text in each.error for each in state.members if each.id == learner.ID):
-        # It lets nobody log in, who could ask how far it is.
-        return f"`etcdctl member promote {learner.ID:x}`, which is refused while it lacks too many entries of the log"
-    return "see that it answers, and has all entries of the log, before you promote it"
+        # With authentication enabled, a learner rejects logins, so its progress cannot be read.
+        return f"Run `etcdctl member promote {learner.ID:x}`. The leader refuses until the learner has caught up."
+    return "Check that it responds and has caught up with the leader before you promote it."
 
 
 # -- Versions
@@ -242,33 +271,37 @@ def _promotion(state: ClusterState, learner: pb.Member) -> str:
 def versions_differ(state: ClusterState) -> Found:
     versions = {member.status.version for member in state.answering()}
     if len(versions) > 1:
-        advice = "finish the upgrade"
+        advice = "Finish the upgrade."
         if any(member.status.downgradeInfo.enabled for member in state.answering()):
-            advice = "finish the downgrade"
+            advice = "Finish the downgrade."
         elif any(each.startswith("3.5.") for each in versions):
-            advice += ": first all to the newest 3.5, then on"
+            advice += " Bring all 3.5 members to the latest 3.5 release before you move to a later version."
         if any(member.down for member in state.members):
-            advice = f"first start all members, then {advice}"
+            advice = f"Start all members first. {advice}"
         yield WARNING, f"members run different versions: {', '.join(sorted(versions))}", advice
 
 
 def old_version(state: ClusterState) -> Found:
-    """Versions that get no mends any more, and releases that lose data."""
-    losing = [each for each in state.answering() if each.status.version in LOSING]
+    """Releases that can lose writes, and unmaintained versions."""
+    losing = [each for each in state.answering() if each.status.version in thresholds.DATA_LOSS_RELEASES]
     if losing:
         text = f"{names_of(losing)} runs {losing[0].status.version}, which can skip writes after a crash"
-        yield WARNING, text, "upgrade to the newest 3.5 first, one member after the other"
-    old = [each for each in state.answering() if tuple(map(int, each.status.version.split(".")[:2])) < OLDEST]
+        yield WARNING, text, "Upgrade to the latest 3.5 release first, one member at a time."
+    old = [
+        each
+        for each in state.answering()
+        if tuple(map(int, each.status.version.split(".")[:2])) < thresholds.OLDEST_MAINTAINED
+    ]
     if old:
-        text = f"{names_of(old)} runs {old[0].status.version}, which nobody maintains"
-        yield WARNING, text, "upgrade, one minor version at a time"
+        text = f"{names_of(old)} runs {old[0].status.version}, which is no longer maintained"
+        yield WARNING, text, "Upgrade one minor version at a time."
 
 
 def downgrade_open(state: ClusterState) -> Found:
-    """A downgrade that was begun and neither finished nor cancelled."""
+    """A downgrade that was enabled and neither completed nor canceled."""
     targets = {m.status.downgradeInfo.targetVersion for m in state.answering() if m.status.downgradeInfo.enabled}
     for target in targets:
-        yield WARNING, f"a downgrade to {target} is under way", "finish it, or `etcdctl downgrade cancel`"
+        yield WARNING, f"a downgrade to {target} is in progress", "Finish it, or run `etcdctl downgrade cancel`."
 
 
 # -- Space
@@ -277,187 +310,201 @@ def downgrade_open(state: ClusterState) -> Found:
 def no_space(state: ClusterState) -> Found:
     if any(alarm.alarm == pb.NOSPACE for alarm in state.alarms):
         advice = (
-            "`etcdctl compaction REVISION`, `etcdctl defrag --cluster`; where the database stays nearly full, delete "
-            "keys (`etcdctl du` shows which take the space) or raise --quota-backend-bytes; then `etcdctl alarm disarm`"
+            "Run `etcdctl compaction REVISION` with the current revision, then `etcdctl defrag --cluster`. If the "
+            "database is still nearly full, delete keys (see `quorate du`) and repeat, or raise --quota-backend-bytes. "
+            "Finally run `etcdctl alarm disarm`."
         )
-        if doubt := doubt_of(state):  # to disarm lifts CORRUPT, too, and a compaction takes what could be compared
-            advice = f"see {doubt} first; until then neither disarm nor compact"
-        yield ERROR, "the alarm NOSPACE is raised: the database is full, and nothing can be written", advice
+        if blocker := divergence_check(
+            state
+        ):  # Disarming also clears CORRUPT, and compaction deletes the revisions to compare.
+            advice = f"Resolve the `{blocker}` finding first. Until then, do not disarm alarms or compact."
+        yield ERROR, "the NOSPACE alarm is active: a database reached its quota, so puts are rejected", advice
 
 
 def _defrag(member: MemberState) -> str:
-    return f"`etcdctl --endpoints={member.endpoint} defrag`, one member after the other"
+    return f"Run `etcdctl --endpoints={member.endpoint} defrag`. Defragment one member at a time."
 
 
 def quota(state: ClusterState) -> Found:
-    """Databases that are nearly full, or that will be long before the others."""
+    """Databases that are nearly full, or whose quota is much smaller than that of other members."""
     largest = max([quota_of(member.status, member.metrics) for member in state.answering()], default=0)
     for member in state.answering():
         size, limit = member.status.dbSize, quota_of(member.status, member.metrics)
-        if limit and size >= 0.8 * limit:
+        if limit and size >= thresholds.QUOTA_WARNING * limit:
             free = size - member.status.dbSizeInUse
-            advice = _defrag(member) if free > size // 4 else "delete or compact, or raise --quota-backend-bytes"
-            if doubt := doubt_of(state):
-                advice = f"see {doubt} first; until then do not compact"
-            text = f"{member.endpoint} has filled {100 * size // limit}% of its {human_bytes(limit)}"
-            yield ERROR if size >= 0.95 * limit else WARNING, text, advice
+            advice = "Delete keys (see `quorate du`), compact and defragment, or raise --quota-backend-bytes."
+            if free > size // 4:
+                advice = _defrag(member)
+            if blocker := divergence_check(state):
+                advice = f"Resolve the `{blocker}` finding first. Until then, do not compact."
+            text = f"{member.endpoint} uses {100 * size // limit}% of its {human_bytes(limit)} quota"
+            yield ERROR if size >= thresholds.QUOTA_ERROR * limit else WARNING, text, advice
         elif limit and 2 * limit <= largest:
-            text = f"{member.endpoint} takes {human_bytes(limit)}, others take {human_bytes(largest)}"
+            text = f"{member.endpoint} has a quota of {human_bytes(limit)}, but others have {human_bytes(largest)}"
             yield (
                 WARNING,
-                f"{text}: once it is full, nobody can write",
-                "the same --quota-backend-bytes for all members",
+                f"{text}; the smallest quota limits the whole cluster",
+                "Set the same --quota-backend-bytes on all members.",
             )
 
 
 def filling(state: ClusterState) -> Found:
-    """Databases that will be full before long."""
+    """Databases that will reach their quota soon."""
     for member in state.answering():
         growth, limit = member.growth, quota_of(member.status, member.metrics)
-        if growth is None or growth.size <= 0 or growth.seconds < WATCHED_S or not limit:
+        if growth is None or growth.size <= 0 or growth.seconds < thresholds.MIN_GROWTH_SAMPLE_S or not limit:
             continue
         left_s = max(limit - member.status.dbSizeInUse, 0) * growth.seconds / growth.size
-        if left_s < min(FORESEEN * growth.seconds, 7 * 86400):
+        if left_s < min(thresholds.FORECAST_FACTOR * growth.seconds, thresholds.FORECAST_DAYS * 86400):
             days, hours = divmod(round(left_s / 3600), 24)
             when = f"{days} day{'s' * (days > 1)}" if days else f"{hours} hour{'s' * (hours != 1)}"
             speed = human_bytes(int(growth.size * 3600 / growth.seconds))
-            text = f"{member.endpoint} will be full in about {when}: its database grows by {speed} an hour"
-            yield WARNING, text, "`etcdctl du` shows what takes the space; compact more often, or raise the quota"
+            text = f"{member.endpoint} will reach its quota in about {when}: its database grows by {speed} per hour"
+            yield WARNING, text, "Run `quorate du` to see what uses the space. Compact more often, or raise the quota."
 
 
 def fragmented(state: ClusterState) -> Found:
-    """Files with more holes than content."""
+    """Database files that are more than half free space."""
     for member in state.answering():
         size, used = member.status.dbSize, member.status.dbSizeInUse
-        if size > SMALL_BYTES and used < size // 2:
-            text = f"{member.endpoint} uses {human_bytes(used)} of a file of {human_bytes(size)}"
+        if size > thresholds.MIN_DEFRAG_BYTES and used < size // 2:
+            text = f"{member.endpoint} uses only {human_bytes(used)} of its {human_bytes(size)} database file"
             yield WARNING, text, _defrag(member)
 
 
 def history(state: ClusterState) -> Found:
-    """History that nobody compacts."""
+    """History that is not being compacted."""
     for member, metrics in _metrics(state):
         kept = member.status.header.revision - max(metrics.value("etcd_debugging_mvcc_compact_revision"), 0)
-        if kept > HISTORY_REVISIONS:
-            yield WARNING, f"{kept:.0f} revisions of history are kept", "set --auto-compaction-retention, or compact"
+        if kept > thresholds.HISTORY_REVISIONS:
+            advice = "Set --auto-compaction-retention, or run `etcdctl compaction REVISION`."
+            yield WARNING, f"{kept:.0f} revisions have not been compacted", advice
             return
 
 
 def many_leases(state: ClusterState) -> Found:
-    if state.leases > LEASES:
-        yield WARNING, f"{state.leases} leases are alive", "let clients share a lease, and revoke those they leave"
+    if state.leases > thresholds.LEASES:
+        advice = "Make clients share one lease among their keys and revoke leases that they no longer need."
+        yield WARNING, f"{state.leases} leases are active", advice
 
 
 def hot_key(state: ClusterState) -> Found:
-    """A key that takes all writes, each of which stays as history."""
-    if state.hot_writes_s >= HOT_WRITES_S:
+    """A key with a very high write rate. Each write is kept as history."""
+    if state.hot_writes_s >= thresholds.HOT_WRITES_S:
         name = state.hot_key.decode(errors="backslashreplace")
-        advice = "write it less often, or keep what changes so fast elsewhere; compact often"
-        yield WARNING, f"one key is written {state.hot_writes_s:.0f} times a second: {name}", advice
+        advice = "Write it less often, or store it outside etcd. Until then, compact frequently."
+        yield WARNING, f"one key is written {state.hot_writes_s:.0f} times per second: {name}", advice
 
 
 def backups(state: ClusterState) -> Found:
-    """Members from which nobody has taken a snapshot."""
-    told = [metrics for _, metrics in _metrics(state)]
+    """No member has served a snapshot for a long time."""
+    reported = [metrics for _, metrics in _metrics(state)]
     if (
         not state.listed()
-        or len(told) < len(state.members)
-        or any(metrics.value(f"{SNAPSHOTS}_count") for metrics in told)
+        or len(reported) < len(state.members)
+        or any(metrics.value(f"{SNAPSHOTS}_count") for metrics in reported)
     ):
         return
-    started = max([metrics.value(STARTED) for metrics in told], default=0)
+    started = max([metrics.value(STARTED) for metrics in reported], default=0)
     days = (state.now.timestamp() - started) / 86400
-    if started and days > BACKUP_DAYS:
-        advice = "`etcdctl snapshot save FILE` every day, and keep the files on another machine"
-        yield WARNING, f"nobody has saved a snapshot in the {days:.0f} days that the members run", advice
+    if started and days > thresholds.BACKUP_DAYS:
+        advice = "Run `etcdctl snapshot save FILE` daily, and store the files on another machine."
+        yield WARNING, f"no snapshot has been saved from any member for at least {days:.0f} days", advice
 
 
-# -- Speed
+# -- Performance
 
 
 def _slow(state: ClusterState, metric: str, limit_s: float, what: str, advice: str) -> Found:
-    """Judge by all durations since a member's start, and by those that were seen now: it may be slow since today."""
+    """Check a latency histogram twice: the p99 since the member started, and the median while doctor ran.
+
+    The median catches a recent slowdown that a long uptime would hide.
+    """
     for member, metrics in _metrics(state):
         durations = metrics.histogram(metric)
         recent = durations.since((member.before or metrics).histogram(metric))
-        usual, slowest = recent.quantile(0.5) or 0, durations.quantile(0.99) or 0
-        if usual > limit_s and recent.count >= RECENT:
-            text = f"half of the {what} now take about {usual * 1000:.0f} ms or longer"
-        elif slowest > limit_s and durations.count >= OBSERVATIONS:
-            text = f"1 of 100 {what} takes about {slowest * 1000:.0f} ms or longer"
+        median, p99 = recent.quantile(0.5) or 0, durations.quantile(0.99) or 0
+        if median > limit_s and recent.count >= MIN_RECENT_SAMPLES:
+            text = f"median {what} is currently about {median * 1000:.0f} ms"
+        elif p99 > limit_s and durations.count >= thresholds.MIN_OBSERVATIONS:
+            text = f"p99 {what} is about {p99 * 1000:.0f} ms"
         else:
             continue
-        yield WARNING, f"{member.endpoint}: {text}", advice
+        yield WARNING, f"{text} on {member.endpoint} (threshold {limit_s * 1000:.0f} ms)", advice
 
 
 def slow_sync(state: ClusterState) -> Found:
-    """A disk that is slow to keep the log."""
+    """Slow WAL fsyncs."""
     advice = (
-        "a faster disk, or one for the log alone: stop the member, move its folder member/wal there, and only then "
-        "start it with --wal-dir, which names the folder"
+        "Use a faster disk, or give the WAL its own disk: stop the member, move its member/wal directory there, and "
+        "only then start it with --wal-dir set to the new path."
     )
-    yield from _slow(state, SYNCS, SYNC_S, "syncs of the log", advice)
+    yield from _slow(state, SYNCS, thresholds.SYNC_S, "WAL fsync latency", advice)
 
 
 def slow_commit(state: ClusterState) -> Found:
-    """A disk that is slow to keep the database."""
-    advice = "a faster disk, or fewer other writers on it"
-    yield from _slow(state, "etcd_disk_backend_commit_duration_seconds", COMMIT_S, "commits of the database", advice)
+    """Slow backend commits."""
+    advice = "Use a faster disk, or move other workloads off it."
+    yield from _slow(
+        state, "etcd_disk_backend_commit_duration_seconds", thresholds.COMMIT_S, "backend commit latency", advice
+    )
 
 
 def slow_peers(state: ClusterState) -> Found:
-    """A network that is slow between members."""
+    """A slow network between members."""
     advice = (
-        "look at the network between the members; over long distances raise --heartbeat-interval to what is usual "
-        "there, and --election-timeout to ten times as much: with less than five times a member does not start"
+        "Check the network between the members. Over long distances, raise --heartbeat-interval to the round-trip time "
+        "and --election-timeout to ten times that. With less than five times, a member does not start."
     )
-    yield from _slow(state, "etcd_network_peer_round_trip_time_seconds", PEER_S, "round trips to a peer", advice)
+    yield from _slow(
+        state, "etcd_network_peer_round_trip_time_seconds", thresholds.PEER_S, "peer round-trip time", advice
+    )
 
 
 def slow_applies(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         slow, applied = (metrics.value(f"etcd_server_{name}_total") for name in ("slow_apply", "proposals_applied"))
-        if slow >= OBSERVATIONS and slow > 0.01 * applied:
-            text = f"{member.endpoint} was slow with {slow:.0f} of {applied:.0f} requests"
-            yield WARNING, text, "smaller transactions and deletions, and a faster processor"
+        if slow >= thresholds.MIN_OBSERVATIONS and slow > thresholds.SLOW_APPLY_SHARE * applied:
+            text = f"{slow:.0f} of {applied:.0f} requests were slow to apply on {member.endpoint}"
+            yield WARNING, text, "Split large transactions and range deletes, or give the member more CPU."
 
 
 def waiting(state: ClusterState) -> Found:
-    """Writes that queue."""
+    """Many pending proposals."""
     for member, metrics in _metrics(state):
         pending = metrics.value("etcd_server_proposals_pending")
-        if pending > 1000:
-            text = f"{pending:.0f} writes wait on {member.endpoint}"
-            yield WARNING, text, "slow down the clients, or speed up the disks"
+        if pending > thresholds.PENDING_PROPOSALS:
+            text = f"{pending:.0f} proposals are pending on {member.endpoint}"
+            yield WARNING, text, "Reduce the write rate, or use faster disks."
 
 
 def descriptors(state: ClusterState) -> Found:
-    """A process that will run out of descriptors."""
+    """Members that are close to their file descriptor limit."""
     for member, metrics in _metrics(state):
         used, limit = metrics.value("process_open_fds"), metrics.value("process_max_fds")
-        if limit and used > 0.8 * limit:
-            text = f"{member.endpoint} has {used:.0f} of {limit:.0f} descriptors open"
-            yield WARNING, text, "raise its limit (LimitNOFILE=), and look for clients that never close"
+        if limit and used > thresholds.DESCRIPTOR_SHARE * limit:
+            text = f"{member.endpoint} uses {used:.0f} of its {limit:.0f} file descriptors"
+            yield WARNING, text, "Look for clients that leak connections, or raise the limit (LimitNOFILE= in systemd)."
 
 
 def slow_watchers(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         pending = metrics.value("etcd_debugging_mvcc_pending_events_total")
-        if pending > 100_000:
-            text = f"{pending:.0f} events wait for slow watchers on {member.endpoint}"
-            yield WARNING, text, "find the clients that read too slowly"
+        if pending > thresholds.PENDING_EVENTS:
+            text = f"{pending:.0f} events are queued for slow watchers on {member.endpoint}"
+            yield WARNING, text, "Find and fix the clients that read their watch streams too slowly."
 
 
 # -- Clocks
 
 
 def clocks(state: ClusterState) -> Found:
-    """Clocks that differ: leases, tokens and logs suffer."""
-    shown = {member.endpoint: member.clock_s for member in state.answering() if member.metrics is not None}
-    if len(shown) > 1 and max(shown.values()) - min(shown.values()) > CLOCK_S:
-        late, early = min(shown, key=lambda each: shown[each]), max(shown, key=lambda each: shown[each])
-        text = f"the clocks of {early} and {late} are {shown[early] - shown[late]:.0f} s apart"
-        yield WARNING, text, "let all machines take the time from the network (chrony, ntpd)"
+    """Clock skew between members."""
+    offsets = {member.endpoint: member.clock_s for member in state.answering() if member.metrics is not None}
+    if len(offsets) > 1 and max(offsets.values()) - min(offsets.values()) > thresholds.CLOCK_S:
+        late, early = min(offsets, key=lambda each: offsets[each]), max(offsets, key=lambda each: offsets[each])
+        text = f"the clocks of {early} and {late} differ by {offsets[early] - offsets[late]:.0f} s"
+        yield WARNING, text, "Synchronize the clocks of all machines with NTP (chrony or ntpd)."
 
 
 CHECKS: tuple[Callable[[ClusterState], Found], ...] = (

@@ -1,4 +1,4 @@
-"""What a check of `etcdctl doctor` finds."""
+"""The result type of the checks."""
 
 from __future__ import annotations
 
@@ -7,14 +7,15 @@ from dataclasses import dataclass
 
 WARNING, ERROR = "warning", "error"
 
-Found = Iterator[tuple[str, str, str]]  # severity, what is wrong with its evidence, what to do
+Found = Iterator[tuple[str, str, str]]  # severity, problem with its evidence, advice
 
 
 @dataclass(frozen=True)
 class Finding:
-    """Something to mend."""
+    """A problem that a check found, and how to fix it."""
 
     check: str
     severity: str
     text: str
     advice: str
+    runbook: str  # the command that prints the runbook

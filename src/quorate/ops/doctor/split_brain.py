@@ -1,7 +1,7 @@
-"""Separate clusters that have the same id, which nobody may take for one.
+"""Detect separate clusters that have the same cluster ID (split brain).
 
-There are such after --force-new-cluster, when the other members come back, and where several members were started
-without --initial-cluster.
+This happens if old members return after --force-new-cluster, or if several members were started without
+--initial-cluster.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ def leaders_of(state: ClusterState) -> set[int]:
 
 
 def lists_differ(state: ClusterState) -> bool:
-    """Tell whether members disagree on who belongs to the cluster."""
+    """Return whether members disagree about the cluster's membership."""
     return len({frozenset(each.ID for each in member.members) for member in state.answering() if member.members}) > 1
 
 
-def others_of_one_id(state: ClusterState) -> list[MemberState]:
-    """Return who belongs to another cluster than the first member, although both clusters have the same id."""
+def split_members(state: ClusterState) -> list[MemberState]:
+    """Return the members that have the first member's cluster ID but belong to a separate cluster."""
     first = next((member for member in state.answering() if member.members), None)
     if first is None:
         return []
@@ -35,12 +35,15 @@ def others_of_one_id(state: ClusterState) -> list[MemberState]:
     return [
         each
         for each in [*state.answering(), *state.others]
-        if _are_split(first, each) or (each.id in known and _are_two(each, known[each.id]))
+        if _are_split(first, each) or (each.id in known and _are_different_processes(each, known[each.id]))
     ]
 
 
 def _are_split(one: MemberState, other: MemberState) -> bool:
-    """Tell whether one does not list the other, and they follow different leaders: who lags behind has the same one."""
+    """Return whether one member does not list the other, and they follow different leaders.
+
+    A member that merely lags behind a membership change follows the same leader.
+    """
     if 0 in (one.status.leader, other.status.leader) or one.status.leader == other.status.leader:
         return False
     return not _lists(one, other) or (bool(other.members) and not _lists(other, one))
@@ -50,14 +53,16 @@ def _lists(member: MemberState, other: MemberState) -> bool:
     return other.id in [each.ID for each in member.members]
 
 
-def _are_two(one: MemberState, other: MemberState) -> bool:
-    """Tell whether two endpoints of one member's id lead to two processes, by when these have started.
+def _are_different_processes(one: MemberState, other: MemberState) -> bool:
+    """Return whether two endpoints with the same member ID are different processes, judging by their start times.
 
-    Of one process that time may differ by a second, for it is counted from the machine's start, of which the kernel
-    tells whole seconds.
+    The reported start time of one process can vary by a whole second, because it is computed from the machine's boot
+    time, which the kernel reports in whole seconds.
     """
-    told = [each.metrics for each in (one, other) if each.metrics and each.metrics.parts("etcd_server_id", "server_id")]
-    times = [metrics.value(STARTED) for metrics in told]
+    reported = [
+        each.metrics for each in (one, other) if each.metrics and each.metrics.parts("etcd_server_id", "server_id")
+    ]
+    times = [metrics.value(STARTED) for metrics in reported]
     if len(times) < 2 or not all(times):
         return False
     between_s = abs(times[0] - times[1])

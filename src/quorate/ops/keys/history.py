@@ -1,10 +1,11 @@
-"""The revisions of a key that are not compacted, from any etcd, newest first.
+"""List the uncompacted revisions of a key, newest first. This works with any etcd.
 
-A key's earlier value is what a read at the revision before its last change finds, so one short read a revision leads
-back to where the key was created. What was before that, no read tells at once: each revision is asked whether the key
-was there, many in one transaction. That touches no value. (A watch from back then would do, too, but a real member
-reads all that was written since, values included, before it serves the next write.) `History.searched` says how far
-back that went.
+A read at the revision before a key's last change returns its previous value, so one read per revision leads back to the
+key's creation. No single read finds an earlier deletion. Instead, each earlier revision is tested for the key with
+count-only reads, batched in transactions, which load no values. `History.searched` says how far back that search went.
+
+A watch from an old revision would work too, but upstream etcd would read everything written since then, including
+values, before it serves the next write.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ PUT, DELETE = "put", "delete"
 REVISIONS_MAX = 100
 BYTES_MAX = 16 << 20
 SEARCHED_REVISIONS = 10_000
-OPS_MAX = 128  # in a transaction, unless a member is told otherwise
-REQUEST_BYTES = 1 << 20  # of names in it; members take 1.5 MiB unless they are told otherwise
+OPS_MAX = 128  # per transaction; the default of --max-txn-ops
+REQUEST_BYTES = 1 << 20  # key bytes per transaction; the default of --max-request-bytes is 1.5 MiB
 
 
 @dataclass(frozen=True)
@@ -42,17 +43,17 @@ class History:
     """A key's revisions, newest first."""
 
     revisions: list[Revision] = field(default_factory=list)
-    more: bool = False  # there may be older ones: the limit was reached
-    searched: int = 0  # what was deleted before this revision was not looked for; 0: all that is kept was
-    revision: int = 0  # the cluster's, when the key was first read
+    more: bool = False  # a limit was reached, so there may be older revisions
+    searched: int = 0  # deletions before this revision were not searched; 0 if all history was
+    revision: int = 0  # the cluster's revision at the first read
 
 
 async def history(
     client: Client, key: bytes, *, limit: int = REVISIONS_MAX, bytes_max: int = BYTES_MAX, since: int = 0
 ) -> History:
-    """Return at most `limit` revisions of a key, whose values have about `bytes_max` bytes at most.
+    """Return up to `limit` revisions of a key, with about `bytes_max` bytes of values at most. Raises EtcdError.
 
-    `since`: look for deletions back to this revision; 0 stands for the last SEARCHED_REVISIONS. Raises EtcdError.
+    Deletions are searched back to the revision `since`. If it is 0, the last SEARCHED_REVISIONS are searched.
     """
     found = History()
     size, revision = 0, 0
@@ -84,9 +85,9 @@ async def history(
 
 
 async def _last_deletion(client: Client, key: bytes, since: int, until: int) -> int:
-    """Return the last revision from `since` on that deleted a key, which is not there at `until`; 0 if none did.
+    """Return the last revision from `since` on that deleted a key that is absent at `until`, or 0 if there is none.
 
-    Raises CompactedError when there is none in what is kept.
+    Raises CompactedError if the search reaches the compacted revision first.
     """
     last, first = until - 1, max(since - 1, 1)
     size = min(OPS_MAX, max(REQUEST_BYTES // len(key), 1))
@@ -100,8 +101,8 @@ async def _last_deletion(client: Client, key: bytes, since: int, until: int) -> 
                 raise
             size = len(asked) // 2
             continue
-        for revision, told in zip(asked, answer.responses, strict=True):
-            if told.response_range.count:
+        for revision, response in zip(asked, answer.responses, strict=True):
+            if response.response_range.count:
                 return revision + 1
         last = asked[-1] - 1
     return 0

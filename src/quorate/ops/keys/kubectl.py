@@ -1,7 +1,7 @@
-"""From a stored Kubernetes object to what `kubectl get` shows.
+"""Convert a stored Kubernetes object to what `kubectl get` shows.
 
-The API server keeps some kinds in an earlier version than it shows, and fills in defaults when it reads: what is so for
-all objects of a kind was never written.
+The API server stores some kinds in an older API version than it serves, and fills in defaults when it reads an object.
+Those defaults are not in the stored value.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ Object = dict[str, Any]
 
 
 def as_shown(found: Any, revision: int = 0) -> Any:
-    """Return what `read_value` gave as kubectl shows it: objects with their revision, and without managed fields."""
+    """Convert the result of `read_value` as kubectl does: add resourceVersion, and hide managedFields."""
     if not isinstance(found, dict) or not isinstance(found.get("metadata"), dict):
         return found
     if not isinstance(found.get("apiVersion"), str) or not isinstance(found.get("kind"), str):
@@ -28,7 +28,7 @@ def as_shown(found: Any, revision: int = 0) -> Any:
     try:
         return shown if change is None else change(shown)
     except (AttributeError, LookupError, TypeError, ValueError):
-        return shown  # it lacks what objects of its kind have: no API server wrote it
+        return shown  # required fields are missing, so no API server wrote it
 
 
 def _claim(shown: Object) -> Object:
@@ -49,7 +49,7 @@ def _stateful_set(shown: Object) -> Object:
 
 
 def _definition(shown: Object) -> Object:
-    """Give each version of a custom resource what v1beta1 says once for all."""
+    """Convert a v1beta1 CustomResourceDefinition to v1, which repeats the shared fields in each version."""
     spec = dict(shown["spec"])
     common = {
         "additionalPrinterColumns": spec.pop("additionalPrinterColumns", None),

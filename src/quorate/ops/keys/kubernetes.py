@@ -1,17 +1,18 @@
-"""Kubernetes objects as the API server stores them, read back to what `kubectl get -o json` shows.
+r"""Decode Kubernetes objects from the API server's storage format into what `kubectl get -o json` shows.
 
-    b"k8s\\0" + Unknown{1: TypeMeta{1: apiVersion, 2: kind}, 2: the object's own message}
+    b"k8s\0" + Unknown{1: TypeMeta{1: apiVersion, 2: kind}, 2: the object's own message}
 
-How its fields are called, and which of them JSON leaves out, tells a table that tools/gen_kubernetes.py makes of the Go
-sources. It has the place of each kind's message, and for each message its fields:
+Field names and omission rules come from a table that tools/gen_kubernetes.py generates from the Go sources. The table
+maps each kind to the index of its message, and lists the fields of each message:
 
-    [number, name in JSON, type and marks, place of the field's message]
+    [number, name in JSON, type and marks, index of the field's message]
 
-Types are s string, i integer, b bool, f double, y bytes, m message, l list of strings, and those with a JSON form of
-their own: t Time, u MicroTime, q Quantity, o IntOrString, r raw JSON, and of OpenAPI schemas B, A, S: a schema or a
-bool, a list of schemas, a list of strings. Marks are [ repeated, { map by string, * pointer, ? omitempty, 0 omitzero.
+The types are s string, i integer, b bool, f double, y bytes, m message and l list of strings. These types have their
+own JSON form: t Time, u MicroTime, q Quantity, o IntOrString, r raw JSON. In OpenAPI schemas, B, A and S are either a
+schema or, respectively, a bool, a list of schemas or a list of strings. The marks are [ repeated, { map with string
+keys, * pointer, ? omitempty, 0 omitzero.
 
-A field without a name is embedded: its own fields stand beside the others.
+A field without a name is embedded: its fields are merged into the parent.
 """
 
 from __future__ import annotations
@@ -34,26 +35,26 @@ ENCRYPTED: Final = b"k8s:enc:"
 JSON_SPACES: Final = " \t\r\n"
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-# An escape in JSON; without a group it is half of a letter that takes two.
+# A JSON escape sequence. A match without group 1 is a lone surrogate.
 _ESCAPE: Final = re.compile(
     r"(\\[^u]|\\u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2}))|\\u(?i:d[89a-f][0-9a-f]{2})", re.S
 )
 _Raw = bytes | int
 
 NODES_MAX: Final = 100_000
-"""Of what is shown in lines. A few bytes may stand for an object whose absent fields are all shown."""
+"""The most elements to format. A few stored bytes can expand to a large object, because absent fields are shown too."""
 
-TOO_MANY: Final = f"more than {NODES_MAX:,} parts"
+TOO_MANY: Final = f"more than {NODES_MAX:,} elements"
 
 
 class UnreadableError(Exception):
-    """A value that cannot be shown as what it is; the text says why."""
+    """A value cannot be decoded. The message says why."""
 
 
 def read_value(value: bytes) -> Any:
-    """Return what a stored value holds, as JSON has it: a Kubernetes object, a JSON object or list, text, or bytes.
+    """Decode a stored value into a Kubernetes object, a JSON object or list, text, or bytes.
 
-    Raises UnreadableError for an encrypted, damaged or vast object, and for one of a kind that is not known.
+    Raises UnreadableError if an object is encrypted, corrupt, too large, or of an unknown kind.
     """
     if value.startswith(ENCRYPTED):
         provider, version, key = [*_text(value[len(ENCRYPTED) : 200]).split(":"), "", "", ""][:3]
@@ -62,7 +63,7 @@ def read_value(value: bytes) -> Any:
         try:
             return _Reader().envelope(value[len(PROTOBUF) :])
         except (ValueError, RecursionError, struct.error) as error:
-            raise UnreadableError(f"a damaged Kubernetes object: {error}") from None
+            raise UnreadableError(f"corrupt Kubernetes object: {error}") from None
     text = text_or_bytes(value)
     if isinstance(text, str) and text.lstrip(JSON_SPACES)[:1] in ("{", "["):
         try:
@@ -75,7 +76,7 @@ def read_value(value: bytes) -> Any:
 
 
 def text_or_bytes(value: bytes) -> str | bytes:
-    """Return the text that a value is; if it is none, the value."""
+    """Return the value as text if it is valid UTF-8, and unchanged otherwise."""
     try:
         return value.decode()
     except UnicodeDecodeError:
@@ -83,19 +84,19 @@ def text_or_bytes(value: bytes) -> str | bytes:
 
 
 def read_json(text: str, fields: Callable[[list[tuple[str, Any]]], Any] | None = None) -> Any:
-    """Return what JSON holds, halves of letters replaced as Go does it. Raises ValueError, RecursionError.
+    """Parse JSON, replacing lone surrogates as Go does. Raises ValueError or RecursionError.
 
-    `fields` makes something of the names and values of each object.
+    `fields` is the `object_pairs_hook` of `json.loads`.
     """
     return json.loads(_ESCAPE.sub(lambda escape: escape[1] or "\\ufffd", text), object_pairs_hook=fields)
 
 
 def final_version(version: str, kind: str) -> str:
-    """Return "GROUP/v1" for an earlier version of a kind that differs in name alone; else the version itself."""
+    """Return "GROUP/v1" if this version of the kind has the same message as v1, and otherwise the version itself."""
     kinds = _table()["kinds"]
     final = f"{version.partition('/')[0]}/v1"
-    place = kinds.get(f"{version}/{kind}")
-    return final if place is not None and place == kinds.get(f"{final}/{kind}") else version
+    index = kinds.get(f"{version}/{kind}")
+    return final if index is not None and index == kinds.get(f"{final}/{kind}") else version
 
 
 @cache
@@ -104,7 +105,7 @@ def _table() -> Any:
 
 
 def _scan(data: bytes) -> dict[int, list[_Raw]]:
-    """Return a message's fields by number, each with its values in their order."""
+    """Return a message's values by field number, in wire order."""
     found: dict[int, list[_Raw]] = {}
     scanner = FieldScanner(data)
     while scanner.next():
@@ -119,7 +120,7 @@ def _last(fields: dict[int, list[_Raw]], number: int) -> bytes:
 
 
 class _Reader:
-    """Reads one stored object, as long as that has no more than NODES_MAX parts."""
+    """Decodes one stored object of at most NODES_MAX elements."""
 
     def __init__(self) -> None:
         self._messages = _table()["messages"]
@@ -131,20 +132,20 @@ class _Reader:
         names = _scan(_last(fields, 1))
         version, kind = (_text(_last(names, number)) for number in (1, 2))
         group, slash, short = version.rpartition("/")
-        place = _table()["kinds"].get(f"{group if slash else ''}/{short}/{kind}")
-        if place is None:
-            raise UnreadableError(f"a Kubernetes object of a kind that is not known here: {version} {kind}")
-        return {"apiVersion": version, "kind": kind, **self._message(place, _last(fields, 2))}
+        index = _table()["kinds"].get(f"{group if slash else ''}/{short}/{kind}")
+        if index is None:
+            raise UnreadableError(f"cannot decode Kubernetes object: the kind {version} {kind} is not known")
+        return {"apiVersion": version, "kind": kind, **self._message(index, _last(fields, 2))}
 
-    def _message(self, place: int, data: bytes) -> dict[str, Any]:
-        """Return a message as JSON has it, without what Go leaves out."""
+    def _message(self, index: int, data: bytes) -> dict[str, Any]:
+        """Decode a message into its JSON form, omitting the fields that Go omits."""
         found = _scan(data)
         shown: dict[str, Any] = {}
-        for number, name, form, *inner in self._messages[place]:
+        for number, name, form, *inner in self._messages[index]:
             letter, marks = form[0], form[1:]
             raws = found.get(number, [])
             if not raws and form == "m?":
-                continue  # structs are always written: whoever has stored this did not know that one
+                continue  # structs are always written, so the writer's version did not have this field
             value: Any = None
             if "[" in marks:
                 value = [self._value(letter, raw, inner) for raw in raws] or None
@@ -168,13 +169,13 @@ class _Reader:
         return _text(_last(fields, 1)), value
 
     def _value(self, letter: str, raw: _Raw, inner: list[int]) -> Any:
-        """Return one value as JSON has it."""
+        """Decode one value into its JSON form."""
         if isinstance(raw, int):
             if letter not in "ib":
-                raise ValueError("a number where there should be none")
+                raise ValueError("unexpected varint field")
             return bool(raw) if letter == "b" else signed(raw)
         if letter in "ib":
-            raise ValueError("no number where there should be one")
+            raise ValueError("expected a varint field")
         if letter == "m":
             return self._message(inner[0], raw)
         if letter in "BAS":
@@ -183,11 +184,11 @@ class _Reader:
             return self._raw_json(raw)
         return _READERS[letter](raw)
 
-    def _schema(self, letter: str, raw: bytes, place: int) -> Any:
-        """Return what is a schema or something else: a bool, a list of schemas, or of strings."""
+    def _schema(self, letter: str, raw: bytes, index: int) -> Any:
+        """Decode a field that is either a schema or a bool, a list of schemas, or a list of strings."""
         fields = _scan(raw)
         number = 2 if letter == "B" else 1
-        props = next(inner[0] for _, _, form, *inner in self._messages[place] if form[0] == "m")
+        props = next(inner[0] for _, _, form, *inner in self._messages[index] if form[0] == "m")
         if letter == "A" and 2 in fields:
             return [self._message(props, _bytes(each)) for each in fields[2]]
         if letter == "S" and 2 in fields:
@@ -204,7 +205,7 @@ class _Reader:
 
 
 def _empty(letter: str, marks: str, value: Any) -> bool:
-    """Tell whether `omitempty` leaves a value out: structs it never does, pointers only where they lead nowhere."""
+    """Return whether `omitempty` omits a value. It never omits a struct, and omits a pointer only if it is nil."""
     if set(marks) & set("*[{"):
         return value is None
     return letter in "sibfyl" and value in (None, "", 0, [])
@@ -212,7 +213,7 @@ def _empty(letter: str, marks: str, value: Any) -> bool:
 
 def _bytes(raw: _Raw) -> bytes:
     if isinstance(raw, int):
-        raise ValueError("a number where there should be none")  # noqa: TRY004 - it is the data that is wrong
+        raise ValueError("unexpected varint field")  # noqa: TRY004 - the data is invalid, not the caller's type
     return raw
 
 
@@ -226,11 +227,11 @@ def _time(raw: bytes, micro: bool = False) -> str | None:
     fields = _scan(raw)
     seconds, nanos = (fields.get(number, [0])[-1] for number in (1, 2))
     if not isinstance(seconds, int) or not isinstance(nanos, int):
-        raise ValueError("no time")  # noqa: TRY004
+        raise ValueError("invalid timestamp")  # noqa: TRY004
     try:
         when = _EPOCH + timedelta(seconds=signed(seconds), microseconds=nanos // 1000)
     except OverflowError:
-        raise ValueError("a time beyond all years") from None
+        raise ValueError("timestamp out of range") from None
     return when.replace(tzinfo=None).isoformat(timespec="microseconds" if micro else "seconds") + "Z"
 
 

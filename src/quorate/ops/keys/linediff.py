@@ -1,8 +1,7 @@
-"""What has changed between two texts, line by line, in time that grows with their length and no faster.
+"""A line diff whose running time is bounded. difflib alone takes quadratic time or worse.
 
-Lines that each text has once stand for each other, as far as they come in the same order. Between two of those the
-fewest changes are looked for, until STEPS_MAX is spent: what is left then counts as changed altogether. difflib alone
-takes the square of the number of lines, or more.
+Lines that occur exactly once in each text, in the same order, serve as anchors (patience diff). Between anchors, the
+Myers algorithm finds the fewest changes until STEPS_MAX is used up. Whatever remains then counts as changed.
 """
 
 from __future__ import annotations
@@ -14,17 +13,17 @@ from difflib import Match, SequenceMatcher
 from itertools import takewhile
 from typing import Any
 
-STEPS_MAX = 300_000  # some tenths of a second
+STEPS_MAX = 300_000  # a few tenths of a second
 NO_END = "\n\\ No newline at end of file"
 
-_Pair = tuple[int, int]  # the places of two lines that are alike
-_Chain = Any  # (the last pair, the chain of those before it), or None
+_Pair = tuple[int, int]  # the positions of two equal lines
+_Chain = Any  # a linked list: (last pair, chain of the earlier pairs), or None
 
 
 def changes(old: str, new: str, context: int) -> list[str]:
-    """Return the hunks of a unified diff, as lines without their ends; [] for nothing.
+    """Return the hunks of a unified diff as lines without newlines, or [] if nothing changed.
 
-    That the last line has no end is told where the other text's has one.
+    A missing final newline is marked only if the other text has one.
     """
     before, after = old.splitlines(), new.splitlines()
     for text, other, itself in ((old, new, before), (new, old, after)):
@@ -44,7 +43,7 @@ def changes(old: str, new: str, context: int) -> list[str]:
 
 
 def _span(start: int, end: int) -> str:
-    """Return the first line and their number; for none, the line before."""
+    """Format a hunk range as "first line,count". An empty range names the line before it."""
     return str(end) if end - start == 1 else f"{start + (end > start)},{end - start}"
 
 
@@ -54,7 +53,7 @@ class _Matcher(SequenceMatcher[str]):
         self._lines = old, new
 
     def get_matching_blocks(self) -> list[Match]:
-        """Return which lines are alike, in their order; an empty block ends them."""
+        """Return the blocks of equal lines in order, followed by an empty block."""
         old, new = self._lines
         begin = _common(old, new)
         end = _common(old[begin:][::-1], new[begin:][::-1])
@@ -70,12 +69,12 @@ class _Matcher(SequenceMatcher[str]):
 
 
 def _common(old: Sequence[str], new: Sequence[str]) -> int:
-    """Return how many lines the texts begin with alike."""
+    """Return the number of lines in the common prefix."""
     return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(old, new, strict=False)))
 
 
 def _pairs(old: Sequence[str], new: Sequence[str], begin: int, end: int) -> Iterator[_Pair]:
-    """Yield the places of lines that are alike, without those at the texts' common begin and end."""
+    """Yield the positions of matching lines, excluding the common prefix (`begin`) and suffix (`end`)."""
     shared = set(old[begin : len(old) - end]) & set(new[begin : len(new) - end])
     old_places = [at for at in range(begin, len(old) - end) if old[at] in shared]
     new_places = [at for at in range(begin, len(new) - end) if new[at] in shared]
@@ -90,11 +89,11 @@ def _pairs(old: Sequence[str], new: Sequence[str], begin: int, end: int) -> Iter
 
 
 def _unique(old: Sequence[str], new: Sequence[str]) -> list[_Pair]:
-    """Return the most lines that each text has once, and both in the same order."""
+    """Return the longest sequence of lines that are unique in each text and have the same order in both."""
     once = {line for line, count in Counter(old).items() if count == 1}
     once &= {line for line, count in Counter(new).items() if count == 1}
     places = {line: at for at, line in enumerate(new) if line in once}
-    ends: list[int] = []  # for each length, how early in the new text so many lines can end; and these lines
+    ends: list[int] = []  # for each length, the earliest position in `new` at which such a sequence ends
     chains: list[_Chain] = []
     for at, line in enumerate(old):
         if line in once:
@@ -106,10 +105,10 @@ def _unique(old: Sequence[str], new: Sequence[str]) -> list[_Pair]:
 
 
 def _fewest_changes(old: Sequence[str], new: Sequence[str], steps: int) -> tuple[_Chain, int]:
-    """Return the lines that stay when the fewest change, or what is found of them in so many steps; and the steps left.
+    """Return the lines that a minimal diff keeps, or as many as are found within `steps`, and the remaining steps.
 
-    After Myers, "An O(ND) Difference Algorithm and Its Variations": with each further change, how far one gets on each
-    diagonal, where a line's place in the old text less that in the new one is the same.
+    See Myers, "An O(ND) Difference Algorithm and Its Variations". For each number of changes, `reached` has the
+    furthest point on each diagonal. A diagonal is the position in the old text minus the position in the new one.
     """
     reached: dict[int, tuple[int, _Chain]] = {1: (0, None)}
     for changed in range(len(old) + len(new) + 1):
@@ -129,7 +128,7 @@ def _fewest_changes(old: Sequence[str], new: Sequence[str], steps: int) -> tuple
 
 
 def _unrolled(chain: _Chain) -> list[_Pair]:
-    """Return a chain's pairs, the first one first."""
+    """Return a chain's pairs in order."""
     pairs = []
     while chain is not None:
         pair, chain = chain

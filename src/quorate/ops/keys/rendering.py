@@ -1,4 +1,4 @@
-"""Values as people read them: Kubernetes objects as kubectl shows them, JSON in lines, text, else bytes in hex."""
+"""Format values for display: Kubernetes objects as kubectl shows them, indented JSON, text, or a hex dump."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from quorate.ops.keys.linediff import changes
 
 YAML, JSON, TEXT, HEX = "yaml", "json", "text", "hex"
 CONTEXT_LINES = 3
-LEVELS_MAX = 100  # of what is shown in lines; deeper JSON is shown as it is stored
+LEVELS_MAX = 100  # maximum nesting to indent; deeper JSON is shown as stored
 _ROW_BYTES = 16
-# What Go's YAML takes for something else than text, or knows that others do: numbers, truth, times.
+# Strings that Go's YAML library quotes, because it or another parser would read them as numbers, booleans or times.
 _NOT_TEXT = re.compile(
     r"""(?ix) [yn~]? | yes | no | on | off | true | false | null | [-+]? \.inf | \.nan | <<
     | [-+]? ( 0x [\da-f_]+ | 0b [01_]+ | 0o? [0-7_]+ | ( \.\d+ | \d[\d_]* ( \.[\d_]* )? ) ( e[-+]?\d+ )? )
@@ -27,13 +27,13 @@ _NOT_TEXT = re.compile(
     | \d{4} - \d\d? - \d\d? ( ( t | \ ) \d\d? : \d\d? : \d\d? ( \.\d+ )? ( z | [-+]\d\d:\d\d )? )?"""
 )
 
-# Letters that turn the direction of writing: what follows them is seen in another place than it has.
-_TURNING = re.compile("[\\u202a-\\u202e\\u2066-\\u2069]")
+# Bidirectional control characters, which make text appear in a different order than it is stored.
+_BIDI_CONTROLS = re.compile("[\\u202a-\\u202e\\u2066-\\u2069]")
 
 
 @dataclass(frozen=True)
 class Rendered:
-    """A value's text, with a line end unless it is empty; `note` says why it is not shown as what it is."""
+    """A formatted value. `text` ends with a newline unless it is empty. If decoding failed, `note` says why."""
 
     form: str  # YAML, JSON, TEXT or HEX
     text: str
@@ -41,12 +41,12 @@ class Rendered:
 
 
 def render(value: bytes, change: Callable[[Any], Any] = lambda found: found) -> Rendered:
-    """Return a value in the form that suits it; `change` may replace what was read, to hide some of it."""
+    """Format a value in the most suitable form. `change` can transform the decoded value, for example to redact it."""
     return _render(value, lambda found: _suited(change(as_shown(found))))
 
 
 def document(value: bytes, revision: int = 0) -> str:
-    """Return a value as a YAML document, with a comment where it is not shown as what it is."""
+    """Format a value as a YAML document, with a comment if it could not be decoded."""
     shown = _render(value, lambda found: Rendered(YAML, as_yaml(as_shown(found, revision))))
     if shown.form == YAML:
         return shown.text
@@ -54,15 +54,15 @@ def document(value: bytes, revision: int = 0) -> str:
 
 
 def comment(text: str) -> str:
-    """Return a comment in YAML, of one line whatever the text holds."""
-    letters = [letter if letter.isprintable() else letter.encode("unicode_escape").decode() for letter in text]
-    return f"# {''.join(letters)}\n"
+    """Return a one-line YAML comment. Unprintable characters are escaped."""
+    chars = [char if char.isprintable() else char.encode("unicode_escape").decode() for char in text]
+    return f"# {''.join(chars)}\n"
 
 
 def _render(value: bytes, show: Callable[[Any], Rendered]) -> Rendered:
-    """Show what a value holds; if that cannot be done, for whatever reason, the text or the bytes that are stored.
+    """Decode and format a value. If that fails for any reason, fall back to the stored text or bytes.
 
-    Values are anybody's, and no single one may keep others from being shown.
+    Values are untrusted, and one bad value must not prevent others from being shown.
     """
     try:
         found = read_value(value)
@@ -71,12 +71,12 @@ def _render(value: bytes, show: Callable[[Any], Rendered]) -> Rendered:
     except UnreadableError as error:
         note = str(error)
     except Exception as error:
-        note = f"not what it seems to be: {type(error).__name__}"  # its text may hold a secret
+        note = f"failed to decode the value: {type(error).__name__}"  # the exception's message may contain a secret
     return replace(_suited(text_or_bytes(value)), note=note)
 
 
 def _check_size(found: Any) -> None:
-    """Raise UnreadableError for what would take long to show, or would be indents for the most part."""
+    """Raise UnreadableError if a value has too many elements to format quickly, or is nested too deeply to indent."""
     level, nodes = [found], 0
     for _ in range(LEVELS_MAX):
         nodes += len(level)
@@ -93,26 +93,26 @@ def _check_size(found: Any) -> None:
 
 
 def _suited(found: Any) -> Rendered:
-    """Return what was found in a value in the form that suits it."""
+    """Format a decoded value in the most suitable form."""
     if isinstance(found, dict) and "apiVersion" in found and "kind" in found:
         return Rendered(YAML, as_yaml(found))
     if isinstance(found, (dict, list)):
         return Rendered(JSON, in_order(json.dumps(found, indent=2, ensure_ascii=False)) + "\n")
-    if isinstance(found, str) and all(letter.isprintable() or letter in "\n\r\t" for letter in found):
+    if isinstance(found, str) and all(char.isprintable() or char in "\n\r\t" for char in found):
         return Rendered(TEXT, found if found.endswith("\n") or not found else found + "\n")
     return Rendered(HEX, hex_lines(found.encode() if isinstance(found, str) else found))
 
 
 def in_order(text: str) -> str:
-    """Return JSON, or YAML that has them in double quotes, with escapes for letters that turn the direction."""
-    return _TURNING.sub(lambda letter: f"\\u{ord(letter[0]):04x}", text)
+    """Escape bidirectional control characters in JSON, or in YAML that has them inside double quotes."""
+    return _BIDI_CONTROLS.sub(lambda char: f"\\u{ord(char[0]):04x}", text)
 
 
 def difference(old: bytes, new: bytes, old_name: str = "", new_name: str = "") -> list[str]:
-    """Return what has changed between two values, as the lines of a unified diff without line ends; [] for nothing.
+    """Return the unified diff of two values as lines without newlines, or [] if they are equal.
 
-    Values that show alike and are not (JSON with other spaces, say) are compared with all that they hold, as text, or
-    else as bytes.
+    If different values are formatted identically (for example, JSON that differs only in whitespace), they are compared
+    with hidden fields included, then as plain text, then as bytes.
     """
     for show in (_shown, _whole, _plain, hex_lines):
         found = changes(show(old), show(new), CONTEXT_LINES)
@@ -134,17 +134,17 @@ def _plain(value: bytes) -> str:
 
 
 def hex_lines(value: bytes) -> str:
-    """Return bytes as `xxd` shows them: the place, sixteen bytes, and the letters among them."""
+    """Format bytes as `xxd` does: the offset, 16 bytes, and their printable characters."""
     lines = []
     for at in range(0, len(value), _ROW_BYTES):
         row = value[at : at + _ROW_BYTES]
-        letters = "".join([chr(byte) if 0x20 <= byte < 0x7F else "." for byte in row])
-        lines.append(f"{at:08x}: {row.hex(' ', -2):39}  {letters}\n")
+        chars = "".join([chr(byte) if 0x20 <= byte < 0x7F else "." for byte in row])
+        lines.append(f"{at:08x}: {row.hex(' ', -2):39}  {chars}\n")
     return "".join(lines)
 
 
 class _Dumper(getattr(yaml, "CSafeDumper", yaml.SafeDumper)):  # type: ignore[misc]
-    """Writes text as kubectl does: in a block when it has lines, in double quotes when it looks like something else."""
+    """Writes strings as kubectl does: multi-line ones as blocks, and ambiguous ones in double quotes."""
 
     def ignore_aliases(self, data: Any) -> bool:  # noqa: ARG002
         return True
@@ -152,7 +152,7 @@ class _Dumper(getattr(yaml, "CSafeDumper", yaml.SafeDumper)):  # type: ignore[mi
 
 def _text(dumper: Any, text: str) -> yaml.ScalarNode:
     style = None
-    if _TURNING.search(text):
+    if _BIDI_CONTROLS.search(text):
         style = '"'
     elif "\n" in text:
         style = "|"
@@ -163,7 +163,7 @@ def _text(dumper: Any, text: str) -> yaml.ScalarNode:
 
 
 def _float(dumper: Any, number: float) -> yaml.ScalarNode:
-    """Represent a number as kubectl does: a whole one with all its digits, another one as Go's %g has it."""
+    """Represent a float as kubectl does: an integral one with all its digits, any other like Go's %g."""
     digits = Decimal(repr(number)).normalize()
     exponent = digits.adjusted()
     if not digits.is_finite():
@@ -183,6 +183,6 @@ _Dumper.add_representer(float, _float)
 
 
 def as_yaml(shown: Any) -> str:
-    """Return what `read_value` gave as YAML."""
+    """Format the result of `read_value` as YAML."""
     text: str = yaml.dump(shown, Dumper=_Dumper, default_flow_style=False, allow_unicode=True)
     return in_order(text.removesuffix("...\n") if text.endswith("\n...\n") else text)

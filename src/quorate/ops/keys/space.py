@@ -1,7 +1,8 @@
-"""What fills a cluster: keys and bytes below each level of their names, as `du` shows files.
+"""Count keys and bytes under each prefix, as `du` does for directories. A level is a prefix that ends with a slash.
 
-Members of ours know it (quorate.Insight), and how much history each level has. Of others all keys are read, page by
-page, as of one revision; of their history there is only what the whole database takes beside the keys.
+Quorate members keep these counts, including each level's history, and serve them through quorate.Insight. With upstream
+etcd, all keys are read page by page at one revision. History is then known only for the whole database, as the size in
+use minus the live keys.
 """
 
 from __future__ import annotations
@@ -18,53 +19,54 @@ from quorate.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, RESOURCE_EXHAUS
 from quorate.proto import LEVEL_NAME_MAX, insight_pb2
 from quorate.proto import rpc_pb2 as pb
 
-LEVELS_MAX = 100_000  # levels kept apart; what is below further ones counts for the level above
-PAGE_BYTES = 4 << 20  # what a page should have: others wait for a larger one
-FIRST, MOST = 10, 100  # keys in a page: all of them may have the largest value that members take, 1.5 MB mostly
-SMALL_BYTES, MOST_OF_SMALL = 100_000_000, 10_000  # a database in which no page can be too large, and its keys in a page
-PAGES = 20  # that a range may have: for each one a member counts all keys that are left of it
-NEARLY = 0.95  # a level with so much of all bytes is passed over
-PASSED = 2  # so many are mostly: "/" and "/registry/" of Kubernetes
-DEPTH_MAX = 2**31 - 1  # what a request can say
-COUNTED_S = 60.0  # the patience with a member that counts for the first time
-_UNTOLD = (UNIMPLEMENTED, RESOURCE_EXHAUSTED, PERMISSION_DENIED)  # of another make, too deep, or not for who asks
-_TOO_LARGE = (DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED)  # what a page may be that does not come
+LEVELS_MAX = 100_000  # levels tracked separately; keys under further levels count toward their parent
+PAGE_BYTES = 4 << 20  # target size of a page; a larger one delays other clients
+FIRST, MOST = 10, 100  # keys per page, initially and at most; every value could have the maximum size, usually 1.5 MB
+# In a database this small no page can be too large, so pages may have more keys.
+SMALL_BYTES, MOST_OF_SMALL = 100_000_000, 10_000
+PAGES = 20  # split a range with more pages, because the member counts all remaining keys for each page
+DOMINANT_SHARE = 0.95  # a level with this share of all bytes is replaced by its children
+DOMINANT_LEVELS = 2  # the usual number of such levels: "/" and "/registry/" in Kubernetes
+DEPTH_MAX = 2**31 - 1  # the largest depth that a request can carry
+COUNT_TIMEOUT_S = 60.0  # timeout for a member that has to count for the first time
+_NO_COUNTS = (UNIMPLEMENTED, RESOURCE_EXHAUSTED, PERMISSION_DENIED)  # upstream etcd, too deep, or not permitted
+_TOO_LARGE = (DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED)  # errors that can mean that a page was too large
 
 Ranges = list[tuple[bytes, bytes]]
 
 
 @dataclass
 class Level:
-    """All keys whose names begin alike, up to a slash."""
+    """The totals of all keys that share a prefix ending with a slash."""
 
     name: bytes
     keys: int = 0
     size: int = 0  # bytes of keys and values
-    history: int = 0  # the same of what they were before, until that is compacted
+    history: int = 0  # bytes of old revisions that are not compacted yet
     largest: int = 0  # bytes of the largest value
     below: dict[bytes, Level] = field(default_factory=dict)
 
     @property
     def whole(self) -> int:
-        """Bytes with their history."""
+        """Bytes including history."""
         return self.size + self.history
 
     def sorted(self) -> list[Level]:
-        """Return the levels below, the largest first."""
+        """Return the child levels, largest first."""
         return _sorted(self.below.values())
 
 
 class Usage:
-    """Adds up the keys of a range."""
+    """The space used by the keys under a prefix, as a tree of levels."""
 
     def __init__(self, prefix: bytes) -> None:
         self._prefix = prefix
         self.top = Level(prefix)
-        self.expected = 0  # keys that there are in all, once that is known
-        self.has_history = False  # for each level
-        self.in_use = 0  # bytes of the whole database, where that is all that is known of the history
+        self.expected = 0  # the total number of keys, once known
+        self.has_history = False  # whether history is known per level
+        self.in_use = 0  # size in use of the whole database; set if history is not known per level
         self._levels = 1
-        self._deepest = 0  # how many slashes the names of levels have
+        self._deepest = 0  # the most slashes in a level's name
 
     def add(self, key: bytes, value_bytes: int) -> None:
         level, at = self.top, len(self._prefix)
@@ -84,12 +86,14 @@ class Usage:
             level = level.below[name]
 
     def rows(self, depth: int) -> Iterator[Level]:
-        """Give so many levels, the larger ones first, each before those below it."""
+        """Yield the levels down to `depth`, largest first, each followed by its children."""
         first = self.parted()
         yield from _below(first, depth) if first else [self.top]
 
     def fill(self, levels: Iterable[insight_pb2.Level]) -> None:
-        """Take what a member has counted of the level that has the range, each one behind that which it is in."""
+        """Load the counts that a member reported for the level that contains the prefix. Parents precede their
+        children.
+        """
         name = self.top.name
         known = {
             each.name: Level(each.name, each.keys, each.size, each.history, each.largest)
@@ -111,7 +115,7 @@ class Usage:
         self._deepest = max([each.count(b"/") for each in known], default=0)
 
     def gaps(self) -> Ranges:
-        """Return the ranges of the keys that are in no level below."""
+        """Return the key ranges that no child level covers."""
         start, end = span(self.top.name, None, prefix=True)
         found = []
         for name in sorted(self.top.below):
@@ -120,16 +124,18 @@ class Usage:
         return [*found, (start, end)]
 
     def lacks(self, depth: int) -> bool:
-        """Tell whether so many levels would need more than `fill` got, if there is more."""
+        """Return whether showing `depth` levels needs deeper levels than `fill` received, if any exist."""
         first = self.parted()
-        if first and first[0].whole > NEARLY * self.top.whole:  # it would be passed over
+        if first and first[0].whole > DOMINANT_SHARE * self.top.whole:  # it would be replaced by its children
             depth += 1
         return any(level.name.count(b"/") + depth - 1 > self._deepest for level in first)
 
     def parted(self) -> list[Level]:
-        """Return the first levels, the largest first; where those below one have nearly all, they take its place."""
+        """Return the first levels to show, largest first. A level whose children hold nearly everything is replaced by
+        them.
+        """
         found = self.top.sorted()
-        while found and sum(each.whole for each in found[0].below.values()) > NEARLY * self.top.whole:
+        while found and sum(each.whole for each in found[0].below.values()) > DOMINANT_SHARE * self.top.whole:
             found = _sorted([*found[0].below.values(), *found[1:]])
         return found
 
@@ -137,16 +143,16 @@ class Usage:
 async def measure(
     client: Client, usage: Usage, depth: int, *, gentle: bool = False, advance: Callable[[], None] | None = None
 ) -> None:
-    """Add up what the keys of an empty usage's range take, at least `depth` levels of it. Raises EtcdError.
+    """Fill an empty `usage` to at least `depth` levels. Raises EtcdError.
 
-    Where that takes many pages, `advance` is called after each, and the usage has what was read so far. `gentle`: leave
-    the member as much time for others as the pages take.
+    If keys must be read in pages, `advance` is called after each page, and `usage` has the totals so far. `gentle`
+    pauses after each page for as long as the page took.
     """
-    status = await client.status()  # else a member that is not there would get the patience for one that counts
+    status = await client.status()  # fail fast if the member is down, instead of waiting COUNT_TIMEOUT_S
     try:
         await _ask(client, usage, depth)
     except EtcdError as error:
-        if not usage.has_history and error.code not in _UNTOLD:  # else only what is further below is missing
+        if not usage.has_history and error.code not in _NO_COUNTS:  # with history, only deeper levels are missing
             raise
     name = usage.top.name
     if usage.has_history and name[-1:] in (b"", b"/"):
@@ -161,21 +167,21 @@ async def measure(
 
 
 async def _ask(client: Client, usage: Usage, depth: int) -> None:
-    """Let a member of ours tell what it has counted."""
+    """Fetch the counts from a Quorate member."""
     around = usage.top.name[: usage.top.name.rfind(b"/") + 1]
-    asked, told = min(depth + PASSED, DEPTH_MAX), 0
+    asked, received = min(depth + DOMINANT_LEVELS, DEPTH_MAX), 0
     while True:
-        levels = (await client.space(around, depth=asked, timeout_s=COUNTED_S)).levels
+        levels = (await client.space(around, depth=asked, timeout_s=COUNT_TIMEOUT_S)).levels
         usage.fill(levels)
-        if len(levels) == told or asked == DEPTH_MAX or not usage.lacks(depth):
+        if len(levels) == received or asked == DEPTH_MAX or not usage.lacks(depth):
             return
-        asked, told = min(2 * asked, DEPTH_MAX), len(levels)
+        asked, received = min(2 * asked, DEPTH_MAX), len(levels)
 
 
 async def _scan(client: Client, usage: Usage, most: int, gentle: bool, advance: Callable[[], None] | None) -> None:
-    """Add up the keys that are in no level yet, as of one revision, or of a later one when that is compacted meanwhile.
+    """Read and count the keys that no level covers yet, with at most `most` keys per page.
 
-    `most`: how many may be in a page.
+    All pages are read at one revision. If it is compacted meanwhile, the scan continues at the current revision.
     """
     rest = usage.gaps()
     limit, revision = FIRST, 0
@@ -205,15 +211,15 @@ async def _scan(client: Client, usage: Usage, most: int, gentle: bool, advance: 
 
 
 def next_limit(limit: int, page: pb.RangeResponse, most: int = MOST) -> int:
-    """Return how many keys to ask for after a page that was full."""
+    """Return the limit for the next page after a full one."""
     return max(1, min(limit * PAGE_BYTES // page.ByteSize(), 2 * limit, most))
 
 
 def behind(page: pb.RangeResponse, end: bytes) -> Ranges:
-    """Return what is left of a range up to `end` behind a page of it, what comes first first.
+    """Return the ranges that remain after a page, up to `end`, in key order.
 
-    Where that is much, the keys whose names begin as the last one's are ranges of their own: first those that have one
-    letter more in common with it than the page has, then those that have one less, and so on.
+    If many keys remain, they are split by the prefix that they share with the page's last key. The first range shares
+    one byte more than the page's keys share with each other, and each further range shares one byte less.
     """
     if not page.more:
         return []
@@ -233,7 +239,7 @@ def _sorted(levels: Iterable[Level]) -> list[Level]:
 
 
 def _below(levels: list[Level], depth: int) -> Iterator[Level]:
-    """Give levels and those below them, without a call for each: names may have any number of slashes."""
+    """Yield levels and their descendants. This is iterative because a key can have any number of slashes."""
     rows = [iter(levels)]
     while rows:
         level = next(rows[-1], None)

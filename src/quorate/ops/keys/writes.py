@@ -1,6 +1,6 @@
-"""Where a cluster is written to at the moment: a watch of all keys, added up by the first two levels of their names.
+"""Measure current write rates by key prefix (the first two path levels), using a watch on all keys.
 
-All written values come over this connection, for no watch leaves them out: it is meant for as long as somebody looks.
+A watch cannot omit values, so every written value is transferred. Run this only while a user is looking at the result.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ OTHERS = b"(others)"
 
 @dataclass
 class Written:
-    """What happened below a name; in `Writes.busiest` a second."""
+    """The writes under one prefix. In the result of `Writes.busiest`, the numbers are per second."""
 
     name: bytes
     puts: float = 0
@@ -30,17 +30,17 @@ class Written:
 
 
 class Writes:
-    """Counts writes, the last seconds of them."""
+    """Counts the writes of the last WINDOW_S seconds."""
 
     def __init__(self) -> None:
         self._begun_s = time.monotonic()
         self._seconds: deque[tuple[int, dict[bytes, Written]]] = deque(maxlen=WINDOW_S)
 
     async def follow(self, client: Client) -> None:
-        """Count until cancelled. Raises EtcdError, for users who may not read everything."""
+        """Count until canceled. Raises EtcdError if the user may not read all keys."""
         self._begun_s = time.monotonic()
         while True:
-            with suppress(CompactedError):  # what was compacted during an outage
+            with suppress(CompactedError):  # the watch missed a compaction during an outage
                 async for batch in client.watch(b"", prefix=True):
                     for event in batch.events:
                         self.add(event)
@@ -61,7 +61,7 @@ class Writes:
         written.size += len(event.kv.key) + len(event.kv.value)
 
     def busiest(self, count: int) -> list[Written]:
-        """Return the names with the most writes, and how many those are a second, over the last WINDOW_S."""
+        """Return the prefixes with the most writes, with their rates per second over the last WINDOW_S."""
         now_s = time.monotonic()
         first = int(now_s) - WINDOW_S + 1
         span_s = max(now_s - max(self._begun_s, first), 1)
@@ -78,7 +78,7 @@ class Writes:
 
 
 def level_of(key: bytes) -> bytes:
-    """Return the first two levels of a key's name, as far as it has slashes: /registry/pods/ of /registry/pods/a/b."""
+    """Return up to two path levels of a key: /registry/pods/ for /registry/pods/a/b."""
     first = key.find(b"/", 1)
     second = key.find(b"/", first + 1) if first > 0 else -1
     return key[: max(first, second) + 1] or key

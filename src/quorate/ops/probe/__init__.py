@@ -1,1 +1,7 @@
-"""Collection of status and metrics from the members of a cluster."""
+"""Collect status and metrics from the members of a cluster, as a client.
+
+Reading order: `access` (credentials and the endpoint of each member), `ports` (TCP and TLS probes), `certificates`
+(validity periods), `scrape` (one HTTP GET), `metrics` (the Prometheus text format), `statuses` and `quorum`
+(conclusions from all members together), `cluster` (one complete snapshot, for doctor), `sampler` and `recorder`
+(repeated samples, for top and the console).
+"""

@@ -1,4 +1,4 @@
-"""What a cluster says of itself: asked of all members at once, over the client library and their /metrics."""
+"""Collect the state of a cluster from all members concurrently, through the client library and their /metrics."""
 
 from __future__ import annotations
 
@@ -17,77 +17,79 @@ from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedErr
 from quorate.client.target import parse_targets
 from quorate.errors import AUTH_NOT_ENABLED, UNAVAILABLE
 from quorate.ops.probe.access import Access, find_endpoints
+from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.metrics import SYNCS, Growth, Metrics, hashed_bytes
+from quorate.ops.probe.ports import PortProbe, hangs, probe_tls_port, request_plaintext
 from quorate.ops.probe.quorum import find_down, has_started, spare_voters
-from quorate.ops.probe.scrape import Door, Validity, ask_in_clear, authorities, hangs, knock, scrape
+from quorate.ops.probe.scrape import scrape
 from quorate.ops.probe.statuses import alarms_of, missing_revisions
 from quorate.proto import rpc_pb2 as pb
 
-WATCHED_S = 0.5
-LONGEST_S = 2.5  # the same where a member writes little
-LOOKS = 3  # one look may fall between a write and the count of its entry
-RECENT = 5  # fewer syncs of the log tell nothing of the disk
+WATCHED_S = 0.5  # how long to watch for a hot key, and the pause between repeated samples
+MAX_SAMPLING_S = 2.5  # how long to keep sampling a member that writes little
+REVISION_SAMPLES = 3  # a single sample may fall between a write and the update of the applied index
+MIN_RECENT_SAMPLES = 5  # fewer WAL fsyncs say nothing about the disk
 
 
 @dataclass
 class MemberState:
-    """One member, as it answered; `error` says why it did not."""
+    """The state of one member. If it did not respond, `error` says why."""
 
     endpoint: str
     id: int = 0
     error: str = ""
-    refusal: PermissionDeniedError | None = None  # where that is why
-    down: bool = False  # whether no other member reaches it either
+    refusal: PermissionDeniedError | None = None  # set if the error is a rejected credential
+    down: bool = False  # no other member reaches it either
     status: pb.StatusResponse = field(default_factory=pb.StatusResponse)
     members: list[pb.Member] = field(default_factory=list)
-    agrees: bool | None = None  # whether it gets a linearizable read done; None when it was not asked
+    agrees: bool | None = None  # whether a linearizable read succeeded; None if not tried
     hashed: pb.HashKVResponse | None = None
     metrics: Metrics | None = None
-    before: Metrics | None = None  # what they were a moment earlier, when we looked on
+    before: Metrics | None = None  # the first sample, if the metrics were read more than once
     metrics_text: str = ""
-    clock_s: float = 0.0  # how far its clock is ahead of ours
+    clock_s: float = 0.0  # how far its clock is ahead of the local clock
     certificate: Validity | None = None
-    is_open: bool = False  # whether its TLS lets in who shows no certificate
-    peer_door: Door = field(default_factory=Door)  # the port for other members, where that has TLS
-    is_proxy: bool = False  # `etcd grpc-proxy`, which asks any member and names itself as the only one
+    is_open: bool = False  # its TLS client port accepts clients without a certificate
+    peer_port: PortProbe = field(default_factory=PortProbe)  # probed only if the peer URL is https
+    is_proxy: bool = False  # `etcd grpc-proxy`, which forwards to any member and lists only itself
     growth: Growth | None = None
 
 
 @dataclass
 class ClusterState:
-    """A cluster at one moment."""
+    """The state of a cluster at one moment."""
 
     members: list[MemberState]
-    clusters: dict[int, list[str]] = field(default_factory=dict)  # to which one the given endpoints lead
-    others: list[MemberState] = field(default_factory=list)  # who answers at the given endpoints that `members` lack
-    has_quorum: bool | None = None  # whether members agree on anything; None when nobody was asked
-    missing: dict[int, int] = field(default_factory=dict)  # how many revisions a member has skipped: missing_revisions
+    clusters: dict[int, list[str]] = field(default_factory=dict)  # the given endpoints, by cluster ID
+    others: list[MemberState] = field(default_factory=list)  # given endpoints that respond but are not in `members`
+    has_quorum: bool | None = None  # None if no voter was tested
+    missing: dict[int, int] = field(default_factory=dict)  # skipped revisions by member ID; see `missing_revisions`
     alarms: list[pb.AlarmMember] = field(default_factory=list)
     leases: int = 0
-    hot_key: bytes = b""  # the one that is written most often
+    hot_key: bytes = b""  # the most frequently written key
     hot_writes_s: float = 0.0
-    auth_enabled: bool | None = None  # None when nobody tells
+    auth_enabled: bool | None = None  # None if unknown
     client_certificate: Validity | None = None
-    authorities: dict[str, Validity] = field(default_factory=dict)  # who has signed the certificates, by name
-    unknown: list[str] = field(default_factory=list)  # what could not be asked, and why
+    authorities: dict[str, Validity] = field(default_factory=dict)  # the CAs that signed the certificates, by name
+    unknown: list[str] = field(default_factory=list)  # what could not be checked, each with the reason
     now: datetime = field(default_factory=lambda: datetime.now(UTC))
 
     def answering(self) -> list[MemberState]:
         return [member for member in self.members if not member.error]
 
     def listed(self) -> list[pb.Member]:
-        """Return the members as the first one that answered lists them."""
+        """Return the member list of the first member that provided one."""
         return next((member.members for member in self.answering() if member.members), [])
 
     def voters(self) -> list[pb.Member]:
         return [member for member in self.listed() if not member.isLearner]
 
     def peers(self) -> list[set[str]]:
-        """Return for each member that tells, with whom it is connected: `Metrics.peers`."""
+        """Return the connected peers (`Metrics.peers`) of each member whose metrics were read."""
         return [each.metrics.peers() for each in self.answering() if each.metrics]
 
     def started(self) -> list[pb.Member]:
-        """Return those that have ever run: who was in --initial-cluster has a name before."""
+        """Return the members that have ever run. A name is no evidence, because --initial-cluster sets it."""
         answering, peers = {each.id for each in [*self.answering(), *self.others]}, self.peers()
         return [each for each in self.listed() if each.ID in answering or has_started(each, peers)]
 
@@ -98,20 +100,20 @@ class ClusterState:
         return [each for each in self.started() if each.isLearner]
 
     def unlisted(self) -> list[pb.Member]:
-        """Return who runs and cannot be asked, for no client URL of it is listed."""
+        """Return the running members that cannot be queried because the member list has no client URL for them."""
         asked = {each.id for each in self.members}
         return [each for each in self.started() if not each.clientURLs and each.ID not in asked]
 
     def spare_voters(self) -> int:
-        """Return how many more may fail before nothing can be written, as `spare_voters` does."""
+        """Return how many more voters can fail before quorum is lost; see `quorum.spare_voters`."""
         return spare_voters(len(self.voters()), self.running_voters(), self.has_quorum)
 
     def stuck(self) -> list[MemberState]:
-        """Return who answers and follows a leader, and gets nothing done while others do."""
+        """Return the members that follow a leader but failed a linearizable read that succeeded elsewhere."""
         return [each for each in self.answering() if self.has_quorum and each.agrees is False and each.status.leader]
 
     def running_voters(self) -> int:
-        """Return how many can vote: who answers and knows no leader is cut off from the others, or its disk hangs."""
+        """Count the voters that can vote. One that responds but has no leader is partitioned or has a stalled disk."""
         running = {each.id for each in self.members if (not each.down if each.error else each.status.leader)}
         running -= {each.id for each in self.stuck()}
         running |= {each.ID for each in self.unlisted()}
@@ -119,14 +121,14 @@ class ClusterState:
 
 
 class _Clients:
-    """The clients with which a cluster is looked at, one for the same endpoints: each logs in anew."""
+    """A cache with one client per set of endpoints, because every new client has to log in."""
 
     def __init__(self, access: Access) -> None:
         self.access = access
         self._open: dict[tuple[str, ...], Client] = {}
 
     def of(self, *endpoints: str) -> Client:
-        """Return a client of some endpoints. Raises OSError and ValueError for what cannot be used."""
+        """Return the client for these endpoints. Raises OSError or ValueError for unusable endpoints or TLS files."""
         if endpoints not in self._open:
             self._open[endpoints] = self.access.client(*endpoints)
         return self._open[endpoints]
@@ -139,21 +141,21 @@ class _Clients:
 
 
 async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
-    """Ask all members of a cluster. Raises EtcdError when nobody answers.
+    """Query all members of a cluster. Raises EtcdError if no endpoint responds.
 
-    `compare`: let them hash all that they hold, which keeps them busy for a moment, look on while others write, and try
-    whether strangers get in, which members may log.
+    `compare` enables the intrusive probes: hashing each member's data, which keeps it busy for a moment; watching
+    current writes; and connecting without a certificate, which members may log.
     """
     async with _Clients(access) as clients:
         state = await _find(clients)
         voters = [each for each in state.answering() if not each.status.isLearner]
-        questions = [_measure(access, each) for each in [*state.answering(), *state.others]]
-        questions += [_try_doors(access, state, each, compare) for each in state.answering()]
+        requests = [_measure(access, each) for each in [*state.answering(), *state.others]]
+        requests += [_probe_ports(access, state, each, compare) for each in state.answering()]
         if voters:
-            questions.append(_ask_once(clients, voters, state))
+            requests.append(_ask_once(clients, voters, state))
         if voters and compare:
-            questions.append(_look_for_hot_key(clients.of(*[each.endpoint for each in voters]), state))
-        await asyncio.gather(*questions)
+            requests.append(_look_for_hot_key(clients.of(*[each.endpoint for each in voters]), state))
+        await asyncio.gather(*requests)
         await _compare_revisions(clients, state)
         await _note_silent(access, state)
         if compare:
@@ -162,84 +164,85 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
     if access.tls is not None and access.tls.cert_file:
         state.client_certificate = Validity.of_file(access.tls.cert_file)
     if access.tls is not None and access.tls.ca_file:
-        shown = [one for each in state.answering() for one in (each.certificate, each.peer_door.certificate)]
+        shown = [one for each in state.answering() for one in (each.certificate, each.peer_port.certificate)]
         state.authorities = authorities(access.tls.ca_file, [*shown, state.client_certificate])
     state.alarms = alarms_of([each.status for each in state.answering()])
     return state
 
 
 async def _find(clients: _Clients) -> ClusterState:
-    """Find the members, and let them say how they are. Raises EtcdError."""
+    """Discover the members and fetch their status. Raises EtcdError."""
     given = [MemberState(endpoint) for endpoint in clients.access.endpoints]
     await asyncio.gather(*[_greet(clients, each) for each in given])
     answering = [each for each in given if not each.error]
     if not answering:
-        raise await _silence(clients.access, given)
-    teller = next((each for each in answering if each.members), None)
-    if teller is None:
+        raise await _no_response_error(clients.access, given)
+    source = next((each for each in answering if each.members), None)
+    if source is None:
         state = ClusterState([replace(each, id=each.status.header.member_id) for each in answering])
         state.unknown += [
-            f"who the members are: {each.endpoint} is a gRPC proxy; name a member in --endpoints"
+            f"member list: {each.endpoint} is a gRPC proxy; add a member to --endpoints"
             for each in answering
             if each.is_proxy
         ]
     else:
-        state = ClusterState(await _find_members(clients, teller, given))
+        state = ClusterState(await _find_members(clients, source, given))
         await _ask_together(clients, state.answering())
-        _note_others(state, teller, answering)
+        _note_others(state, source, answering)
     members = {each.endpoint for each in state.members}
     for each in given:
         if not each.error:
             state.clusters.setdefault(each.status.header.cluster_id, []).append(each.endpoint)
         elif each.endpoint not in members:
-            state.unknown.append(f"who is at {each.endpoint}: {each.error}")
+            state.unknown.append(f"endpoint {each.endpoint}: {each.error}")
     return state
 
 
-async def _silence(access: Access, given: list[MemberState]) -> EtcdError:
-    """Return why no endpoint answers: somebody refuses us, or waits for the others, or nobody is there."""
+async def _no_response_error(access: Access, given: list[MemberState]) -> EtcdError:
+    """Return why no endpoint responded: credentials were rejected, members are waiting for quorum, or none runs."""
     refusals = [each.refusal for each in given if each.refusal]
     if refusals:
         return refusals[0]
-    words = await asyncio.gather(*[ask_in_clear(access.target(each.endpoint)) for each in given])
-    said = {each.endpoint: word for each, word in zip(given, words, strict=True)}
-    if waiting := [endpoint for endpoint, word in said.items() if word is None]:
-        text = f"connections to {', '.join(waiting)} are taken and not answered: who has just started waits so for"
-    elif access.user and (running := [endpoint for endpoint, word in said.items() if word]):
-        text = f"{', '.join(running)} answers, but nobody can log in there: that takes"
+    responses = await asyncio.gather(*[request_plaintext(access.target(each.endpoint)) for each in given])
+    by_endpoint = {each.endpoint: response for each, response in zip(given, responses, strict=True)}
+    if waiting := [endpoint for endpoint, response in by_endpoint.items() if response is None]:
+        text = f"connections to {', '.join(waiting)} are accepted but get no response, as when a member waits for"
+    elif access.user and (running := [endpoint for endpoint, response in by_endpoint.items() if response]):
+        text = f"cannot log in to {', '.join(running)}: the member is running, but a login requires"
     else:
         return EtcdError(UNAVAILABLE, given[0].error)
-    return EtcdError(UNAVAILABLE, f"{text} a majority; start the other members (docs/backup.md if most are lost)")
+    advice = "Start the other members. If a majority is permanently lost, see `quorate doctor --explain members-down`."
+    return EtcdError(UNAVAILABLE, f"{text} quorum. {advice}")
 
 
-def _note_others(state: ClusterState, teller: MemberState, answering: list[MemberState]) -> None:
-    """Keep who answers as one of the same cluster, and is not among the members that `teller` has led to."""
+def _note_others(state: ClusterState, source: MemberState, answering: list[MemberState]) -> None:
+    """Record the endpoints that have the same cluster ID but are not among the members found through `source`."""
     members = {each.endpoint for each in state.members}
     state.others = [
         replace(each, id=each.status.header.member_id)
         for each in answering
         if each.endpoint not in members
         and not each.is_proxy
-        and each.status.header.cluster_id == teller.status.header.cluster_id
+        and each.status.header.cluster_id == source.status.header.cluster_id
     ]
-    listed = {each.ID for each in teller.members}
+    listed = {each.ID for each in source.members}
     state.unknown += [
-        f"who is at {each.endpoint}: {teller.endpoint} does not list it"
+        f"endpoint {each.endpoint}: it is not in the member list of {source.endpoint}"
         for each in state.others
-        if each.id not in listed and 0 in (each.status.leader, teller.status.leader)
+        if each.id not in listed and 0 in (each.status.leader, source.status.leader)
     ]
 
 
 async def greet(client: Client) -> tuple[pb.StatusResponse, list[pb.Member], bool]:
-    """Return a member's status, whom it knows, which learners do not tell, and whether it is a proxy."""
+    """Return a member's status, its member list (empty for a learner), and whether it is a proxy."""
     status = await client.status()
     listed = [] if status.isLearner else await client.members(linearizable=False)
-    members = [each for each in listed if each.ID]  # proxies have none
+    members = [each for each in listed if each.ID]  # a proxy lists itself without an ID
     return status, members, len(members) < len(listed)
 
 
 async def _greet(clients: _Clients, state: MemberState) -> None:
-    """Ask who is there, or note why nobody says it."""
+    """Fill in an endpoint's status and member list, or the error."""
     try:
         state.status, state.members, state.is_proxy = await greet(clients.of(state.endpoint))
     except (EtcdError, OSError, ValueError) as error:
@@ -247,21 +250,21 @@ async def _greet(clients: _Clients, state: MemberState) -> None:
         state.error = str(error).removeprefix("context deadline exceeded: last connection error: ")
 
 
-async def _find_members(clients: _Clients, teller: MemberState, given: list[MemberState]) -> list[MemberState]:
-    """Return all members that `teller` lists and that have been started, after a word with each."""
+async def _find_members(clients: _Clients, source: MemberState, given: list[MemberState]) -> list[MemberState]:
+    """Query and return every started member in the member list of `source`."""
     reached = {each.status.header.member_id: each.endpoint for each in given if not each.error and not each.is_proxy}
-    endpoints = await find_endpoints(clients.access, teller.members, reached)
+    endpoints = await find_endpoints(clients.access, source.members, reached)
     known = {each.endpoint: each for each in given}
     members = [replace(known.get(endpoint, MemberState(endpoint)), id=which) for which, endpoint in endpoints.items()]
     await asyncio.gather(*[_greet(clients, each) for each in members if each.endpoint not in known])
     for each in members:
         if not each.error and each.status.header.member_id != each.id:
-            each.error = f"another member answers there: {each.status.header.member_id:x}"
+            each.error = f"a different member ({each.status.header.member_id:x}) responds at this endpoint"
     return members
 
 
 async def _ask_together(clients: _Clients, members: list[MemberState]) -> None:
-    """Ask members for their status at one moment: what they said before may be seconds apart, and is compared."""
+    """Fetch all statuses again at the same moment. They will be compared, and the first ones may be seconds apart."""
 
     async def ask(member: MemberState) -> None:
         try:
@@ -269,7 +272,7 @@ async def _ask_together(clients: _Clients, members: list[MemberState]) -> None:
         except EtcdError as error:
             member.error = str(error)
         else:
-            if status.header.member_id == member.id:  # not behind an address that leads to several
+            if status.header.member_id == member.id:  # a load balancer may have picked another member
                 member.status = status
 
     await asyncio.gather(*[ask(each) for each in members])
@@ -281,7 +284,7 @@ async def _measure(access: Access, state: MemberState) -> None:
         async with asyncio.timeout(access.timeout_s):
             found = await scrape(access.target(state.endpoint), access.tls)
     except (OSError, ValueError) as error:
-        state.metrics_text = f"# {error or 'no answer in time'}\n"
+        state.metrics_text = f"# {error or 'timed out'}\n"
         return
     state.clock_s, state.certificate = found.clock_s, Validity.of_der(found.chain)
     if found.status != http.HTTPStatus.OK:
@@ -290,16 +293,16 @@ async def _measure(access: Access, state: MemberState) -> None:
     try:
         metrics = Metrics(found.text)
     except ValueError:
-        state.metrics_text = "# something else is served there\n"
+        state.metrics_text = "# the response is not in the Prometheus format\n"
         return
-    if metrics.told_by(state.id):
+    if metrics.is_from(state.id):
         state.metrics_text, state.metrics = found.text, metrics
     else:
-        state.metrics_text = "# another member answers there\n"
+        state.metrics_text = "# a different member responds at this endpoint\n"
 
 
 async def _measure_again(access: Access, state: ClusterState) -> None:
-    """See what members have done meanwhile; look on where there were a few writes, not enough to judge by."""
+    """Sample the metrics again. Keep sampling while a member has some fsyncs, but too few to judge its disk."""
     members = [each for each in state.answering() if each.metrics]
     begun_s = time.monotonic()
     while True:
@@ -311,42 +314,46 @@ async def _measure_again(access: Access, state: ClusterState) -> None:
                 member.before = member.before or member.metrics
                 member.metrics, member.metrics_text = again.metrics, again.metrics_text
                 syncs.append(again.metrics.histogram(SYNCS).since(member.before.histogram(SYNCS)).count)
-        if not any(0 < count < RECENT for count in syncs) or time.monotonic() - begun_s > LONGEST_S:
+        if not any(0 < count < MIN_RECENT_SAMPLES for count in syncs) or time.monotonic() - begun_s > MAX_SAMPLING_S:
             return
         await asyncio.sleep(WATCHED_S)
 
 
 async def _note_silent(access: Access, state: ClusterState) -> None:
-    """Find out which of the members that do not answer are down."""
+    """Decide which of the unresponsive members are down, and which are only unreachable from here."""
     silent = [each for each in state.members if each.error]
     hung = await asyncio.gather(*[hangs(access.target(each.endpoint)) for each in silent])
     peers = state.peers()
     known = {each.id: hangs for each, hangs in zip(silent, hung, strict=True)}
     down = find_down(known, peers, state.listed(), state.has_quorum)
     state.unknown += [
-        f"what member {each.ID:x} says: it runs, but its client URLs are not listed" for each in state.unlisted()
+        f"member {each.ID:x}: it is running, but the member list has no client URL for it" for each in state.unlisted()
     ]
     for member in silent:
         member.down = member.id in down
         if not member.down:
             is_reached = any(f"{member.id:x}" in reached for reached in peers)
-            what = f"what {member.endpoint} says, which other members reach"
-            state.unknown.append(f"{what if is_reached else f'whether {member.endpoint} runs'}: {member.error}")
+            known_as = "connected to its peers" if is_reached else "possibly running"
+            state.unknown.append(f"member {member.endpoint} ({known_as}, but not reachable from here): {member.error}")
 
 
-async def _try_doors(access: Access, state: ClusterState, member: MemberState, knocks: bool) -> None:
-    """Find out whether a member's TLS lets strangers in, and what certificate it shows to other members."""
+async def _probe_ports(access: Access, state: ClusterState, member: MemberState, intrusive: bool) -> None:
+    """Find out whether a member's TLS ports accept clients without a certificate, and read its peer certificate."""
     target = access.target(member.endpoint)
     if target.tls:
         has_certificate = access.tls is not None and bool(access.tls.cert_file)
-        member.is_open = (await knock(target)).is_open if has_certificate and knocks else not has_certificate
+        member.is_open = (
+            (await probe_tls_port(target)).is_open if has_certificate and intrusive else not has_certificate
+        )
     urls = [url for each in state.listed() if member.id == each.ID for url in each.peerURLs if url.startswith("https:")]
-    if urls and knocks:
-        member.peer_door = await knock(parse_targets(urls[:1], True)[0])
+    if urls and intrusive:
+        member.peer_port = await probe_tls_port(parse_targets(urls[:1], True)[0])
 
 
 async def _ask_once(clients: _Clients, voters: list[MemberState], state: ClusterState) -> None:
-    """Ask what every member would answer alike. Users may lack the right; what stays unknown is noted."""
+    """Fetch the cluster-wide facts: leases, authentication and quorum. Failures, such as denied permissions, go to
+    `unknown`.
+    """
     endpoints = [each.endpoint for each in voters]
     client = clients.of(*endpoints)
 
@@ -354,11 +361,11 @@ async def _ask_once(clients: _Clients, voters: list[MemberState], state: Cluster
         state.leases = len(await client.leases())
 
     async def ask_users() -> None:
-        # Nobody tells who may do nothing, so mostly a read without a user decides, of which members log nothing.
-        async with replace(clients.access, user="", password="", token="").client(*endpoints) as nobody:
+        # A read without credentials usually decides this. It needs no permission, and members do not log it.
+        async with replace(clients.access, user="", password="", token="").client(*endpoints) as anonymous:
             try:
-                await nobody.range("health", count_only=True, serializable=True)
-                state.auth_enabled = await asks_for_users(nobody)  # a certificate may have named a user
+                await anonymous.range("health", count_only=True, serializable=True)
+                state.auth_enabled = await asks_for_users(anonymous)  # the client certificate may have named a user
             except PermissionDeniedError:
                 state.auth_enabled = True
 
@@ -366,13 +373,13 @@ async def _ask_once(clients: _Clients, voters: list[MemberState], state: Cluster
         voter.agrees = await agrees(clients.of(voter.endpoint))
 
     async def ask_quorum() -> None:
-        # Of each: one that is cut off says nothing about the others.
+        # Test every voter, because a partitioned one says nothing about the others.
         await asyncio.gather(*[ask_voter(each) for each in voters])
         state.has_quorum = any(each.agrees for each in voters)
 
-    questions = {"leases": ask_leases(), "users": ask_users(), "quorum": ask_quorum()}
+    requests = {"leases": ask_leases(), "authentication": ask_users(), "quorum": ask_quorum()}
     failed: dict[str, list[str]] = {}
-    for name, outcome in zip(questions, await asyncio.gather(*questions.values(), return_exceptions=True), strict=True):
+    for name, outcome in zip(requests, await asyncio.gather(*requests.values(), return_exceptions=True), strict=True):
         if isinstance(outcome, EtcdError):
             failed.setdefault(str(outcome), []).append(name)
         elif outcome is not None:
@@ -381,7 +388,7 @@ async def _ask_once(clients: _Clients, voters: list[MemberState], state: Cluster
 
 
 async def agrees(client: Client, timeout_s: float | None = None) -> bool:
-    """Tell whether there is a quorum, by a linearizable read. Whether we may read the key does not matter."""
+    """Return whether a linearizable read reaches quorum. A denied permission counts as success."""
     try:
         await client.range("health", count_only=True, timeout_s=timeout_s)
     except PermissionDeniedError:
@@ -392,9 +399,10 @@ async def agrees(client: Client, timeout_s: float | None = None) -> bool:
 
 
 async def asks_for_users(client: Client) -> bool:
-    """Tell whether authentication is on, by a login without a name, which members refuse by themselves.
+    """Return whether authentication is enabled, by a login with an empty name, which a member rejects locally.
 
-    AuthStatus goes through the cluster's log, and ends members of etcd 3.4 for good beside one of 3.5.
+    AuthStatus is not used because it goes through the Raft log, where it permanently crashes etcd 3.4 members in a
+    cluster that also has a 3.5 member.
     """
     try:
         await client.channel.unary(methods.AUTHENTICATE, pb.AuthenticateRequest())
@@ -407,7 +415,7 @@ async def asks_for_users(client: Client) -> bool:
 
 
 async def _look_for_hot_key(client: Client, state: ClusterState) -> None:
-    """Look on for a moment while others write. Users who may not read everything do without."""
+    """Watch all keys briefly to find the most written one. Skipped if the user may not read all keys."""
     written: Counter[bytes] = Counter()
     with suppress(TimeoutError, EtcdError):
         async with asyncio.timeout(WATCHED_S):
@@ -418,9 +426,9 @@ async def _look_for_hot_key(client: Client, state: ClusterState) -> None:
 
 
 async def _compare_revisions(clients: _Clients, state: ClusterState) -> None:
-    """Find members that have skipped writes, whatever they hold."""
+    """Find members that have skipped writes. This works without hashing their data."""
     state.missing = missing_revisions([each.status for each in state.answering()])
-    for _ in range(LOOKS - 1):
+    for _ in range(REVISION_SAMPLES - 1):
         if state.missing:
             await asyncio.sleep(WATCHED_S)
             await _ask_together(clients, state.answering())
@@ -429,34 +437,35 @@ async def _compare_revisions(clients: _Clients, state: ClusterState) -> None:
 
 
 async def _compare_hashes(clients: _Clients, state: ClusterState) -> None:
-    """Let members hash what they hold up to one revision: one after the other, for real ones write nothing meanwhile.
+    """Fetch each member's hash at the same revision.
 
-    The leader, without whom nobody writes, comes last.
+    Members hash one at a time, because upstream etcd does not write while it hashes. The leader comes last, because all
+    writes depend on it.
     """
-    members = [each for each in state.answering() if not each.status.isLearner]  # which do not tell
+    members = [each for each in state.answering() if not each.status.isLearner]  # learners do not serve HashKV
     if len(members) < 2:
         return
     if large := [each for each in members if each.status.dbSizeInUse > hashed_bytes(each.metrics)]:
         size = human_bytes(max(each.status.dbSizeInUse for each in large))
         state.unknown.append(
-            f"whether all members hold the same: to compare {size} would hold up who writes; "
-            "`etcdctl endpoint hashkv --cluster` does it"
+            f"data consistency: hashing {size} would delay writes; to compare anyway, run "
+            "`etcdctl endpoint hashkv --cluster`"
         )
         return
     members.sort(key=lambda each: each.id == each.status.leader)
     lowest = min(member.status.header.revision for member in members)
-    for revision in (lowest, 0):  # where that was compacted, some tell what they hashed then, and others nothing
+    for revision in (lowest, 0):  # At a compacted revision, some versions return an old hash and others an error.
         compared = set()
         try:
             for member in members:
                 member.hashed = await clients.of(member.endpoint).hash_kv(revision=revision)
-                member.hashed.hash_revision = revision or member.hashed.header.revision  # 3.5.1 does not tell it
+                member.hashed.hash_revision = revision or member.hashed.header.revision  # 3.5.1 does not report it
                 compared.add((member.hashed.hash_revision, member.hashed.compact_revision))
         except CompactedError:
             continue
         except EtcdError as error:
-            state.unknown.append(f"whether all members hold the same: {error}")
+            state.unknown.append(f"data consistency: {error}")
             return
         if len(compared) == 1:
             return
-    state.unknown.append("whether all members hold the same: their hashes are of different revisions; ask again later")
+    state.unknown.append("data consistency: the members hashed different revisions; run doctor again")

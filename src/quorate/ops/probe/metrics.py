@@ -1,4 +1,4 @@
-"""What a member's /metrics says: Prometheus' text format, read as far as etcd uses it."""
+"""Parse a member's /metrics: the subset of the Prometheus text format that etcd uses."""
 
 from __future__ import annotations
 
@@ -11,15 +11,16 @@ from dataclasses import dataclass
 from quorate.proto import rpc_pb2 as pb
 
 SYNCS = "etcd_disk_wal_fsync_duration_seconds"
-# Databases in use above that are not hashed: it would keep our members busy for seconds, and real ones from writing.
-HASHED_BYTES, HASHED_REAL_BYTES = 1 << 30, 100_000_000
+# Doctor does not hash a database with more bytes in use. That would keep a Quorate member busy for seconds, and would
+# block writes on upstream etcd.
+HASHED_BYTES, HASHED_UPSTREAM_BYTES = 1 << 30, 100_000_000
 _PEERS = "etcd_network_active_peers"
 _SAMPLE = re.compile(r"^(\w+)(?:\{(.*)\})? (\S+)", re.M)
 _BOUND = re.compile(r'\ble="([^"]+)"')
 
 
 class Histogram:
-    """How many observations there were up to each bound, the last of which is infinity."""
+    """Cumulative observation counts by upper bound. The last bound is infinity."""
 
     def __init__(self, buckets: Mapping[float, float]) -> None:
         self._buckets = dict(sorted(buckets.items()))
@@ -30,15 +31,15 @@ class Histogram:
 
     def since(self, older: Histogram) -> Histogram:
         """Return the observations that an older histogram of the same member does not have."""
-        if older.count > self.count:  # the member has started anew
+        if older.count > self.count:  # the member has restarted
             return self
         return Histogram({bound: count - older._buckets.get(bound, 0) for bound, count in self._buckets.items()})
 
     def quantile(self, share: float) -> float | None:
-        """Return what a share (0 to 1) of the observations do not exceed; None without observations.
+        """Return the quantile for `share` (0 to 1), or None if there are no observations.
 
-        It is an estimate, as Prometheus makes it: they are taken to be spread evenly within their bucket, and to stay
-        below the last finite bound.
+        The estimate is the same as in Prometheus: observations are assumed to be spread evenly within their bucket, and
+        not to exceed the last finite bound.
         """
         rank = share * self.count
         low, below = 0.0, 0.0
@@ -58,24 +59,24 @@ class Metrics:
             self._samples.setdefault(name, []).append((labels, float(value)))
 
     def value(self, name: str) -> float:
-        """Return the sum over a metric's labels; 0 where there is none."""
+        """Return a metric's sum over all labels, or 0 if it is absent."""
         return sum(value for _, value in self._samples.get(name, []))
 
-    def told_by(self, member_id: int) -> bool:
-        """Tell whether they are a certain member's: behind one address there may be several."""
-        tellers = self.tellers()
-        return not tellers or f"{member_id:x}" in tellers
+    def is_from(self, member_id: int) -> bool:
+        """Return whether the metrics can be from this member. One address may lead to several members."""
+        member_ids = self.member_ids()
+        return not member_ids or f"{member_id:x}" in member_ids
 
-    def tellers(self) -> set[str]:
-        """Return whose they are, by its id in hexadecimal; nothing where that is not told."""
+    def member_ids(self) -> set[str]:
+        """Return the hexadecimal ID of the member that reported the metrics; an empty set if they have none."""
         return {*self.parts("etcd_server_id", "server_id")}
 
     def peers(self) -> set[str]:
-        """Return the members that the one that tells this is connected with, by their ids in hexadecimal."""
+        """Return the hexadecimal IDs of the peers that the member is connected to."""
         return {*self.parts(_PEERS, "Remote")}
 
     def has_met_peers(self) -> bool:
-        """Tell whether that one has ever been connected with another."""
+        """Return whether the member has ever been connected to a peer."""
         return _PEERS in self._samples
 
     def parts(self, name: str, label: str) -> dict[str, float]:
@@ -101,19 +102,19 @@ class Metrics:
 
 @dataclass(frozen=True)
 class Growth:
-    """By how much the used part of a member's database has grown between two looks, and in which time."""
+    """How many bytes a database's size in use grew, and in how many seconds."""
 
     size: int
     seconds: float
 
 
 def quota_of(status: pb.StatusResponse, metrics: Metrics | None) -> int:
-    """Return how large a member's database may become; 0 when nothing limits it, or nobody says."""
-    told = status.dbSizeQuota or (metrics.value("etcd_server_quota_backend_bytes") if metrics is not None else 0)
-    return max(int(told), 0)
+    """Return a member's backend quota in bytes, or 0 if it is disabled or unknown."""
+    quota = status.dbSizeQuota or (metrics.value("etcd_server_quota_backend_bytes") if metrics is not None else 0)
+    return max(int(quota), 0)
 
 
 def hashed_bytes(metrics: Metrics | None) -> int:
-    """Return up to which size a member's database is hashed without a request for it."""
-    is_ours = metrics is not None and metrics.value("quorate_info") > 0
-    return HASHED_BYTES if is_ours else HASHED_REAL_BYTES
+    """Return the largest database that doctor hashes on this member."""
+    is_quorate = metrics is not None and metrics.value("quorate_info") > 0
+    return HASHED_BYTES if is_quorate else HASHED_UPSTREAM_BYTES

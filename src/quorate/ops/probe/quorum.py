@@ -1,4 +1,4 @@
-"""Which members are down, and how many more may fail."""
+"""Decide which members are down, and how many more failures the cluster tolerates."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from quorate.proto import rpc_pb2 as pb
 
 
 def has_started(member: pb.Member, peers: Iterable[Collection[str]]) -> bool:
-    """Tell whether a member has ever run: its client URLs are listed, or it is among `peers` (as for `find_down`).
+    """Return whether a member has ever run: it has client URLs, or it is in `peers` (see `find_down`).
 
-    One that runs may have lost its URLs from the list.
+    The second test is needed because a running member's client URLs can be missing from the member list.
     """
     return bool(member.clientURLs) or any(f"{member.ID:x}" in reached for reached in peers)
 
@@ -18,11 +18,11 @@ def has_started(member: pb.Member, peers: Iterable[Collection[str]]) -> bool:
 def find_down(
     silent: Mapping[int, bool], peers: Sequence[Collection[str]], listed: Iterable[pb.Member], has_quorum: bool | None
 ) -> set[int]:
-    """Return which of the members that do not answer us are down; the others may run, out of our reach.
+    """Return the IDs of the unresponsive members that are down. The rest may be running but unreachable from here.
 
-    `silent` tells by id whether one hangs (`scrape.hangs`), which real members do not notice. `peers` has for each
-    member that tells, with whom it is connected: `Metrics.peers`. While there is a quorum, most are there: where too
-    many seem to be down, what we saw of them was something else on the way.
+    `silent` maps each unresponsive member to whether it hangs (`ports.hangs`), which its upstream etcd peers do not
+    notice. `peers` has the connected peers (`Metrics.peers`) of each member that reported them. If the cluster has
+    quorum, a majority is running. So if too many members seem down, the cause is the network path from here.
     """
     unreached = {each for each in silent if peers and not any(f"{each:x}" in reached for reached in peers)}
     seeming = unreached | {each for each, hangs in silent.items() if hangs or not peers}
@@ -35,10 +35,10 @@ def find_down(
 
 
 def spare_voters(voters: int, running: int, has_quorum: bool | None) -> int:
-    """Return how many more voting members may fail before nothing can be written; negative when that has happened.
+    """Return how many more voters can fail before quorum is lost; negative if it is already lost.
 
-    `has_quorum` tells whether they agree on anything, None while nobody was asked: some who count for it may be out of
-    our reach, and some who answer may get nothing done.
+    `has_quorum` is the result of a linearizable read, or None if none was tried. It overrides the count, because
+    running voters may be unreachable from here, and responding voters may be stuck.
     """
     spare = running - (voters // 2 + 1)
     if has_quorum is None:

@@ -1,13 +1,13 @@
-"""A cluster over time: all members are asked every few seconds, and what they said is kept for an hour at most.
+"""Record a cluster over time: sample all members every few seconds, and keep the samples for up to an hour.
 
     async with Recorder(access) as recorder:
         moment = await recorder.next()
         moment = await recorder.next(moment)
         latencies = recorder.series("request_p99_s", moment.members[0].endpoint)
 
-Each member is asked by itself, and again only once it has answered: one that hangs is shown as such and holds up
-nobody. Who belongs to the cluster, the members say. A moment has numbers only, so an hour of five members takes a few
-megabytes, whatever the cluster holds.
+Each member is sampled independently, with at most one sample in flight, so a hung member does not delay the others. The
+recorder follows changes of the member list. A moment holds no keys or values, so an hour of five members takes a few
+megabytes regardless of the size of the database.
 """
 
 from __future__ import annotations
@@ -26,32 +26,32 @@ from quorate.proto import rpc_pb2 as pb
 
 INTERVAL_S = 5.0
 KEPT_S = 3600.0
-MOMENTS_MAX = 1800  # kept for less time where they are many
-SOON_S = 1.0  # the second look comes no later: only two tell what happens in between
-PATIENCE_S = 1.0  # what a moment waits for its members
+MOMENTS_MAX = 1800  # with a short interval, this limits the history to less than KEPT_S
+SOON_S = 1.0  # the longest delay before the second sample, because rates need two
+MAX_WAIT_S = 1.0  # how long a moment waits for slow members
 ELECTIONS_MAX = 1000
 
 
 @dataclass(frozen=True)
 class Moment:
-    """All members at one time, by name."""
+    """The samples of all members at one time, sorted by name."""
 
-    at: float  # seconds since 1970
+    at: float  # Unix time
     members: tuple[Reading, ...]
 
     @property
     def term(self) -> int:
-        """The latest term that a member knows."""
+        """The highest term that any member reports."""
         return max([each.term for each in self.members], default=0)
 
     @property
     def leader(self) -> Reading | None:
-        """The leader of the latest term; None while there is none, or none that is known here."""
+        """The leader of the highest term; None if there is none or it was not sampled."""
         return next((each for each in self.members if each.id == self._leader_id > 0), None)
 
     @property
     def leader_name(self) -> str:
-        """The leader's name, or its id where nobody tells more, as learners and proxies; "" while there is none."""
+        """The leader's name, or its ID if only learners or proxies respond; "" if there is no leader."""
         known = self.leader.name if self.leader else ""
         return known or (f"{self._leader_id:x}" if self._leader_id else "")
 
@@ -61,15 +61,15 @@ class Moment:
 
     @property
     def voters(self) -> list[Reading]:
-        """Who has a vote; nobody while nobody tells."""
+        """The voters; empty if the member list is unknown."""
         return [each for each in self.members if each.id and not each.learner and not each.proxy]
 
     @property
     def margin(self) -> int | None:
-        """How many more voting members may fail before nothing can be written; negative when that has happened.
+        """How many more voters can fail before quorum is lost; negative if it is lost; None if the voters are unknown.
 
-        None while nobody tells who has a vote. Who answers and knows no leader is cut off from the others, and who gets
-        no read done while others do has a disk that hangs.
+        Two kinds of responding member count as failed: one without a leader (partitioned), and one whose linearizable
+        read fails while it succeeds on another member (stalled disk).
         """
         asked = [each for each in self.members if not each.error and not each.learner]
         has_quorum = any(each.read_s is not None for each in asked) if asked else None
@@ -78,21 +78,21 @@ class Moment:
         return spare_voters(len(self.voters), running, has_quorum) if self.voters else None
 
     def lag(self, member: Reading) -> int:
-        """Return how many entries of the log others have executed and this member has not."""
+        """Return how many entries the member's applied index is behind the highest one."""
         return max([each.applied for each in self.members]) - member.applied
 
 
 @dataclass(frozen=True)
 class Election:
-    """Another leader than before, or the same one in a new term."""
+    """A new leader, or the same leader in a new term."""
 
-    at: float  # seconds since 1970, when it was first seen
+    at: float  # Unix time at which it was first seen
     term: int
     leader: str  # its name
 
 
 class Recorder:
-    """Asks and keeps. It works for the length of its `with` block, in one event loop."""
+    """Samples a cluster and keeps the history. It runs during its `async with` block, in one event loop."""
 
     def __init__(self, access: Access, *, interval_s: float = INTERVAL_S, kept_s: float = KEPT_S) -> None:
         self.interval_s = interval_s
@@ -101,9 +101,9 @@ class Recorder:
         self._access = access
         self._samplers = [Sampler(access, endpoint) for endpoint in access.endpoints]
         self._listed: list[pb.Member] = []
-        self._endpoints: dict[int, str] = {}  # by which to ask the listed members
-        self._term = 0  # the last one that had a leader
-        self._recorded = asyncio.Event()  # another one for each moment
+        self._endpoints: dict[int, str] = {}  # the endpoint of each listed member, by ID
+        self._term = 0  # the last term that had a leader
+        self._recorded = asyncio.Event()  # replaced for each moment
         self._task: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Recorder:
@@ -118,7 +118,7 @@ class Recorder:
         await asyncio.gather(*[each.close() for each in self._samplers])
 
     async def next(self, after: Moment | None = None) -> Moment:
-        """Return the latest moment, once there is another one than `after`. Raises what has ended the recorder."""
+        """Return the latest moment, waiting until it is not `after`. Raises the exception that stopped the recorder."""
         while not self.moments or self.moments[-1] is after:
             if self._task is not None and self._task.done():
                 self._task.result()
@@ -126,7 +126,7 @@ class Recorder:
         return self.moments[-1]
 
     def series(self, name: str, endpoint: str) -> list[tuple[float, float | None]]:
-        """Return one number of a member (a field of Reading) over time; None while it was silent or did not tell."""
+        """Return one field of a member's `Reading` over time, with None where the value is missing."""
         found: list[tuple[float, float | None]] = []
         for moment in self.moments:
             reading = next((each for each in moment.members if each.endpoint == endpoint and not each.error), None)
@@ -134,10 +134,10 @@ class Recorder:
         return found
 
     def growth(self, endpoint: str) -> Growth | None:
-        """Return how a member's database grows, None as long as nobody can say.
+        """Return the growth of a member's database, or None if there are too few samples.
 
-        It is judged by its highest points, for compactions let it go up and down, and by the slower half of the time:
-        what was loaded at once does not go on.
+        The samples are split into thirds. Their peaks are compared, because compaction makes the size go up and down.
+        The smaller of the two increases is used, so that a one-time bulk load does not count as a trend.
         """
         sizes = [(at, size) for at, size in self.series("in_use", endpoint) if size]
         third = len(sizes) // 3
@@ -163,19 +163,19 @@ class Recorder:
             pause_s = self.interval_s
 
     async def _ask(self, samplers: list[Sampler]) -> None:
-        """Ask members; go on without those that take too long."""
+        """Sample the members, and stop waiting for slow ones after MAX_WAIT_S."""
         if samplers:
-            await asyncio.wait([each.ask() for each in samplers], timeout=PATIENCE_S)
+            await asyncio.wait([each.ask() for each in samplers], timeout=MAX_WAIT_S)
 
     async def _follow_list(self) -> None:
-        """Ask whom the members list from now on."""
+        """Update the samplers to match the current member list."""
         answering = [each for each in self._samplers if each.answered_by]
-        telling = [each for each in answering if each.members]
-        if not telling:
+        listing = [each for each in answering if each.members]
+        if not listing:
             return
-        listed = max(telling, key=lambda each: each.latest().applied).members
+        listed = max(listing, key=lambda each: each.latest().applied).members
         if listed != self._listed or any(each.answered_by != each.member.ID for each in answering):
-            reached = {each.answered_by: each.endpoint for each in sorted(answering, key=_is_at_home)}
+            reached = {each.answered_by: each.endpoint for each in sorted(answering, key=_is_expected_member)}
             self._listed, self._endpoints = listed, await find_endpoints(self._access, listed, reached)
         left, self._samplers = self._samplers, []
         for member in listed:
@@ -188,18 +188,18 @@ class Recorder:
         await asyncio.gather(*[each.close() for each in left])
 
     def _record(self) -> None:
-        told = [(each, each.latest()) for each in sorted(self._samplers, key=_is_at_home)]
-        answers = {reading.id: reading for _, reading in told if not reading.error}
-        latest = [(each, _of_member(each.member, reading, answers)) for each, reading in told]
-        peers = [each.peers for each, reading in told if not reading.error and each.peers is not None]
-        # Where another one answers, only the others' word counts.
+        samples = [(each, each.latest()) for each in sorted(self._samplers, key=_is_expected_member)]
+        answers = {reading.id: reading for _, reading in samples if not reading.error}
+        latest = [(each, _of_member(each.member, reading, answers)) for each, reading in samples]
+        peers = [each.peers for each, reading in samples if not reading.error and each.peers is not None]
+        # If a different member responds at the endpoint, only peer connections can show that this one is down.
         silent = {
             reading.id: each.hung for each, reading in latest if reading.error and (peers or not each.answered_by)
         }
         has_quorum = any(reading.read_s is not None for _, reading in latest if not reading.error)
         down = find_down(silent, peers, self._listed, has_quorum)
         known = [
-            replace(reading, down=bool(reading.error) and reading.id in down and not each.is_closed)
+            replace(reading, down=bool(reading.error) and reading.id in down and not each.metrics_only)
             for each, reading in latest
         ]
         readings = [*known, *[_unlisted(each, peers) for each in self._listed if each.ID not in self._endpoints]]
@@ -214,26 +214,26 @@ class Recorder:
             self._term = moment.term
 
 
-def _is_at_home(sampler: Sampler) -> bool:
-    """Tell whether the member answers that was looked for: it comes last, to overrule where it was met by chance."""
+def _is_expected_member(sampler: Sampler) -> bool:
+    """Return whether the expected member responded. As a sort key, this lets that sample override a chance one."""
     return sampler.answered_by == sampler.member.ID
 
 
 def _of_member(member: pb.Member, reading: Reading, answers: Mapping[int, Reading]) -> Reading:
-    """Return what a listed member has said, wherever it was reached: behind its address there may be another one.
+    """Return a listed member's sample from whichever endpoint reached it. Its own may have led to another member.
 
-    `reading` is what was said there, and `answers` what everybody has said, by id.
+    `reading` is the sample from the member's own endpoint. `answers` has all successful samples by member ID.
     """
     if member.ID in answers:
         reading = answers[member.ID]
     elif member.ID and not reading.error:
-        reading = Reading(reading.endpoint, f"another member answers there: {reading.id:x}")
+        reading = Reading(reading.endpoint, f"a different member ({reading.id:x}) responds at this endpoint")
     learner = reading.learner or member.isLearner
     return replace(reading, id=reading.id or member.ID, name=member.name, learner=learner)
 
 
 def _unlisted(member: pb.Member, peers: list[set[str]]) -> Reading:
-    """Return what there is to say of a member that cannot be asked, for it has no client URL."""
+    """Return a placeholder for a member that cannot be sampled because it has no client URL."""
     runs = has_started(member, peers)
     error = "its client URLs are not listed" if runs else "has never started"
     return Reading("", error, down=not runs, id=member.ID, name=member.name, learner=member.isLearner)

@@ -1,8 +1,8 @@
-"""One member, asked again and again: what it says now, and what has happened since it was asked before.
+"""Sample one member repeatedly: its current state, and the rates and latencies since earlier samples.
 
-Each time it is asked for its metrics, its status and a linearizable read, in this order: a port that nobody listens on
-is found out by the first. What else is wrong with metrics says nothing of the member: they may be elsewhere. Rates are
-those since the sample before; durations are those of the last minute, as far as it was looked at.
+Each sample fetches the metrics, then the status, then does a linearizable read. The metrics come first because that
+request detects a closed port. Other failures to read metrics are ignored, because they may be served on another port.
+Rates cover the time since the previous sample. Latencies cover the last minute, or as much of it as was sampled.
 """
 
 from __future__ import annotations
@@ -20,21 +20,22 @@ from quorate.client.errors import EtcdError
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import agrees, greet
 from quorate.ops.probe.metrics import SYNCS, Histogram, Metrics, quota_of
-from quorate.ops.probe.scrape import hangs, scrape
+from quorate.ops.probe.ports import hangs
+from quorate.ops.probe.scrape import scrape
 from quorate.proto import rpc_pb2 as pb
 
 WINDOW_S = 60.0
 READ_S = 1.0
-SILENT_S = 3.0  # a member that is slower shows as one that does not answer
+SILENT_S = 3.0  # a member that takes longer is shown as unresponsive
 
 COMMITS = "etcd_disk_backend_commit_duration_seconds"
-# etcd 3.7 always has the first, older ones the second with --metrics=extensive.
+# etcd 3.7 always has the first histogram. Older versions have the second with --metrics=extensive.
 REQUESTS = (("etcd_server_request_duration_seconds", ""), ("grpc_server_handling_seconds", 'grpc_type="unary"'))
 
 
 @dataclass(frozen=True, slots=True)
 class Calls:
-    """Messages of one method, a second: streams may have many a call."""
+    """Messages per second for one gRPC method. A streaming call can have many messages."""
 
     method: str
     received_s: float
@@ -43,39 +44,39 @@ class Calls:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """What one member said. None stands for what it did not tell, and `error` says why it told nothing."""
+    """One sample of a member. None marks a value that it did not report. If the sample failed, `error` says why."""
 
     endpoint: str
     error: str = ""
-    down: bool = False  # whether no other member reaches it either
+    down: bool = False  # no other member reaches it either
     id: int = 0
     name: str = ""
     learner: bool = False
-    proxy: bool = False  # `etcd grpc-proxy`, which asks any member and names itself as the only one
+    proxy: bool = False  # `etcd grpc-proxy`, which forwards to any member and lists only itself
     version: str = ""
     term: int = 0
-    leader: int = 0  # the id of the member that it follows; 0 for none
+    leader: int = 0  # the ID of its leader, or 0
     revision: int = 0
-    applied: int = 0  # the last entry of the log that it has executed
-    size: int = 0  # bytes of the database's file
+    applied: int = 0  # applied index
+    size: int = 0  # size of the database file in bytes
     in_use: int = 0
     quota: int | None = None
     alarms: tuple[str, ...] = ()
-    read_s: float | None = None  # what a linearizable read took that we sent
-    requests_s: float | None = None  # what clients ask, a second, without us
-    calls: tuple[Calls, ...] = ()  # the same by method, the busiest first
+    read_s: float | None = None  # latency of the sampler's own linearizable read
+    requests_s: float | None = None  # client requests per second, without the sampler's own
+    calls: tuple[Calls, ...] = ()  # the same by method, busiest first
     request_p50_s: float | None = None
     request_p99_s: float | None = None
     sync_p99_s: float | None = None
     commit_p99_s: float | None = None
-    slow: int | None = None  # requests since its start that it calls slow
+    slow: int | None = None  # slow applies and slow read indexes since it started
     watchers: int | None = None
     memory: int | None = None  # resident bytes
-    cores: float | None = None  # how many processors it keeps busy
+    cores: float | None = None  # CPU usage, in cores
 
 
 class _Counts:
-    """What a member has counted since it started."""
+    """A member's cumulative counters at one moment."""
 
     def __init__(self, metrics: Metrics) -> None:
         self.at_s = time.monotonic()
@@ -85,37 +86,37 @@ class _Counts:
 
 
 class Sampler:
-    """Asks one member."""
+    """Samples one endpoint."""
 
     def __init__(self, access: Access, endpoint: str) -> None:
         self.endpoint = endpoint
-        self.member = pb.Member()  # what the list of members says of it
-        self.members: list[pb.Member] = []  # that list, as this one knows it; empty from learners and proxies
-        self.answered_by = 0  # the id of the member that has answered last, 0 when nobody does
-        self.peers: set[str] | None = None  # a member that tells its metrics there, and with whom it is connected
-        self.hung = False  # whether somebody takes connections there and says nothing
-        self.is_closed = False  # whether it tells its metrics and nothing else: without a majority nobody can log in
-        self._reading = Reading(endpoint, "has not answered yet")
+        self.member = pb.Member()  # its entry in the member list
+        self.members: list[pb.Member] = []  # the member list that it reports; empty for learners and proxies
+        self.answered_by = 0  # the ID of the member that responded last; 0 after a failure
+        self.peers: set[str] | None = None  # IDs of the member that served the metrics and of its connected peers
+        self.hung = False  # the endpoint accepts connections but does not respond
+        self.metrics_only = False  # only /metrics responds, as when logins fail for lack of quorum
+        self._reading = Reading(endpoint, "waiting for the first response")
         self._access = access
         self._client: Client | None = None
         self._task: asyncio.Task[None] | None = None
         self._asked_s = 0.0
-        self._own: Counter[str] = Counter()  # our own calls by method, since the sample before
+        self._own: Counter[str] = Counter()  # the sampler's own calls by method, since the previous sample
         self._before: _Counts | None = None
         self._past: deque[tuple[float, dict[str, Histogram]]] = deque()
 
     def ask(self) -> asyncio.Task[None]:
-        """Ask, unless an earlier question is still open; return the task, which is done when the member has spoken."""
+        """Start a sample unless one is still in flight, and return its task."""
         if self._task is None or self._task.done():
             self._asked_s = time.monotonic()
             self._task = asyncio.create_task(self._ask())
         return self._task
 
     def latest(self) -> Reading:
-        """Return what was said there last, which may be another member's word, or that nobody says anything."""
+        """Return the latest sample. It may be an error, or come from a different member than expected."""
         waited_s = time.monotonic() - self._asked_s
         if self._task is not None and not self._task.done() and waited_s > SILENT_S:
-            return Reading(self.endpoint, f"no answer for {waited_s:.0f} s")
+            return Reading(self.endpoint, f"no response for {waited_s:.0f} s")
         return self._reading
 
     async def close(self) -> None:
@@ -129,7 +130,7 @@ class Sampler:
         metrics = None
         try:
             metrics = await self._metrics()
-            if self._client is None:  # certificates that are being renewed let nobody ask for a moment
+            if self._client is None:  # created late, because this can fail briefly during a certificate renewal
                 self._client = self._access.client(self.endpoint)
             status, self.members, is_proxy = await greet(self._client)
             self._own.update(["Status"] if status.isLearner else ["Status", "MemberList"])
@@ -137,32 +138,32 @@ class Sampler:
             if self.answered_by != status.header.member_id:
                 self._forget()
             self.answered_by = status.header.member_id
-            self.hung = self.is_closed = False
-            self.peers = metrics.peers() | metrics.tellers() if metrics is not None else None
-            if metrics is not None and not metrics.told_by(self.answered_by):
+            self.hung = self.metrics_only = False
+            self.peers = metrics.peers() | metrics.member_ids() if metrics is not None else None
+            if metrics is not None and not metrics.is_from(self.answered_by):
                 metrics = None
             self._reading = replace(self._read(status, metrics, read_s), proxy=is_proxy)
         except (EtcdError, OSError) as error:
             text = in_go_words(error) if isinstance(error, OSError) else str(error)
-            text = text.removeprefix("context deadline exceeded: last connection error: ") or "no answer in time"
+            text = text.removeprefix("context deadline exceeded: last connection error: ") or "timed out"
             self.answered_by = 0
-            told = metrics is not None and (not self.member.ID or metrics.told_by(self.member.ID))
-            self.is_closed = told and isinstance(error, EtcdError) and self._client is not None
+            has_metrics = metrics is not None and (not self.member.ID or metrics.is_from(self.member.ID))
+            self.metrics_only = has_metrics and isinstance(error, EtcdError) and self._client is not None
             self._reading = Reading(
-                self.endpoint, f"it runs, and tells only metrics: {text}" if self.is_closed else text
+                self.endpoint, f"running, but serves only metrics: {text}" if self.metrics_only else text
             )
             self._forget()
             self.hung = await hangs(self._access.target(self.endpoint))
 
     def _forget(self) -> None:
-        """Compare nothing with earlier metrics."""
+        """Discard earlier metrics, so that no rate is computed against them."""
         self._before = None
         self._past.clear()
 
     async def _metrics(self) -> Metrics | None:
-        """Return the metrics, None where they are elsewhere or not for us.
+        """Return the metrics, or None if this port does not serve them to this client.
 
-        Raises OSError when nobody is there, or somebody who says nothing at all.
+        Raises OSError if the connection fails or the endpoint hangs.
         """
         target = self._access.target(self.endpoint)
         try:
@@ -177,7 +178,7 @@ class Sampler:
         return None
 
     async def _try_read(self, client: Client) -> float | None:
-        """Return what a linearizable read takes, None when it fails."""
+        """Return the latency of a linearizable read, or None if it fails."""
         begun_s = time.monotonic()
         self._own["Range"] += 1
         return time.monotonic() - begun_s if await agrees(client, READ_S) else None
@@ -201,20 +202,20 @@ class Sampler:
         return reading if metrics is None else self._measured(reading, metrics)
 
     def _measured(self, reading: Reading, metrics: Metrics) -> Reading:
-        """Add what the metrics tell, some of it by comparison with earlier ones."""
+        """Add the values from the metrics. Rates and latencies are computed against earlier samples."""
         before, now = self._before, _Counts(metrics)
         calls: list[Calls] = []
         cores = None
-        # A member that has started anew counts from 0.
+        # After a restart the counters begin at 0 again.
         if before is not None and now.busy_s >= before.busy_s:
             passed_s = now.at_s - before.at_s
             cores = (now.busy_s - before.busy_s) / passed_s
             for method, received in now.received.items():
                 own = self._own[method]
-                came = received - before.received.get(method, 0) - own
-                left = now.sent.get(method, 0) - before.sent.get(method, 0) - own
-                if came > 0 or left > 0:
-                    calls.append(Calls(method, max(came, 0) / passed_s, max(left, 0) / passed_s))
+                incoming = received - before.received.get(method, 0) - own
+                outgoing = now.sent.get(method, 0) - before.sent.get(method, 0) - own
+                if incoming > 0 or outgoing > 0:
+                    calls.append(Calls(method, max(incoming, 0) / passed_s, max(outgoing, 0) / passed_s))
         self._before = now
         self._own.clear()
 

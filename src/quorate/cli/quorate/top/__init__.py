@@ -1,1 +1,5 @@
-"""`etcdctl top`: `command` begins, `live` follows the cluster and keys, `frame` makes the lines that `screen` shows."""
+"""`quorate top`: a live view of a cluster.
+
+Reading order: `command` (entry point), `live` (event loop and key presses), `frame` (builds the lines), `screen`
+(writes them to the terminal).
+"""

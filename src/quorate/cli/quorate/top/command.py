@@ -1,6 +1,6 @@
-"""top: the cluster live, in a terminal; in a pipe a line of JSON an interval.
+"""The entry point of `quorate top`: a live view on a terminal, or one line of JSON per interval in a pipe.
 
-The first frame is drawn before what asks the cluster is loaded, which takes longer than all the rest.
+The first frame is drawn before the client modules are imported, because that import dominates the start-up time.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ SHORTEST_S = 0.1
 
 
 def run(context: Context) -> None:
-    """Show the cluster until `q`, or until a signal ends the process."""
+    """Show the cluster until the user presses `q` or a signal arrives."""
     context.expect(0, "top command accepts no arguments")
     interval_s = context.seconds("interval")
     if interval_s < SHORTEST_S:
         raise bad_args("--interval must be at least 100ms")
     screen = Screen()
-    may_ask = context.text("user") or os.environ.get("ETCDCTL_USER")  # for the password
+    may_prompt = context.text("user") or os.environ.get("ETCDCTL_USER")  # a password prompt may follow
     with restoring(screen.close):
-        if lively(sys.stdout) and context.text("write-out") == "simple" and not may_ask:
+        if lively(sys.stdout) and context.text("write-out") == "simple" and not may_prompt:
             screen.open()
-            screen.draw([[("asking the cluster", DIM)]])
+            screen.draw([[("connecting to the cluster", DIM)]])
         ended_by = _follow(context, screen, interval_s)
     if ended_by:
         signal.signal(ended_by, signal.SIG_DFL)
@@ -36,15 +36,15 @@ def run(context: Context) -> None:
 
 
 def _follow(context: Context, screen: Screen, interval_s: float) -> int:
-    """Show what the cluster does; return the signal that has ended it, 0 for none."""
+    """Run the live view or the JSON output. Return the signal that ended it, or 0."""
     import asyncio
 
     from quorate.cli.etcdctl.access import access_of, simple_or_json
     from quorate.cli.quorate.top.live import Live, print_lines
 
-    as_program = simple_or_json(context) or not lively(sys.stdout)
+    wants_json = simple_or_json(context) or not lively(sys.stdout)
     access = access_of(context)
-    if as_program:
+    if wants_json:
         asyncio.run(print_lines(access, interval_s))
         return 0
     screen.open()

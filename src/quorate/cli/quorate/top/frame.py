@@ -1,4 +1,4 @@
-"""What `etcdctl top` shows: from moments to lines that fit a terminal of any size."""
+"""Lay out the screen of `quorate top`: turn recorded moments into lines that fit a terminal of any size."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from quorate.cli.framework.terminal import BOLD, CYAN, DIM, GREEN, PLAIN, RED, YELLOW, clean
 from quorate.cli.quorate.top.screen import Line, Span, cut, width
-from quorate.ops.doctor.checks import COMMIT_S, LAG_ENTRIES, SYNC_S
+from quorate.ops.doctor.thresholds import COMMIT_S, LAG_ENTRIES, QUOTA_ERROR, QUOTA_WARNING, SYNC_S
 from quorate.ops.keys.writes import Written
 from quorate.ops.probe.recorder import Election, Moment
 from quorate.ops.probe.sampler import Reading
@@ -23,11 +23,11 @@ CHART_ROWS = 4
 BLOCKS, ASCII_BLOCKS = " ▁▂▃▄▅▆▇█", " .:-=+*%#"
 
 
-# -- Numbers in few letters
+# -- Compact numbers
 
 
 def short_count(number: float | None) -> str:
-    """Return a number in at most four letters, "-" for none: 0.4, 12, 1.2k, 83M."""
+    """Format a number in at most four characters: 0.4, 12, 1.2k, 83M. None is "-"."""
     if number is None:
         return "-"
     unit = ""
@@ -39,7 +39,7 @@ def short_count(number: float | None) -> str:
 
 
 def short_time(seconds: float | None) -> str:
-    """Return a duration in at most five letters, "-" for none: 0.4ms, 59ms, 1.2s."""
+    """Format a duration in at most five characters: 0.4ms, 59ms, 1.2s. None is "-"."""
     if seconds is None:
         return "-"
     return f"{short_count(seconds * 1000)}ms" if seconds < 0.9995 else f"{short_count(seconds)}s"
@@ -49,7 +49,7 @@ def short_time(seconds: float | None) -> str:
 
 
 class Column(NamedTuple):
-    """A column of the table of members. Those of a higher rank are left out first where room is short."""
+    """A column of the member table. On a narrow terminal, columns with a higher rank are dropped first."""
 
     title: str
     rank: int
@@ -57,7 +57,7 @@ class Column(NamedTuple):
 
 
 def _limit(value: float | None, text: str, warning: float, error: float = math.inf) -> Span:
-    """Colour a number that is too high."""
+    """Color a value that has reached a threshold."""
     if value is None or value < warning:
         return text, PLAIN
     return text, RED if value >= error else YELLOW
@@ -71,7 +71,7 @@ def _role(moment: Moment, member: Reading) -> Span:
 
 def _full(_: Moment, member: Reading) -> Span:
     share = member.size / member.quota if member.quota else None
-    return _limit(share, "-" if share is None else f"{share:.0%}", 0.8, 0.95)
+    return _limit(share, "-" if share is None else f"{share:.0%}", QUOTA_WARNING, QUOTA_ERROR)
 
 
 COLUMNS = (
@@ -95,14 +95,14 @@ COLUMNS = (
 
 
 def names(moment: Moment) -> list[str]:
-    """Return how to call the members: without their domain, where that tells them apart."""
+    """Return the members' display names, without the domain if they stay unique."""
     whole = [clean(each.name or each.endpoint or f"{each.id:x}") for each in moment.members]
     hosts = [each.partition(".")[0] if not each[:1].isdigit() else each for each in whole]
     return hosts if len(set(hosts)) == len(hosts) else whole
 
 
-def members(moment: Moment, room: int) -> list[Line]:
-    """Return the table of members, a line each below its head."""
+def members(moment: Moment, columns: int) -> list[Line]:
+    """Return the member table: a header and one line per member."""
     called = names(moment)
     first = min(max(width(each) for each in ["MEMBER", *called]), NAME_CELLS[1])
     chosen = list(COLUMNS)
@@ -112,7 +112,7 @@ def members(moment: Moment, room: int) -> list[Line]:
         title: max(width(text) for text in [title, *[spans[number][0] for number in shown]])
         for title, spans in cells.items()
     }
-    while (missing := first + sum(widths[each.title] + GAP for each in chosen) - room) > 0:
+    while (missing := first + sum(widths[each.title] + GAP for each in chosen) - columns) > 0:
         highest = max(each.rank for each in chosen)
         spare = first - NAME_CELLS[0]
         if highest <= 2 and spare > 0:
@@ -148,25 +148,25 @@ def _aligned(span: Span, cells: int, left: bool = False) -> Span:
 
 
 def head(moment: Moment, before: Moment | None) -> list[Line]:
-    """Return two lines about the cluster, and one more where members complain."""
+    """Return two summary lines about the cluster, and a third if members report alarms or errors."""
     answering = [each for each in moment.members if not each.error]
     count = f"{len(moment.members)} member{'s' * (len(moment.members) != 1)}"
     state: list[Span] = [(count, BOLD)]
     if not answering:
-        return [[*state, ("  nobody answers", RED)], []]
+        return [[*state, ("  no member responds", RED)], []]
     leader = clean(moment.leader_name)
     state += [("  leader ", DIM), (leader, PLAIN)] if leader else [("  no leader", RED)]
     state += [("  term ", DIM), (str(moment.term), PLAIN)]
     if moment.margin is None:
         is_proxy = any(each.proxy for each in answering)
-        who = "a proxy answers, which does" if is_proxy else "only learners answer, which do"
-        state.append((f"  {who} not tell the members", YELLOW))
+        reason = "gRPC proxy" if is_proxy else "only learners respond"
+        state.append((f"  no member list ({reason})", YELLOW))
     elif moment.margin < 0:
-        state.append(("  no quorum: nothing can be written", RED))
+        state.append(("  no quorum: all writes fail", RED))
     elif len(answering) < len(moment.members) and moment.margin == 0:
-        state.append(("  one more failure stops all writes", YELLOW))
+        state.append(("  one more failure will lose quorum", YELLOW))
     elif len(moment.voters) > 1:
-        state += [("  can lose ", DIM), (str(moment.margin), PLAIN)]
+        state += [("  failures tolerated ", DIM), (str(moment.margin), PLAIN)]
     revision = max(each.revision for each in answering)
     numbers: list[Span] = [("revision ", DIM), (str(revision), PLAIN)]
     if before is not None and any(each.revision for each in before.members):
@@ -175,15 +175,15 @@ def head(moment: Moment, before: Moment | None) -> list[Line]:
     asked = [each.requests_s for each in answering if each.requests_s is not None]
     if asked:
         numbers += [("  requests/s ", DIM), (short_count(sum(asked)), PLAIN)]
-    complaints = sorted({clean(alarm).strip() for each in answering for alarm in each.alarms})
-    return [state, numbers, *([[("; ".join(complaints) + "  (see `etcdctl doctor`)", RED)]] if complaints else [])]
+    alarms = sorted({clean(alarm).strip() for each in answering for alarm in each.alarms})
+    return [state, numbers, *([[("; ".join(alarms) + "  (run `quorate doctor`)", RED)]] if alarms else [])]
 
 
 # -- Lists
 
 
 class Slow(NamedTuple):
-    """Something that has kept a member busy for long, in its own words."""
+    """A long event-loop step, as a Quorate member reports it."""
 
     took_s: float
     at: datetime
@@ -192,10 +192,10 @@ class Slow(NamedTuple):
 
 
 def prefixes(busiest: Sequence[Written]) -> list[Line]:
-    """Return where most writes go."""
+    """Return the table of the prefixes with the most writes."""
     if not busiest:
-        return [[("nothing was written since you look", DIM)]]
-    rows = [("PUTS/S", "DELETES/S", "BYTES/S", "BELOW")]
+        return [[("no recent writes", DIM)]]
+    rows = [("PUTS/S", "DELETES/S", "BYTES/S", "PREFIX")]
     for each in busiest:
         name = each.name.decode(errors="backslashreplace")
         rows.append((short_count(each.puts), short_count(each.deletes), short_count(each.size), name))
@@ -203,33 +203,33 @@ def prefixes(busiest: Sequence[Written]) -> list[Line]:
 
 
 def calls(moment: Moment) -> list[Line]:
-    """Return what clients ask of all members, the busiest method first."""
+    """Return the table of gRPC methods, summed over all members, busiest first."""
     found: dict[str, tuple[float, float]] = {}
     for member in moment.members:
         for each in member.calls:
             received, sent = found.get(each.method, (0.0, 0.0))
             found[each.method] = received + each.received_s, sent + each.sent_s
     if not found:
-        return [[("nobody asks anything", DIM)]]
+        return [[("no client requests", DIM)]]
     busiest = sorted(found.items(), key=lambda item: (-sum(item[1]), item[0]))
     rows = [(name, short_count(received), short_count(sent)) for name, (received, sent) in busiest]
-    return table([("METHOD", "ASKED/S", "ANSWERED/S"), *rows], "<>>")
+    return table([("METHOD", "RECEIVED/S", "SENT/S"), *rows], "<>>")
 
 
 def slow(found: Sequence[Slow], moment: Moment) -> list[Line]:
-    """Return what took members longest; where they do not name it, how often something did."""
+    """Return the longest event-loop steps. If no member reports them, return the counts of slow requests."""
     if found:
         rows = [(each.member, short_time(each.took_s), f"{each.at:%H:%M:%S}", each.what) for each in found]
-        return table([("MEMBER", "TOOK", "AT", "WHAT"), *rows], "<><<")
+        return table([("MEMBER", "TOOK", "AT", "EVENT-LOOP STEP"), *rows], "<><<")
     counts = [(each.name, "-" if each.slow is None else str(each.slow)) for each in moment.members if not each.error]
-    why: Line = [("etcd names slow requests in its log alone; so many there were since the start:", DIM)]
+    why: Line = [("Slow requests since each member started (details are in the server log):", DIM)]
     return [why, *table([("MEMBER", "SLOW"), *counts], "<>")]
 
 
 def elections(found: Sequence[Election]) -> list[Line]:
-    """Return who has become leader while we looked, the last one first."""
+    """Return the table of elections seen since top started, newest first."""
     if not found:
-        return [[("no election since you look", DIM)]]
+        return [[("no elections since top started", DIM)]]
     rows = [(time.strftime("%H:%M:%S", time.localtime(each.at)), str(each.term), each.leader) for each in found]
     return table([("SEEN", "TERM", "LEADER"), *rows[::-1]], "<><")
 
@@ -247,12 +247,12 @@ class Graph:
 
 
 def graphs(moments: Sequence[Moment]) -> list[Graph]:
-    """Return what the cluster did: the sum of all members' requests, and the slowest or largest member's rest."""
+    """Return the graphs: requests summed over all members, and the maximum over all members for the rest."""
 
     def over(name: str, add: Callable[[list[float]], float]) -> list[float | None]:
         found = [[getattr(each, name) for each in moment.members if not each.error] for moment in moments]
-        told = [[value for value in values if value is not None] for values in found]
-        return [add(values) if values else None for values in told]
+        reported = [[value for value in values if value is not None] for values in found]
+        return [add(values) if values else None for values in reported]
 
     return [
         Graph("requests/s", over("requests_s", sum), short_count),
@@ -263,14 +263,14 @@ def graphs(moments: Sequence[Moment]) -> list[Graph]:
 
 
 def drawn(graph: Graph, columns: int, rows: int, blocks: str = BLOCKS) -> list[Line]:
-    """Return a graph of some rows, the newest value on its right, behind its name, that value, and the highest one."""
+    """Draw a graph with the newest value on the right. The label has its title, latest value and maximum."""
     values = list(graph.values)[-(columns - LABEL_CELLS) :]
     highest = max([value for value in values if value is not None], default=0.0)
     eighths = [0 if not value or not highest else max(round(value / highest * rows * 8), 1) for value in values]
     latest = graph.show(values[-1] if values else None)
     labels: list[Line] = [[(f"{graph.title:11} ", DIM), (f"{latest:>5} ", BOLD)]]
     if rows > 1:
-        labels.append([(f"{'highest':11} {graph.show(highest if values else None):>5} ", DIM)])
+        labels.append([(f"{'max':11} {graph.show(highest if values else None):>5} ", DIM)])
     lines: list[Line] = []
     for row in range(rows):
         below = (rows - 1 - row) * 8
@@ -281,7 +281,7 @@ def drawn(graph: Graph, columns: int, rows: int, blocks: str = BLOCKS) -> list[L
 
 
 def charts(moments: Sequence[Moment], columns: int, rows: int, blocks: str = BLOCKS) -> list[Line]:
-    """Return as many graphs as fit into so many rows, and how far back they go."""
+    """Return as many graphs as fit in `rows`, and a line with the period that they cover."""
     if rows <= 1 or columns <= LABEL_CELLS:
         return []
     shown = list(moments)[-(columns - LABEL_CELLS) :]
@@ -291,18 +291,18 @@ def charts(moments: Sequence[Moment], columns: int, rows: int, blocks: str = BLO
     for graph in found:
         lines += [*drawn(graph, columns, max(height, 1), blocks), *([[]] if height > 1 else [])]
     span_s = shown[-1].at - shown[0].at
-    since = f"the last {span_s / 60:.0f} minutes" if span_s >= 90 else f"the last {span_s:.0f} seconds"
+    since = f"last {span_s / 60:.0f} min" if span_s >= 90 else f"last {span_s:.0f} s"
     return [*lines[: rows - 1], [(since.rjust(columns), DIM)]]
 
 
 def table(rows: Sequence[Sequence[str]], sides: str) -> list[Line]:
-    """Return lines of a table whose first row is its head; `sides` has "<" or ">" for each column."""
+    """Return the lines of a table whose first row is the header. `sides` aligns each column with "<" or ">"."""
     widths = [max(width(row[column]) for row in rows) for column in range(len(sides))]
     lines: list[Line] = []
     for number, row in enumerate(rows):
-        look = PLAIN if number else DIM
+        style = PLAIN if number else DIM
         spans = [
-            _aligned((cell, look), cells, side == "<") for cell, cells, side in zip(row, widths, sides, strict=True)
+            _aligned((cell, style), cells, side == "<") for cell, cells, side in zip(row, widths, sides, strict=True)
         ]
         lines.append([part for span in spans for part in (span, (" " * GAP, PLAIN))])
     return lines

@@ -1,4 +1,4 @@
-"""What `etcdctl top` does while it runs: it follows a recorder, keys, signals, and the size of the terminal."""
+"""The event loop of `quorate top`: redraw on new samples, key presses, signals and terminal resizes."""
 
 from __future__ import annotations
 
@@ -27,21 +27,24 @@ from quorate.ops.probe.scrape import scrape
 
 VIEWS = {"g": "graphs", "p": "prefixes", "c": "calls", "s": "slow", "e": "elections", "?": "help"}
 
-HELP = """
-LAG      entries of the log that others have executed and this member has not
-REQ/S    what clients ask a second, messages of streams included
-P50 P99  half of the requests, and 99 of 100, are answered within that time
-FSYNC    99 of 100 syncs of the log take no longer; good disks: below 10 ms
-COMMIT   the same of the database's commits; good: below 25 ms
-SIZE     the database's file; USED: what of it holds data; QUOTA: how full it is
-WATCH    watchers
-READ     what a linearizable read takes from here
+HELP = """\
+LAG      Raft entries that this member has yet to apply, compared with others
+REQ/S    client requests per second, including stream messages
+P50 P99  median and p99 request latency
+FSYNC    p99 WAL fsync latency; a good disk stays below 10 ms
+COMMIT   p99 backend commit latency; a good disk stays below 25 ms
+SIZE     size of the database file in bytes; USED is the part that holds data
+QUOTA    SIZE as a share of the quota; at 100% the NOSPACE alarm is raised
+MEM CPU  resident memory in bytes; CPU usage, where 100% is one core
+WATCH    number of watchers
+READ     latency of a linearizable read from this machine
 
-Durations are those of the last minute. `etcdctl doctor` says what is wrong."""
+Latencies cover the last minute. A wider terminal shows more columns.
+Run `quorate doctor` to diagnose problems."""
 
 
 async def print_lines(access: Access, interval_s: float) -> None:
-    """Print a line of JSON for each moment, until somebody ends it."""
+    """Print one line of JSON per moment until the process is stopped."""
     async with Recorder(access, interval_s=interval_s, kept_s=0) as recorder:
         moment = None
         while True:
@@ -51,7 +54,7 @@ async def print_lines(access: Access, interval_s: float) -> None:
 
 
 def as_json(moment: Moment) -> str:
-    """Return a moment for programs: bytes, seconds, and ids in hexadecimal."""
+    """Format a moment as JSON. Sizes are in bytes, durations in seconds, and IDs in hexadecimal."""
     members = [{**asdict(each), "id": f"{each.id:x}", "leader": f"{each.leader:x}"} for each in moment.members]
     when = datetime.fromtimestamp(moment.at, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     whole = {"time": when, "leader": moment.leader_name or None, "term": moment.term, "may_fail": moment.margin}
@@ -62,14 +65,14 @@ def _local(when: str) -> datetime:
     return datetime.fromisoformat(when).astimezone()
 
 
-def speaks_utf8() -> bool:
-    """Tell whether the terminal does, as far as the environment says anything of it."""
+def supports_utf8() -> bool:
+    """Return whether the locale uses UTF-8. Without a locale, assume that it does."""
     language = os.environ.get("LC_ALL") or os.environ.get("LC_CTYPE") or os.environ.get("LANG") or "utf-8"
     return "utf" in language.lower()
 
 
 class Live:
-    """The screen of `etcdctl top`."""
+    """The interactive view of `quorate top`."""
 
     def __init__(self, access: Access, screen: Screen, interval_s: float) -> None:
         self._access = access
@@ -81,12 +84,12 @@ class Live:
         self._ended_by = 0
         self._writes = Writes()
         self._slow: list[Slow] = []
-        self._blocks = BLOCKS if speaks_utf8() else ASCII_BLOCKS
-        self._trouble = ""
-        self._helper: asyncio.Task[None] | None = None  # collects what the view needs beside the recorder
+        self._blocks = BLOCKS if supports_utf8() else ASCII_BLOCKS
+        self._error = ""
+        self._helper: asyncio.Task[None] | None = None  # collects extra data for the current view
 
     async def run(self) -> int:
-        """Draw until a key or a signal ends it; return that signal, 0 for a key."""
+        """Draw until a key or a signal ends the view. Return that signal, or 0 for a key."""
         loop = asyncio.get_running_loop()
         for number in END_SIGNALS:
             loop.add_signal_handler(number, self._end, number)
@@ -101,7 +104,7 @@ class Live:
                 self._screen.draw(self.lines())
                 await self._changed.wait()
                 self._changed.clear()
-            self._screen.close()  # before connections to silent members are closed, which may take a moment
+            self._screen.close()  # first, because closing connections to unresponsive members can take a moment
             if following.done():
                 following.result()
             following.cancel()
@@ -113,7 +116,7 @@ class Live:
         self._changed.set()
 
     def _pause(self) -> None:
-        """Do what Ctrl-Z asks for, and go on when the shell says so."""
+        """Handle Ctrl-Z: restore the terminal, stop the process, and redraw when it continues."""
         self._screen.close()
         os.kill(os.getpid(), signal.SIGSTOP)
         self._screen.open()
@@ -130,14 +133,14 @@ class Live:
         if not keys or "q" in keys:
             self._end()
         elif keys in VIEWS and keys != self._view:
-            self._view, self._trouble = keys, ""
+            self._view, self._error = keys, ""
             self._begin({"p": self._follow_writes, "s": self._follow_slow}.get(keys))
             self._changed.set()
 
-    # -- What a view needs beside the recorder
+    # -- Extra data for individual views
 
     def _begin(self, work: Callable[[], Coroutine[Any, Any, None]] | None) -> None:
-        """Collect for another view from now on."""
+        """Replace the task that collects extra data for the current view."""
         if self._helper is not None:
             self._helper.cancel()
         self._helper = None if work is None else asyncio.create_task(work())
@@ -147,13 +150,13 @@ class Live:
         while True:
             try:
                 async with self._access.client() as client:
-                    self._trouble = ""
+                    self._error = ""
                     await self._writes.follow(client)
             except EtcdError as error:
-                self._trouble = str(error)
+                self._error = str(error)
                 return
-            except OSError as error:  # our certificate is being renewed: its key is another one's
-                self._trouble = str(error)
+            except OSError as error:  # the client certificate and key do not match during a renewal
+                self._error = str(error)
                 await asyncio.sleep(self._recorder.interval_s)
 
     async def _follow_slow(self) -> None:
@@ -165,7 +168,7 @@ class Live:
             await asyncio.sleep(self._recorder.interval_s)
 
     async def _ask_slow(self, member: Reading) -> list[Slow]:
-        """Return what has kept a member longest lately, as far as it tells: ours do."""
+        """Return a member's longest event-loop steps. Only Quorate members report them."""
         try:
             async with asyncio.timeout(self._access.timeout_s):
                 answer = await scrape(self._access.target(member.endpoint), self._access.tls, "/debug/vars")
@@ -177,25 +180,25 @@ class Live:
         except (OSError, ValueError, FlagValueError, KeyError, TypeError, AttributeError):
             return []
 
-    # -- What is shown
+    # -- Drawing
 
     def lines(self) -> list[Line]:
         columns, rows = self._screen.size()
         moments = self._recorder.moments
         if not moments:
-            return [[("asking the cluster", DIM)]]
+            return [[("connecting to the cluster", DIM)]]
         moment = moments[-1]
         top = [*frame.head(moment, moments[-2] if len(moments) > 1 else None), [], *frame.members(moment, columns), []]
-        room = rows - len(top) - 1
-        body = self._body(columns, room)[: max(room, 0)]
-        body += [[]] * (room - len(body))
+        height = rows - len(top) - 1
+        body = self._body(columns, height)[: max(height, 0)]
+        body += [[]] * (height - len(body))
         return [*[*top, *body][: rows - 1], self._keys(moment, columns)]
 
-    def _body(self, columns: int, room: int) -> list[Line]:
-        if self._trouble:
-            return [[(self._trouble, RED)]]
+    def _body(self, columns: int, height: int) -> list[Line]:
+        if self._error:
+            return [[(self._error, RED)]]
         if self._view == "p":
-            return frame.prefixes(self._writes.busiest(room - 2))
+            return frame.prefixes(self._writes.busiest(height - 2))
         if self._view == "c":
             return frame.calls(self._recorder.moments[-1])
         if self._view == "s":
@@ -204,10 +207,10 @@ class Live:
             return frame.elections(list(self._recorder.elections))
         if self._view == "?":
             return [[(line, PLAIN)] for line in HELP.splitlines()]
-        return frame.charts(self._recorder.moments, columns, room, self._blocks)
+        return frame.charts(self._recorder.moments, columns, height, self._blocks)
 
     def _keys(self, moment: Moment, columns: int) -> Line:
-        """Return the last line: which keys there are, and the time of what is shown."""
+        """Return the bottom line: the keys, and the time of the sample."""
         spans: list[Span] = []
         for key, name in VIEWS.items():
             spans += [(key, BOLD), (" ", PLAIN), (name, REVERSE if key == self._view else DIM), ("  ", PLAIN)]

@@ -1,7 +1,7 @@
-"""A whole terminal for a while, with the standard library and the codes that all terminals know.
+"""Full-screen terminal output, using only the standard library and common ANSI escape sequences.
 
-A line is a list of spans: text, and how it looks. Text from the cluster may hold anything; what would move the cursor
-is shown as a dot, and wide letters count twice.
+A line is a list of spans, each a text and a style. Text from the cluster is untrusted, so control characters are shown
+as dots. Wide characters take two cells.
 """
 
 from __future__ import annotations
@@ -15,49 +15,49 @@ from collections.abc import Iterable, Sequence
 
 from quorate.cli.framework.terminal import clean
 
-SIZE = (80, 24)  # of a terminal that does not say
+SIZE = (80, 24)  # used if the terminal does not report its size
 Span = tuple[str, str]
 Line = Sequence[Span]
 
-# The other screen, and no cursor; and back.
+# Switch to the alternate screen and hide the cursor, and the reverse.
 _ENTER, _LEAVE = "\x1b[?1049h\x1b[?25l", "\x1b[0m\x1b[?25h\x1b[?1049l"
 
 
 def width(text: str) -> int:
-    """Return how many cells a text takes."""
+    """Return the number of terminal cells that a text takes."""
     if text.isascii():
         return len(text)
-    return sum([_cells(letter) for letter in text])
+    return sum([_cells(char) for char in text])
 
 
-def _cells(letter: str) -> int:
-    if unicodedata.combining(letter):
+def _cells(char: str) -> int:
+    if unicodedata.combining(char):
         return 0
-    return 2 if unicodedata.east_asian_width(letter) in "WF" else 1
+    return 2 if unicodedata.east_asian_width(char) in "WF" else 1
 
 
-def cut(text: str, room: int) -> str:
-    """Return as much of a text as fits, with an ellipsis where something is missing."""
-    if width(text) <= room:
+def cut(text: str, cells: int) -> str:
+    """Truncate a text to `cells`, with an ellipsis if it does not fit."""
+    if width(text) <= cells:
         return text
-    kept, left = "", room - 1
-    for letter in text:
-        left -= _cells(letter)
+    kept, left = "", cells - 1
+    for char in text:
+        left -= _cells(char)
         if left < 0:
             break
-        kept += letter
-    return kept + "…" if room > 0 else ""
+        kept += char
+    return kept + "…" if cells > 0 else ""
 
 
 class Screen:
-    """The terminal of stdin and stdout, from `open` until `close`."""
+    """Controls the terminal on stdin and stdout between `open` and `close`."""
 
     def __init__(self) -> None:
         self._before: list[object] | None = None
         self._open = False
 
     def open(self) -> None:
-        """Take the terminal, once: keys come one by one and unseen. Ctrl-C and the like remain signals."""
+        """Enter full-screen mode, with unbuffered input and no echo. Ctrl-C and Ctrl-Z still send signals."""
         if self._open:
             return
         if sys.stdin.isatty():
@@ -67,17 +67,17 @@ class Screen:
         self._write(_ENTER)
 
     def close(self) -> None:
-        """Leave the terminal as it was. It may be closed twice."""
+        """Restore the terminal. Calling this twice is safe."""
         if self._open:
             self._open = False
-            # Not through sys.stdout, which takes nothing from a signal's handler amid a write.
+            # Bypass sys.stdout, which is not reentrant if a signal handler interrupts a write.
             os.write(sys.stdout.fileno(), _LEAVE.encode())
         if self._before is not None:
             termios.tcsetattr(sys.stdin, termios.TCSADRAIN, self._before)  # type: ignore[arg-type]
             self._before = None
 
     def size(self) -> tuple[int, int]:
-        """Return how many columns and lines there are."""
+        """Return the number of columns and rows."""
         try:
             found = os.get_terminal_size(sys.stdout.fileno())
         except OSError:
@@ -85,10 +85,10 @@ class Screen:
         return (found.columns, found.lines) if found.columns and found.lines else SIZE
 
     def draw(self, lines: Iterable[Line]) -> None:
-        """Show lines from the top on, cut where the terminal ends."""
+        """Draw lines from the top, clipped to the terminal."""
         columns, rows = self.size()
         shown = [_painted(line, columns) for line in lines][:rows]
-        # Behind a full line the cursor still stands in it, where "clear to the end" would take its last letter.
+        # After a full line the cursor is still on its last character, which "erase to end of line" would remove.
         ends = [text if full else text + "\x1b[K" for text, full in shown]
         self._write("\x1b[H" + "\r\n".join(ends) + ("\r\n\x1b[J" if len(shown) < rows else ""))
 
@@ -98,10 +98,10 @@ class Screen:
 
 
 def _painted(line: Line, columns: int) -> tuple[str, bool]:
-    """Return a line with its colours, and whether it fills its row."""
+    """Return a line with its color codes, and whether it fills the row."""
     out, left = "", columns
-    for text, look in line:
+    for text, style in line:
         shown = cut(clean(text), left)
         left -= width(shown)
-        out += f"\x1b[{look}m{shown}\x1b[0m" if look and shown and not os.environ.get("NO_COLOR") else shown
+        out += f"\x1b[{style}m{shown}\x1b[0m" if style and shown and not os.environ.get("NO_COLOR") else shown
     return out, left <= 0

@@ -4,7 +4,8 @@ A runbook is self-contained, because docs/ is not installed. Shell completion im
 `RUNBOOKS`, so it must not import anything heavy.
 
 Reading order: `model` (the structure and its markup), `procedures` (recovery procedures that several runbooks share),
-then the runbooks in `consensus`, `data`, `performance` and `security`. After a change, run tools/gen_monitoring_doc.py.
+then the runbooks in `consensus`, `data`, `performance` and `security`, and `text` (formatting). After a change, run
+tools/gen_monitoring_doc.py.
 """
 
 from __future__ import annotations

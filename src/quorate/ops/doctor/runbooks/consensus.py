@@ -14,7 +14,7 @@ from quorate.ops.doctor.runbooks.procedures import (
 
 RUNBOOKS = {
     "members-down": runbook(
-        "Members are down",
+        "Members are down, or quorum is lost",
         meaning="""
             A member does not respond to doctor, and either it hangs or no other member reports a connection to it. This
             is an error if quorum is lost or one more failure would lose it. Otherwise it is a warning.

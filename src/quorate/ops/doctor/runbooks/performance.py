@@ -29,10 +29,8 @@ RUNBOOKS = {
             - Move other workloads off the disk, or use a faster one: a local SSD, or a volume with more IOPS.
             - To give the WAL its own disk, here `/mnt/wal`, work on one member at a time. Move the WAL before you start
               the member with `--wal-dir`. A member that finds no WAL loses its Raft state.
-              $ systemctl stop etcd
-              $ mv -T /var/lib/etcd/member/wal /mnt/wal/etcd
-              $ echo ETCD_WAL_DIR=/mnt/wal/etcd >> /etc/etcd/etcd.conf
-              $ systemctl start etcd
+              $ systemctl stop etcd && mv -T /var/lib/etcd/member/wal /mnt/wal/etcd && \\
+                  echo ETCD_WAL_DIR=/mnt/wal/etcd >> /etc/etcd/etcd.conf && systemctl start etcd
         """,
     ),
     "slow-commit": runbook(

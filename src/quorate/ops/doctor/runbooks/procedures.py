@@ -61,8 +61,8 @@ RESTORE_SNAPSHOT = Procedure(
         - Copy the same snapshot, here `backup.db`, to every machine and verify it. All writes made after the snapshot
           will be lost.
           $ quorate utl verify backup.db
-        - Stop all members and move their data away. If a member uses `--wal-dir`, move the files in that directory away
-          too, and pass the same `--wal-dir` in the next step.
+        - On every machine, stop the member and move its data away. If it uses `--wal-dir`, move the files in that
+          directory away too, and pass the same `--wal-dir` in the next step. Continue only when all are stopped.
           $ systemctl stop etcd
           $ mv /var/lib/etcd/member /var/lib/etcd.old-$(date +%s)
         - Restore on every machine. Use the same `--initial-cluster-token` on all members, and a new one for every
