@@ -1,5 +1,6 @@
-# Alert rules for a cluster of Quorate or etcd members. A job of Prometheus is a cluster; change the selector if yours is
-# called otherwise. The names of the alerts are those that etcd's users know.
+# Alert rules for a cluster of Quorate or upstream etcd members. The rules assume one Prometheus job per cluster, with
+# "etcd" in its name. Change the job selector if yours differs. Alerts that etcd's mixin also has keep its names.
+# After a change, run tools/gen_monitoring_doc.py, which copies the rules and runbooks to docs/monitoring.md.
 groups:
   - name: etcd
     rules:
@@ -11,29 +12,41 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Members of a cluster cannot be reached.
-          description: "{{ $value }} member(s) of {{ $labels.job }} do not answer scrapes or other members."
+          summary: Members are down or unreachable.
+          description: "{{ $value }} member(s) of {{ $labels.job }} do not respond to scrapes or to their peers."
+          runbook: >-
+            Run `quorate doctor`. If it finds all members up, check the scrape configuration and see
+            `quorate doctor --explain peers-apart`. Otherwise see `quorate doctor --explain members-down`.
       - alert: etcdInsufficientMembers
         expr: sum by (job) (up{job=~".*etcd.*"}) < (count by (job) (up{job=~".*etcd.*"}) + 1) / 2
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: A cluster has lost its majority.
-          description: "Only {{ $value }} member(s) of {{ $labels.job }} are up: it can neither write nor read reliably."
+          summary: The cluster has lost quorum.
+          description: "Only {{ $value }} member(s) of {{ $labels.job }} are up. Writes and linearizable reads fail."
+          runbook: >-
+            Start the members that are down. Force a new cluster only if a majority is permanently lost. See
+            `quorate doctor --explain members-down`.
       - alert: etcdNoLeader
         expr: etcd_server_has_leader{job=~".*etcd.*"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: A member knows no leader.
-          description: "{{ $labels.instance }} of {{ $labels.job }} has been without a leader for a minute."
+          summary: A member has no leader.
+          description: "{{ $labels.instance }} of {{ $labels.job }} has had no leader for one minute."
+          runbook: >-
+            If all members report this, quorum is lost. If only one does, it is partitioned. See
+            `quorate doctor --explain no-leader`.
       - alert: etcdHighNumberOfLeaderChanges
         expr: max by (job) (increase(etcd_server_leader_changes_seen_total{job=~".*etcd.*"}[15m])) >= 4
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The leader changes often.
-          description: "{{ $value }} changes in {{ $labels.job }} within 15 minutes. Look at disks, network and load."
+          summary: The leader changes frequently.
+          description: "{{ $labels.job }} had {{ $value | humanize }} leader changes in 15 minutes."
+          runbook: >-
+            This is expected during a rolling restart. Otherwise check disk latency, network latency and CPU. See
+            `quorate doctor --explain leader-changes`.
       - alert: etcdHighNumberOfFailedGRPCRequests
         expr: |
           100 * sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{job=~".*etcd.*",
@@ -42,18 +55,27 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Many calls fail.
-          description: "{{ $value }}% of the {{ $labels.grpc_method }} calls of {{ $labels.instance }} fail."
+          summary: More than 5% of the calls to a gRPC method fail.
+          description: "{{ $value | humanize }}% of the {{ $labels.grpc_method }} calls to {{ $labels.instance }} fail."
+          runbook: >-
+            Break down `grpc_server_handled_total` by `grpc_code`. For Unavailable or DeadlineExceeded, see
+            `quorate doctor --explain no-leader`. For ResourceExhausted, check `quorate_memory_budget_rejections_total`,
+            and see `quorate doctor --explain no-space` and `quorate doctor --explain lagging`. For DataLoss, see
+            `quorate doctor --explain corrupt`. For other codes, read the server log.
       - alert: etcdGRPCRequestsSlow
-        # Needs members that run with --metrics=extensive.
+        # Requires members that run with --metrics=extensive.
         expr: |
           histogram_quantile(0.99, sum by (job, instance, grpc_service, grpc_method, le) (rate(
             grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_method!="Defragment", grpc_type="unary"}[5m]))) > 0.15
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: Calls are slow.
-          description: "One in a hundred {{ $labels.grpc_method }} calls of {{ $labels.instance }} takes over {{ $value }}s."
+          summary: The p99 latency of a gRPC method is above 150 ms.
+          description: "p99 latency of {{ $labels.grpc_method }} on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook: >-
+            This alert requires `--metrics=extensive`. Run `quorate top`. If FSYNC is high, see
+            `quorate doctor --explain slow-sync`. Otherwise look for large requests or a lack of CPU, and see
+            `quorate doctor --explain slow-applies`.
       - alert: etcdMemberCommunicationSlow
         expr: |
           histogram_quantile(0.99, sum by (job, instance, To, le) (rate(
@@ -61,15 +83,21 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Members reach each other slowly.
-          description: "From {{ $labels.instance }} to {{ $labels.To }} and back takes {{ $value }}s."
+          summary: The p99 round-trip time between members is above 150 ms.
+          description: "p99 round-trip time from {{ $labels.instance }} to {{ $labels.To }} is {{ $value | humanizeDuration }}."
+          runbook: >-
+            Check for packet loss, congestion, or a peer that is short of CPU. See
+            `quorate doctor --explain slow-peers`.
       - alert: etcdHighNumberOfFailedProposals
         expr: rate(etcd_server_proposals_failed_total{job=~".*etcd.*"}[15m]) > 5
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Many writes fail.
-          description: "{{ $value }} proposals a second fail on {{ $labels.instance }}."
+          summary: Many proposals fail.
+          description: "{{ $value | humanize }} proposals per second fail on {{ $labels.instance }}."
+          runbook: >-
+            Proposals fail during elections, without quorum, and when they time out under load. Run `quorate doctor`,
+            and see `quorate doctor --explain leader-changes` and `quorate doctor --explain waiting`.
       - alert: etcdHighFsyncDurations
         expr: |
           histogram_quantile(0.99, sum by (job, instance, le) (rate(
@@ -77,8 +105,10 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The disk of the log is slow.
-          description: "One in a hundred syncs of the WAL of {{ $labels.instance }} takes over {{ $value }}s."
+          summary: The p99 WAL fsync latency is above 500 ms.
+          description: "p99 WAL fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook: >-
+            The WAL disk is too slow or shared with another workload. See `quorate doctor --explain slow-sync`.
       - alert: etcdHighCommitDurations
         expr: |
           histogram_quantile(0.99, sum by (job, instance, le) (rate(
@@ -86,16 +116,20 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The disk of the database is slow.
-          description: "One in a hundred commits of {{ $labels.instance }} takes over {{ $value }}s."
+          summary: The p99 backend commit latency is above 250 ms.
+          description: "p99 backend commit latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook: >-
+            The database disk is too slow or shared with another workload. See `quorate doctor --explain slow-commit`.
       - alert: etcdDatabaseQuotaLowSpace
         expr: |
           100 * etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"} / (etcd_server_quota_backend_bytes{job=~".*etcd.*"} > 0) > 95
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: The database is nearly as large as it may be.
-          description: "{{ $labels.instance }} uses {{ $value }}% of its quota. Compact and defragment, or raise the quota."
+          summary: A database is above 95% of its quota.
+          description: "{{ $labels.instance }} uses {{ $value | humanize }}% of its quota. At 100% the cluster rejects puts."
+          runbook: >-
+            Compact and defragment now, or raise the quota. See `quorate doctor --explain quota`.
       - alert: etcdExcessiveDatabaseGrowth
         expr: |
           predict_linear(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[4h], 4 * 3600)
@@ -103,8 +137,10 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The database will reach its quota within four hours.
-          description: "At the pace of the last four hours {{ $labels.instance }} will be full soon."
+          summary: A database will reach its quota within four hours.
+          description: "At the growth rate of the last four hours, {{ $labels.instance }} will reach its quota."
+          runbook: >-
+            Run `quorate du` to see whether live keys or history are growing. See `quorate doctor --explain filling`.
       - alert: etcdDatabaseHighFragmentationRatio
         expr: |
           etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"} / etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"} < 0.5
@@ -112,20 +148,29 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Half of the database file is unused.
-          description: "Only {{ $value }} of the file of {{ $labels.instance }} is in use. Defragment it."
+          summary: More than half of a database file is free space.
+          description: "Only {{ $value | humanizePercentage }} of the database file of {{ $labels.instance }} is in use."
+          runbook: >-
+            Defragment one member at a time. See `quorate doctor --explain fragmented`.
       - alert: etcdApplyBacklog
         expr: |
           etcd_server_proposals_committed_total{job=~".*etcd.*"} - etcd_server_proposals_applied_total{job=~".*etcd.*"} > 1000
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: A member applies entries slower than the cluster commits them.
-          description: "{{ $labels.instance }} is {{ $value }} entries behind; above 5000 it refuses requests."
+          summary: A member applies entries more slowly than the cluster commits them.
+          description: "{{ $labels.instance }} is {{ $value }} entries behind. Above 5000 it rejects writes."
+          runbook: >-
+            Check the member's disk and CPU, and look for large transactions. See `quorate doctor --explain lagging` and
+            `quorate doctor --explain slow-applies`.
       - alert: etcdAlarmRaised
         expr: max by (job, alarm_type) (etcd_debugging_server_alarms{job=~".*etcd.*"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: An alarm is raised in the cluster.
-          description: "{{ $labels.alarm_type }} in {{ $labels.job }}: see etcdctl alarm list."
+          summary: A NOSPACE or CORRUPT alarm is active.
+          description: "The {{ $labels.alarm_type }} alarm is active in {{ $labels.job }}, so writes are rejected."
+          runbook: >-
+            Do not disarm the alarm before you have fixed its cause. For NOSPACE, see
+            `quorate doctor --explain no-space`. For CORRUPT, do not remove any member, and see
+            `quorate doctor --explain corrupt`.

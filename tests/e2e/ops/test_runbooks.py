@@ -1,0 +1,101 @@
+"""Every check and every alert has a runbook, `doctor --explain` prints it, and docs/monitoring.md is current."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+from quorate.cli.framework.program import ExitError
+from quorate.cli.quorate.doctor import TOPICS, as_text, explain
+from quorate.http.collect import FAMILIES
+from quorate.ops.doctor.checks import CHECKS, check_id, run_checks
+from quorate.ops.doctor.runbooks import RUNBOOKS
+from tests.e2e.ops.test_doctor import FAULTS, healthy
+from tests.support.oracle import OUR_ETCDCTL, ROOT, run
+
+EXPLAINED = re.compile(r"--explain ([a-z-]+)")
+
+
+def doctor(*words: str) -> subprocess.CompletedProcess[str]:
+    return run(*OUR_ETCDCTL, "--endpoints=127.0.0.1:1", "doctor", *words)
+
+
+def test_checks_and_runbooks_match() -> None:
+    assert sorted(RUNBOOKS) == sorted(map(check_id, CHECKS))
+
+
+@pytest.mark.parametrize("check", FAULTS)
+def test_finding_points_to_its_runbook(check: str) -> None:
+    state = healthy()
+    FAULTS[check][1](state)
+    text = as_text(state, run_checks(state))
+    assert f": {check}\n" in text
+    assert f"Runbook: quorate doctor --explain {check}\n" in text
+    assert ".md" not in text
+
+
+@pytest.mark.parametrize("check", RUNBOOKS)
+def test_runbook_is_self_contained(check: str) -> None:
+    runbook = RUNBOOKS[check]
+    assert all([runbook.summary, runbook.meaning, runbook.impact, runbook.confirm, runbook.fix])
+    steps = [*runbook.confirm, *runbook.fix, *[step for each in runbook.procedures for step in each.steps]]
+    mentioned = {title for step in steps for title in re.findall(r'"([A-Z][^"]+)"', step.text)}
+    assert mentioned == {each.title for each in runbook.procedures}
+    text = explain(check, wants_json=False)
+    assert set(EXPLAINED.findall(text)) <= set(RUNBOOKS)
+    assert ".md" not in text
+    script = "\n".join(command for step in steps for command in step.commands)
+    subprocess.run(["bash", "-n"], input=script, text=True, check=True)
+
+
+def test_explain_needs_no_cluster() -> None:
+    done = doctor("--explain", "no-space")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout.startswith("no-space: The NOSPACE alarm is active\n")
+    assert "Procedure: Reclaim space\n" in done.stdout
+    found = json.loads(doctor("--explain=no-space", "-w", "json").stdout)
+    assert (found["check"], found["fix"][1]["commands"]) == ("no-space", ["etcdctl alarm disarm"])
+
+
+def test_unknown_check_suggests_the_nearest_and_lists_all() -> None:
+    done = doctor("--explain", "NOSPACE")
+    assert (done.returncode, done.stdout) == (128, "")
+    assert done.stderr.startswith('Error: unknown check "NOSPACE"; did you mean "no-space"?\n')
+    assert all(f"\n  {check} " in done.stderr for check in RUNBOOKS)
+
+
+@pytest.mark.parametrize(("topic", "check"), TOPICS.items())
+def test_topic_suggests_its_check(topic: str, check: str) -> None:
+    assert check in RUNBOOKS
+    with pytest.raises(ExitError, match=f'did you mean "{check}"'):
+        explain(topic, wants_json=False)
+
+
+def test_runbooks_import_nothing_heavy() -> None:
+    done = run(sys.executable, "-c", "import sys, quorate.ops.doctor.runbooks; print(*sys.modules)")
+    loaded = set(done.stdout.split())
+    assert "quorate.ops.doctor.runbooks" in loaded
+    assert not loaded & {"asyncio", "google.protobuf", "quorate.client", "quorate.ops.probe"}
+
+
+def test_every_alert_has_a_runbook() -> None:
+    groups = yaml.safe_load(Path(ROOT, "deploy/prometheus/etcd-alerts.yaml").read_text())["groups"]
+    page = Path(ROOT, "docs/monitoring.md").read_text()
+    for rule in [rule for group in groups for rule in group["rules"]]:
+        checks = set(EXPLAINED.findall(rule["annotations"]["runbook"]))
+        assert checks, rule["alert"]
+        assert checks <= set(RUNBOOKS), rule["alert"]
+        assert f"\n### {rule['alert']}\n" in page
+
+
+def test_monitoring_page_is_current_and_names_existing_metrics() -> None:
+    done = run(sys.executable, str(Path(ROOT, "tools/gen_monitoring_doc.py")), "--check")
+    assert (done.returncode, done.stderr) == (0, "")
+    page = Path(ROOT, "docs/monitoring.md").read_text()
+    assert set(re.findall(r"`((?:etcd|grpc_server|process|quorate)_\w+)`", page)) <= set(FAMILIES)
