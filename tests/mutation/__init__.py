@@ -1,5 +1,5 @@
-"""Faults put back on purpose, and what finds them: the proof that the simulator and the tests see.
+"""Mutation tests: known bugs are injected to show that the simulator and the tests detect them.
 
-`faults` is the table. `python -m tests.mutation [NAMES]` (make planted) edits a copy of the source for each fault, lets
-the fault's finder run over that copy, and says whether it was found, and how soon.
+`faults` lists the mutations. `python -m tests.mutation [NAMES]` (`make mutation`) applies each one to a copy of the
+source, runs its tests or simulator seeds on that copy, and reports whether it was detected, and by which test or seed.
 """

@@ -1,4 +1,4 @@
-"""The command: plant faults one by one, let their finders look, and print who was found by what, and how soon."""
+"""Applies each mutation, runs its tests or simulator seeds, and prints which of them detected it."""
 
 from __future__ import annotations
 
@@ -39,31 +39,33 @@ def look(fault: Fault, source: Path, limit_s: float = _LIMIT_S) -> Outcome:
                 command, env=environment, cwd=ROOT, capture_output=True, text=True, timeout=limit_s, check=False
             )
         except subprocess.TimeoutExpired:
-            return Outcome(False, f"nothing within {limit_s:.0f} s")
+            return Outcome(False, f"timed out after {limit_s:.0f} s")
     if isinstance(fault.finder, Seeds):
         return _of_seeds(run.stdout, run.stderr)
     failed = re.search(r"^(?:FAILED|ERROR) (\S+)(.*)", run.stdout, re.MULTILINE)
     if run.returncode == 1 and failed is not None:
         return Outcome(True, failed[1], failed[2])
-    return Outcome(False, "no test", run.stdout[-2000:] + run.stderr[-2000:])
+    return Outcome(False, "no test failed", run.stdout[-2000:] + run.stderr[-2000:])
 
 
 def _of_seeds(output: str, errors: str) -> Outcome:
     failed = re.search(r"^seed (\d+) FAILED: (.*)", output, re.MULTILINE)
     if failed is not None:
-        return Outcome(True, f"{failed[1]} seeds", failed[2])
-    return Outcome(False, "no seed", output[-300:] + errors[-2000:])
+        return Outcome(True, f"seed {failed[1]}", failed[2])
+    return Outcome(False, "no seed failed", output[-300:] + errors[-2000:])
 
 
 def main() -> int:
     """Run what the arguments name; 1 when a fault is not found."""
-    parser = argparse.ArgumentParser(prog="python -m tests.mutation", description="Plant faults, and see them found.")
-    parser.add_argument("names", nargs="*", help="faults of the table (default: all)")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="how many at once (default: one a core)")
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.mutation", description="Check that the tests detect injected bugs."
+    )
+    parser.add_argument("names", nargs="*", help="mutations from tests/mutation/faults.py (default: all)")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="parallel jobs (default: one per core)")
     options = parser.parse_args()
     unknown = set(options.names) - {fault.name for fault in FAULTS}
     if unknown:
-        parser.error(f"no such fault: {', '.join(sorted(unknown))}")
+        parser.error(f"unknown mutation: {', '.join(sorted(unknown))}")
     faults = [fault for fault in FAULTS if not options.names or fault.name in options.names]
     missed = 0
     with tempfile.TemporaryDirectory(prefix="quorate-sound-") as folder, ThreadPoolExecutor(options.jobs) as pool:
@@ -72,10 +74,10 @@ def main() -> int:
         for done in as_completed(looks):
             fault, outcome = looks[done], done.result()
             missed += not outcome.found
-            verdict = f"found by {outcome.by}" if outcome.found else f"NOT FOUND: {outcome.by}"
+            verdict = f"detected by {outcome.by}" if outcome.found else f"NOT DETECTED: {outcome.by}"
             print(f"{fault.name:32} {verdict}: {outcome.said.strip()[: 160 if outcome.found else 4000]}")
             sys.stdout.flush()
-    print(f"{len(faults)} faults planted, {len(faults) - missed} found")
+    print(f"{len(faults)} mutations, {len(faults) - missed} detected")
     return 1 if missed else 0
 
 

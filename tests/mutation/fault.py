@@ -1,4 +1,4 @@
-"""What a planted fault is, and how it is put into a copy of the source."""
+"""Defines a mutation (`Fault`), and applies it to a copy of the source."""
 
 from __future__ import annotations
 

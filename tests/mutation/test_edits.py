@@ -1,4 +1,4 @@
-"""Each planted fault still fits the present source, and the simulator sees some. `make planted` plants them all."""
+"""Every mutation still applies to the source, and the simulator detects a sample. `make mutation` runs them all."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A gRPC client that nobody here wrote (grpcio), for members of any kind. Methods are named like "KV/Put"."""
+"""An independent gRPC client (grpcio) for Quorate and upstream etcd. Methods are named like "KV/Put"."""
 
 from __future__ import annotations
 

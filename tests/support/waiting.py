@@ -1,4 +1,4 @@
-"""Waiting for what others do in their own time."""
+"""Helpers that wait for a condition, with a timeout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A client that writes down what a server answers, so that two servers can be compared."""
+"""A client that records a server's responses, so that two servers can be compared."""
 
 from __future__ import annotations
 

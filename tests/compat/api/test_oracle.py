@@ -1,7 +1,8 @@
-"""Every RPC, with good and bad arguments, request by request against real etcd 3.5.1.
+"""Every RPC, with valid and invalid arguments, compared request by request with upstream etcd.
 
-Both servers hold the same conversation; what they say is compared line by line. Ids, terms and raft indexes are hidden.
-Where etcd 3.6, which we follow, differs from 3.5.1, the line is in DIFFERENCES with the reason, and must differ.
+Both servers get the same requests, and their responses are compared line by line. IDs, terms and Raft indexes are
+masked. A line in which etcd 3.5.1 differs from later versions, which Quorate follows, is listed in DIFFERENCES with the
+reason, and must differ from 3.5.1's. DIFFERENCES_3_7 lists the differences from etcd 3.7.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""KV.RangeStream, message by message against real etcd 3.7."""
+"""KV.RangeStream, compared message by message with upstream etcd 3.7."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Authentication in clusters: tokens are good everywhere at once, either kind enforces alike, snapshots carry users."""
+"""Cluster authentication: tokens work on all members at once, both servers enforce it, snapshots include users."""
 
 from __future__ import annotations
 

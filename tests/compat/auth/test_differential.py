@@ -1,14 +1,21 @@
-"""Random users, roles, permissions and requests get equal answers from real etcd 3.5.1 and from ours.
+"""Random users, roles, permissions and requests get the same responses from upstream etcd and Quorate.
 
-A seeded walk: it manages users and roles, enables and disables authentication, and asks for keys as root, as users, as
-nobody and with tokens that are wrong. Where 3.7.4, our level, has closed what 3.5.1 left open, the walk stays away and
-`test_levels` says what ours does: nested transactions, and puts with prev_kv or a lease in transactions, of users;
-watches from a key on; Compact, leases, Status, MemberList and Alarm without a user; grants of empty ranges; RoleGet of
-root; tokens while authentication is disabled. It asks for no empty range either (its end not behind its key), which
-real etcd permits or not by the shape of its interval tree.
+A seeded random walk manages users and roles, enables and disables authentication, and accesses keys as root, as other
+users, without a token and with invalid tokens.
 
-A bounded number of operations runs here; QUORATE_AUTH_OPERATIONS=20000 runs the long form, QUORATE_AUTH_SEED another
-walk.
+The walk avoids cases that etcd 3.5.1 allows and 3.7.4 restricts. Quorate follows 3.7.4, and
+tests/unit/auth/test_levels.py covers them:
+
+- nested transactions, and puts with prev_kv or a lease in a transaction, by ordinary users;
+- watches from a key onward;
+- Compact, leases, Status, MemberList and Alarm without a user;
+- grants of empty ranges, and RoleGet of root;
+- tokens while authentication is disabled.
+
+It also requests no empty range (one whose end is not after its key), because upstream permits or denies that depending
+on the shape of its interval tree.
+
+The default run is short. QUORATE_AUTH_OPERATIONS=20000 runs the long form, and QUORATE_AUTH_SEED selects another walk.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A data directory with authentication changes hands between real etcd and ours, and stays closed."""
+"""Authentication stays enforced when a data directory moves between upstream etcd and Quorate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The operators' script: the real etcdctl gives the same output, exit codes and error texts with both servers."""
+"""An operator's authentication script: upstream's etcdctl has the same output and exit codes with both servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nothing secret is logged, and nothing of the data may be read by other users of the machine."""
+"""Secrets are never logged, and other users of the machine cannot read the data files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Signed tokens change hands between real etcd and ours; bad options end both."""
+"""Upstream etcd and Quorate accept each other's signed tokens, and both exit on invalid token options."""
 
 from __future__ import annotations
 

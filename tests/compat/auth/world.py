@@ -1,4 +1,4 @@
-"""A whole member in a virtual world with its services, asked as a client asks."""
+"""A simulated member with its API services, which tests call as a client would."""
 
 from __future__ import annotations
 

@@ -1,19 +1,19 @@
-"""Random requests, valid and invalid, as hypothesis strategies.
+"""Hypothesis strategies for random valid and invalid requests.
 
-A request is a function of the `State` of the run (the current revision, the leases granted), so that the same strategy
-gives sensible revisions wherever it is used. Not generated, because 3.5.1 crashes or differs from 3.6, which we follow:
+A request is a function of the run's `State` (the current revision and the granted leases), so a strategy yields
+sensible revisions wherever it is used. These cases are not generated, because etcd 3.5.1 crashes on them or differs
+from the later versions that Quorate follows:
 
-    unknown sort targets        3.5.1 crashes; 3.6 refuses them, and unknown orders
-    unknown alarm types and     3.5.1 crashes, at every start too; we refuse them
-      actions
-    put that ignores value or   3.5.1 and 3.6 crash when a delete before it took its key, which the rule on duplicate
-      lease, after a delete       keys lets through for a range_end of "\\0"
-    negative watch start        3.5.1 watches from now on; 3.6.6 cancels
-    compaction at a deletion    3.5.1 drops that tombstone, 3.5.16 and 3.6 keep it
-    HashKV at a revision that   3.5.1 says it is compacted, 3.5.10 and 3.6 answer, for the last ten of them with what
-      was compacted               the hash was before
-    range_end present but       3.5.1 takes it for "\\0" in what it reads without the log, 3.7 for absent
-      empty
+- Unknown sort targets: 3.5.1 crashes. 3.6 rejects them, and unknown sort orders too.
+- Unknown alarm types and actions: 3.5.1 crashes, and again on every start. Quorate rejects them.
+- A put that ignores the value or lease, after a delete of its key: 3.5.1 and 3.6 crash. The duplicate key check lets
+  this through if the delete's range_end is "\\0".
+- A negative watch start revision: 3.5.1 watches from the current revision. 3.6.6 cancels the watch.
+- Compaction at the revision of a delete: 3.5.1 drops that tombstone. 3.5.16 and 3.6 keep it.
+- HashKV at the revision of a compaction: 3.5.1 reports it as compacted. 3.5.10 and 3.6 return the earlier hash for the
+  last ten compactions.
+- A range_end that is present but empty: 3.5.1 treats it as "\\0" in reads that bypass the Raft log. 3.7 treats it as
+  absent.
 """
 
 from __future__ import annotations

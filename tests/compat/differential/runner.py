@@ -1,18 +1,18 @@
-"""Send each request to real etcd and to ours, and compare what comes back.
+"""Sends each request to upstream etcd and to Quorate, and compares the responses.
 
-Both servers get the same requests in the same order, so their revisions and contents are the same. After a difference
-nothing can be said any more: every later example reports that difference again. What may differ (`same`):
+Both servers get the same requests in the same order, so their revisions and contents are equal. After one difference
+further comparisons are meaningless, so every later example reports that difference again. `same` allows these
+differences:
 
-    cluster and member ids, raft terms, names and URLs       are each member's own
-    hash_revision of HashKV                                  3.5.1 does not fill it
-    Hash                                                     covers the members' own names
-    which error, when two of a transaction's operations      3.5.1 checks all puts before all ranges, 3.6 in order
-      cannot be executed
-    a colon in the text for a malformed message on a stream  came with the gRPC library of 3.6
-    a field of a wrong wire type in Range                    we take it for an unknown one, as 3.7 does
-    order of keys that sort equal, and of a lease's keys     is not specified
-    the batches in which a watcher gets its events           depend on timing
-    answers to progress requests                             3.5.1 answers at once, 3.6 when all watchers are in step
+    cluster and member IDs, Raft terms, names and URLs       specific to each member
+    hash_revision of HashKV                                  3.5.1 does not set it
+    Hash                                                     includes the member names
+    the error when two operations of a transaction fail      3.5.1 checks puts before ranges; 3.6 checks in order
+    a colon in the error for a malformed stream message      added by the gRPC library of 3.6
+    a field with the wrong wire type in Range                Quorate treats it as unknown, as 3.7 does
+    order of keys that sort equal, and of a lease's keys     unspecified
+    the batching of watch events                             depends on timing
+    responses to progress requests                           3.5.1 responds at once; 3.6 when all watchers are synced
 """
 
 from __future__ import annotations

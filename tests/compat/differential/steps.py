@@ -1,7 +1,7 @@
-"""What the differential test does: each step sends one request, or a few that belong together, to both servers.
+"""The steps of the differential test. Each sends one request, or a few related ones, to both servers.
 
-Leases that could expire while the test runs are given back in the step that took them, since the two servers would not
-let them expire at the same instant.
+A lease that could expire during the test is revoked in the step that granted it, because it would not expire at the
+same instant on both servers.
 """
 
 from __future__ import annotations

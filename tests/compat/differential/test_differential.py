@@ -1,6 +1,6 @@
-"""Random requests of every KV, Lease, Watch and Maintenance RPC get equal answers from real etcd and ours.
+"""Random KV, Lease, Watch and Maintenance requests get the same responses from upstream etcd and Quorate.
 
-A bounded budget runs here; `make differential` runs this module with QUORATE_DIFFERENTIAL_EXAMPLES set high.
+The default run is short. `make differential` runs this module with a high QUORATE_DIFFERENTIAL_EXAMPLES.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Go's flag syntax: forms, values, texts."""
+"""Go's flag syntax: accepted forms, value parsing and error messages."""
 
 from __future__ import annotations
 

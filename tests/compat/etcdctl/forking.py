@@ -1,8 +1,8 @@
-"""Starts our etcdctl as a process without paying for Python's start: a server that has everything loaded, and forks.
+"""A fork server that starts Quorate's etcdctl as a process without Python's startup time.
 
-`python -m tests.compat.etcdctl.forking SOCKET` listens. Each connection is one run: it brings stdin, stdout and stderr
-as descriptors and a JSON line {words, env, cwd}; it gets back the pid, and when the run has ended its status, a line
-each. The run is a process of its own in every respect that a test can see: arguments, environment, signals, exit.
+`python -m tests.compat.etcdctl.forking SOCKET` listens. Each connection is one run. The client sends stdin, stdout and
+stderr as file descriptors, and a JSON line {words, env, cwd}. It receives a line with the pid and, after the run, a
+line with the exit status. Each run is a separate process with its own arguments, environment, signals and exit status.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Every command and flag of the real etcdctl, and the runs that compare ours with it.
+"""Every command and flag of upstream's etcdctl, and the runs that compare Quorate's etcdctl with it.
 
-`RUNS` gives each command its runs: words after the command, with the flags they use. `ELSEWHERE` names the test of a
-flag or command that takes more than one run; `HOLES` says why there is none. test_matrix runs the first, looks that
-the second are there, and fails for anything in the real tool's help that is in neither.
+`RUNS` lists the arguments of each command's runs, with the flags that they use. `ELSEWHERE` names the test for a flag
+or command that needs more than one run. `HOLES` gives the reason where there is no test. test_matrix executes `RUNS`,
+checks that the tests in `ELSEWHERE` exist, and fails if upstream's help has an item that is not listed.
+
 `python -m tests.compat.etcdctl.matrix` prints the table.
 """
 

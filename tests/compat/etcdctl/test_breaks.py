@@ -1,4 +1,4 @@
-"""What waits for long outlives its connection, and the token that it began with."""
+"""Long-running etcdctl commands survive a lost connection and an expired token."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""check perf and check datascale: the same words, bars and verdicts; the whole runs with `make slow` only."""
+"""`check perf` and `check datascale` print upstream's text, bars and verdicts. Full runs need `make slow`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""lease, member, endpoint, alarm, defrag, snapshot, move-leader, auth: ours prints what the real one prints."""
+"""lease, member, endpoint, alarm, defrag, snapshot, move-leader and auth print the same as upstream's etcdctl."""
 
 from __future__ import annotations
 

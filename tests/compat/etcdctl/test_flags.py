@@ -1,4 +1,4 @@
-"""Global flags that need a server of their own kind: TLS, SRV records, a server that falls silent; and --debug."""
+"""Global flags that need a special server (TLS, SRV records, an unresponsive server), and --debug."""
 
 from __future__ import annotations
 

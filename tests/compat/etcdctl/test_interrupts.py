@@ -1,4 +1,4 @@
-"""Ctrl-C at any moment of `etcdctl lock` gives the lock back."""
+"""Ctrl-C at any point of `etcdctl lock` releases the lock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""put, get, del, txn, compaction: ours prints what the real one prints."""
+"""put, get, del, txn and compaction print the same as upstream's etcdctl."""
 
 from __future__ import annotations
 

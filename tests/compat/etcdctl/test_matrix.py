@@ -1,4 +1,4 @@
-"""No command and no flag of the real etcdctl is left out: each has a run here or a test elsewhere."""
+"""Every command and flag of upstream's etcdctl has a run here or a test elsewhere."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""snapshot status, snapshot restore, defrag --data-dir: as 3.5's etcdctl has them, beside it; no server is asked."""
+"""The offline commands snapshot status, snapshot restore and defrag --data-dir, compared with etcdctl 3.5."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a terminal gets and a pipe does not: bars, and what to try; and completion by a real shell."""
+"""Progress bars and hints appear on a terminal but not in a pipe. Completion works in a real shell."""
 
 from __future__ import annotations
 

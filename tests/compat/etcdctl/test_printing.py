@@ -1,4 +1,4 @@
-"""Answers become text in one go, however long they are."""
+"""Formatting a long response does not copy the output once per item."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""`etcdctl get --stream` beside that of real etcd 3.7."""
+"""`etcdctl get --stream`, compared with upstream's etcdctl 3.7."""
 
 from __future__ import annotations
 

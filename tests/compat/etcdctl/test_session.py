@@ -1,4 +1,4 @@
-"""What a call ends with, whatever happened to the process meanwhile."""
+"""How an etcdctl call ends when the process is paused or a member hangs."""
 
 from __future__ import annotations
 

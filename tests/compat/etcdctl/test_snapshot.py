@@ -1,4 +1,4 @@
-"""Where `snapshot save` writes: files, links, pipes, and disks without room."""
+"""Destinations of `snapshot save`: files, links, pipes and full disks."""
 
 from __future__ import annotations
 

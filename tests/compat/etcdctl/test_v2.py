@@ -1,5 +1,7 @@
-"""ETCDCTL_API=2, which 3.5 was the last to have: the real tool with a real server that serves v2; ours by v3's calls,
-with that one and with ours.
+"""ETCDCTL_API=2, compared with etcdctl 3.5, the last version that supports it.
+
+Upstream's etcdctl runs against an upstream server with the v2 API enabled. Quorate's etcdctl uses v3 calls, and runs
+against both that server and Quorate.
 """
 
 from __future__ import annotations

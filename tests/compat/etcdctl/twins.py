@@ -1,8 +1,8 @@
-"""Our etcdctl and the real one, side by side, each with a server of its own and the same history.
+"""Runs Quorate's etcdctl and upstream's side by side, on separate servers with the same history.
 
-The real tool has a real server; ours has a real one too, and beside it one of ours. `run(*args)` runs one command with
-all three at once and asserts equal stdout, stderr and exit code, ids and times aside. Where the real ones are 3.5.1, of
-stderr only the error counts, and `change` brings our output to their form.
+Upstream's etcdctl uses an upstream server. Quorate's uses a second upstream server and a Quorate server. `run(*args)`
+runs one command in all three setups at once and asserts equal stdout, stderr and exit code, ignoring IDs and times. If
+upstream is 3.5.1, only the error in stderr is compared, and `change` converts Quorate's output to the format of 3.5.1.
 """
 
 from __future__ import annotations

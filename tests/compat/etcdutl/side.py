@@ -1,4 +1,4 @@
-"""Our etcdutl and the real one, each in a folder of its own with the same files, side by side."""
+"""Runs Quorate's etcdutl and upstream's side by side, in separate directories with the same files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backups in earnest: restores into clusters of either kind, two members of three lost, volumes copied under load."""
+"""Recovery drills: restores into Quorate and etcd clusters, loss of two of three members, volume copies under load."""
 
 from __future__ import annotations
 

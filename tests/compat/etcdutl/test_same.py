@@ -1,4 +1,4 @@
-"""Every command and flag of the real tool, and its failing calls: stdout, stderr and exit status are alike."""
+"""Every etcdutl command and flag has upstream's stdout, stderr and exit status, including on failure."""
 
 from __future__ import annotations
 

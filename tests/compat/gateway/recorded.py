@@ -1,7 +1,7 @@
-"""The requests that are recorded: every method, good and bad, in an order that makes sense.
+"""The gateway requests whose responses are recorded: valid and invalid calls of every method, in execution order.
 
-Each is (name, path, body, options): the body is JSON text, or a function of what earlier answers said; options may hold
-`method`, `headers` and `keep`, the name to remember the answer by.
+Each is (name, path, body, options). The body is JSON text, or a function of earlier responses. The options are
+`method`, `headers` and `keep`, the name under which the response is saved.
 """
 
 from __future__ import annotations

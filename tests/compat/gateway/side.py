@@ -1,8 +1,8 @@
-"""Sends HTTP requests to one server, and compares what it answers with what etcd 3.7.4 answered when it was recorded.
+"""Sends HTTP requests to one server, and compares the responses with those recorded from etcd 3.7.4.
 
-Every test asks ours, and real etcd 3.7.4 where that is at hand; `make gateway-answers` records anew. Only what must
-differ is replaced: ids by their order of appearance, terms, raft indexes, sizes, hashes, tokens. The order of keys and
-every other byte counts.
+Every test runs against Quorate, and against upstream etcd 3.7.4 if it is installed. `make gateway-answers` records the
+responses again. Only values that must differ are normalized: IDs (by order of appearance), terms, Raft indexes, sizes,
+hashes and tokens. Everything else is compared byte for byte, including the order of keys.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a request's head says."""
+"""How the gateway interprets the request line and headers, such as timeouts."""
 
 from __future__ import annotations
 

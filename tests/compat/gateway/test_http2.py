@@ -1,4 +1,4 @@
-"""The gateway over TLS and HTTP/2, where requests and answers flow at the same time."""
+"""The gateway over TLS and HTTP/2, where requests and responses stream at the same time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How requests are read out of bodies: in short steps, with the client waiting meanwhile. Only work takes time here."""
+"""The gateway parses request bodies in short time slices, with backpressure. Only work advances the test clock."""
 
 from __future__ import annotations
 

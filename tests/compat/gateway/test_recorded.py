@@ -1,4 +1,4 @@
-"""A set of requests, every method of the gateway, good and bad, answered as etcd 3.7.4 does."""
+"""Valid and invalid requests to every gateway method get the responses recorded from etcd 3.7.4."""
 
 from __future__ import annotations
 

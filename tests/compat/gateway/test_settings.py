@@ -1,4 +1,4 @@
-"""The settings that bear on the gateway: whether it is there, for whom, and on which port."""
+"""Gateway settings: enabling it, allowed hosts and origins, and its port."""
 
 from __future__ import annotations
 

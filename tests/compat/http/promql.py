@@ -1,4 +1,4 @@
-"""Which series an expression of PromQL asks for: as much of its grammar as finds metric names and their matchers."""
+"""A partial PromQL parser that finds the metric names and label matchers in an expression."""
 
 from __future__ import annotations
 

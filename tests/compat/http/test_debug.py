@@ -1,4 +1,4 @@
-"""/debug/vars, /debug/pprof and /config/local/log, as etcd answers them where it can be compared."""
+"""/debug/vars, /debug/pprof and /config/local/log, compared with upstream etcd where possible."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""/health, /livez, /readyz, /version and the peer's paths: with a server made up for it, and beside real etcd."""
+"""/health, /livez, /readyz, /version and the peer paths, with a fake server and compared with upstream etcd."""
 
 from __future__ import annotations
 

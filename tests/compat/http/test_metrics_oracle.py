@@ -1,4 +1,4 @@
-"""The same work on real etcd and ours, then both scrapes side by side."""
+"""Runs the same workload on upstream etcd and Quorate, and compares their /metrics."""
 
 from __future__ import annotations
 

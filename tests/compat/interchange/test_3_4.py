@@ -1,4 +1,4 @@
-"""Directories and snapshots of real etcd 3.4.23 are taken over, with everything that a client can see."""
+"""Quorate opens data directories and snapshots of etcd 3.4.23, and keeps all client-visible state."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Data directories and snapshots change hands between ours and real etcd 3.7, and nothing that a client sees changes.
+"""Data directories and snapshots move between Quorate and etcd 3.7 with no change that a client can see.
 
-Those of 3.5 and 3.6 are taken over; the way back to 3.6 is a downgrade (tests/e2e/cluster/test_versions.py).
+Quorate also opens those of 3.5 and 3.6. Rolling back to 3.6 needs a downgrade (tests/e2e/cluster/test_versions.py).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a client can see of a member, and a history that leaves something of everything."""
+"""Reads a member's client-visible state, and writes a history that creates every kind of state."""
 
 from __future__ import annotations
 

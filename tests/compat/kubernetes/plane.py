@@ -1,6 +1,6 @@
-"""Kubernetes without machines: an API server, and if wanted the controllers, on an etcd that a test runs.
+"""A Kubernetes control plane without nodes: an API server and optional controllers, on a test's etcd.
 
-`make kubernetes` builds the commands once; $QUORATE_KUBERNETES names another folder that has them.
+`make kubernetes` builds the binaries once. $QUORATE_KUBERNETES names another directory that contains them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What operators do with Kubernetes, on three of our members and on three of real etcd: both must go alike."""
+"""Common Kubernetes operations behave the same on three Quorate members and on three upstream etcd members."""
 
 from __future__ import annotations
 

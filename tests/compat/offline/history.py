@@ -1,4 +1,4 @@
-"""Snapshot files with something of everything in them, made once a process by a real server and by ours."""
+"""Snapshot files with every kind of data, created once per process by upstream etcd and by Quorate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What counts as damage among the records of a database."""
+"""Which database records count as corruption."""
 
 from quorate.mvcc.record import encode_key_value
 from quorate.mvcc.revision import revision_key

@@ -1,4 +1,4 @@
-"""Status and restore as calls, beside the real etcdutl."""
+"""The snapshot status and restore functions, compared with upstream's etcdutl."""
 
 from __future__ import annotations
 

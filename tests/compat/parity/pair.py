@@ -1,7 +1,7 @@
-"""Run the real etcdctl against real etcd and against ours, and compare what an operator sees.
+"""Runs upstream's etcdctl against upstream etcd and against Quorate, and compares the output.
 
-`Pair.run(*args)` runs one command on both and asserts equal stdout, exit code and error line. Only what must differ is
-normalised: ids, terms, lease ids (replaced by their order of appearance), times, ports, folders, sizes, versions.
+`Pair.run(*args)` runs one command on both and asserts equal stdout, exit code and error line. Only values that must
+differ are normalized: IDs, terms, lease IDs (by order of appearance), times, ports, directories, sizes and versions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Bad input gets the error that real etcd gives, or a clean close, and the server goes on serving."""
+"""Invalid input gets upstream etcd's error or a clean close, and the server keeps serving."""
 
 from __future__ import annotations
 

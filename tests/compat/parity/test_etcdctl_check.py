@@ -1,4 +1,4 @@
-"""`etcdctl check` passes on ours as on real etcd, and says so in the same words."""
+"""`etcdctl check` passes on Quorate and on upstream etcd, with the same output."""
 
 from __future__ import annotations
 

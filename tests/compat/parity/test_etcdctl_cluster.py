@@ -1,4 +1,4 @@
-"""The real etcdctl prints the same for ours as for real etcd: leases, locks, members, maintenance, mirror."""
+"""Upstream's etcdctl prints the same for Quorate and etcd: leases, locks, members, maintenance and make-mirror."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The real etcdctl prints the same for ours as for real etcd: put, get, del, txn, watch, compaction."""
+"""Upstream's etcdctl prints the same for Quorate and etcd: put, get, del, txn, watch and compaction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""python-etcd3's client of a member."""
+"""A fixture that connects a python-etcd3 client to a member."""
 
 from __future__ import annotations
 

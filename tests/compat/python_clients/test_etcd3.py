@@ -1,4 +1,4 @@
-"""quorate.compat.etcd3 as programs use python-etcd3; that package's own suite is run by tools/etcd3_suite.py."""
+"""Typical python-etcd3 usage with quorate.compat.etcd3. tools/etcd3_suite.py runs that package's own tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Interchange with real bbolt: files of a real etcd read by ours, files of ours judged by the real etcdutl and etcd."""
+"""bbolt file compatibility: Quorate reads upstream's files, and upstream's etcd and etcdutl accept Quorate's."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Data directories that pass between real etcd and ours."""
+"""Upstream etcd and Quorate can use each other's data directories."""
 
 import shutil
 import signal

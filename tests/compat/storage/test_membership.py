@@ -1,4 +1,4 @@
-"""Snapshots between real etcd and us: we read what it wrote, and it starts from what we write."""
+"""Quorate reads upstream etcd's Raft snapshots, and upstream starts from Quorate's."""
 
 from pathlib import Path
 

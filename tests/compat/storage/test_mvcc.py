@@ -1,7 +1,7 @@
-"""The same history on real etcd (3.5.1) and in our store: ranges, prev_kvs, events and hashes must be the same.
+"""The same history gives the same ranges, prev_kvs, events and hashes in upstream etcd and in Quorate's store.
 
-What 3.5.1 does otherwise than 3.6 is left out: it deletes the tombstone at the compact revision, and refuses HashKV
-at it.
+Two cases in which etcd 3.5.1 differs from 3.6 are omitted: 3.5.1 deletes the tombstone at the compact revision, and
+rejects HashKV at that revision.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What our members tell beyond etcd's API."""
+"""Quorate's extensions to etcd's API, such as space usage and the revision at a given time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls that wait in the server (Lock, Campaign, Observe) and whose clients give up: the member goes on."""
+"""A member keeps running when clients cancel blocking calls (Lock, Campaign, Observe)."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Many clients that each list everything, again and again, while a probe writes.
+"""Many clients list all keys while a probe measures write latency.
 
     python -m tests.e2e.attacks.crowd [--members 1] [--clients 100] [--keys 300000] [--value 1000] [--minutes 0]
 
-Every client must get its whole list; with --minutes they ask anew until the time is up. It prints how much was read,
-the probe's waits, the largest member's memory, and how often a leader changed.
+Every client must receive the complete list. With --minutes, the clients repeat the request for that long. The output is
+the amount read, the probe's latency, the memory of the largest member, and the number of leader changes.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""A running server under attack: its memory is watched, and a healthy client works on it all the while.
+"""Monitors a server's memory during an attack, while a well-behaved client keeps using the server.
 
     with Watch(member, bound_mb=80):
         ...the attack...
 
-At the end the server must live, its resident memory must not have grown by more than the bound at any moment, and the
-healthy client's puts and reads must all have succeeded, several of them since the attack began.
+At the end, the server must be running, and its resident memory must never have grown by more than the bound. All puts
+and reads of the well-behaved client must have succeeded, including several after the attack began.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ from quorate.wire.headers import encode_fields
 from tests.compat.differential.watch_clients import Connection, prefix_end, put
 from tests.e2e.attacks.rig import LIMIT_S, MB, Raw, data, rpc_fields
 from tests.support import rpc
-from tests.support.oracle import Member, running
+from tests.support.oracle import KIND_NAMES, Member, running
 
 PREFIX = b"job/"
 VALUES, VALUE_BYTES = 150, 1_000_000
@@ -47,7 +47,7 @@ ROWS = {
     **{f"stalled-{count}": (count, 0) for count in (1, 8, 100)},
 }
 HEADING = (
-    "| readers of a 150 MB revision | member | get p99 (worst) ms | put p99 (worst) ms | watch event p99 (worst) ms "
+    "| readers of a 150 MB revision | server | get p99 (worst) ms | put p99 (worst) ms | watch event p99 (worst) ms "
     "| memory growth MB | readers still watching | read MB |\n|---|---|---|---|---|---|---|---|"
 )
 
@@ -253,4 +253,5 @@ def print_table(rows: list[str], kinds: list[str], seconds: float) -> None:
         label = f"{count} at {bytes_per_s / 1e6} MB/s" if bytes_per_s else f"{count} stalled" if count else "none"
         for kind in kinds:
             with running(kind) as member:
-                print("|", " | ".join([label, kind, *measure(member, count, bytes_per_s, seconds)]), "|", flush=True)
+                cells = [label, KIND_NAMES[kind], *measure(member, count, bytes_per_s, seconds)]
+                print("|", " | ".join(cells), "|", flush=True)

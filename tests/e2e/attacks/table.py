@@ -1,11 +1,11 @@
-"""What everybody else waits while one client asks for much or sends rubbish: ours beside real etcd.
+"""Measures a client's latency while others send expensive or malformed requests, for Quorate and upstream etcd.
 
     python -m tests.e2e.attacks.table [--keys 150000] [--seconds 5] [--reader-seconds 15]
         [--kind ours --kind real] [ROW ...]
 
-A probe puts a small key every 5 ms through the JSON gateway, on a connection of its own. Meanwhile the row's clients
-go on for some seconds, in a process of their own. Shown are the probe's waits, what the member's memory grew by, and
-whether its leader changed.
+A probe puts a small key every 5 ms through the JSON gateway, on its own connection. Meanwhile a separate process
+repeats the row's load for --seconds. The table shows the probe's latency, the member's memory growth, and whether the
+leader changed.
 
 A second table has the rows of tests/e2e/attacks/slow_readers.py: slow and stalled watchers of one 150 MB revision.
 """
@@ -31,7 +31,7 @@ from quorate.wire import frames
 from tests.e2e.attacks import slow_readers
 from tests.e2e.attacks.rig import KV, MB, OPTIONS, Raw, call
 from tests.support import rpc
-from tests.support.oracle import Member
+from tests.support.oracle import KIND_NAMES, Member
 
 PROBE_EVERY_S = 0.005
 LEADERS = "etcd_server_leader_changes_seen_total"
@@ -168,20 +168,20 @@ def json_watchers(port: int) -> None:
 
 
 ROWS: dict[str, tuple[str, Callable[[int], None]]] = {
-    "nothing": ("nobody else", nothing),
-    "txn": ("one transaction of 8 keys-only lists, as JSON", lists_in_a_transaction),
-    "json": ("two lists of everything, as JSON", lists_as_json),
-    "lists": ("two lists of everything", lists),
-    "sort": ("the 10 smallest values", best_values),
-    "numbers": ("1.4 MB of numbers in a JSON array", numbers),
-    "dribble": ("a put of 1 MB as JSON in pieces of 1 kB", dribbled_put),
-    "unread": ("12 clients that ask for everything and do not read", nobody_reads),
-    "logins": ("1,000 wrong logins at once", wrong_logins),
-    "delete": ("a prefix of 50,000 keys written and deleted", deletion),
-    "hash": ("three HashKV", hashes),
-    "observe": ("1,000 observers of an election who do not read, and a value of 1 MB", observers),
-    "snapshots": ("1,000 snapshots that nobody reads", snapshots),
-    "watchers": ("100 watchers of a value of 1 MB through the JSON gateway", json_watchers),
+    "nothing": ("no other load", nothing),
+    "txn": ("1 transaction with 8 keys-only ranges over all keys (JSON)", lists_in_a_transaction),
+    "json": ("2 concurrent ranges over all keys (JSON)", lists_as_json),
+    "lists": ("2 concurrent ranges over all keys (gRPC)", lists),
+    "sort": ("range over all keys, sorted by value, limit 10", best_values),
+    "numbers": ("malformed put with a 1.4 MB array of numbers (JSON)", numbers),
+    "dribble": ("1 MB put sent in 1 kB pieces (JSON)", dribbled_put),
+    "unread": ("12 clients that request all keys and never read", nobody_reads),
+    "logins": ("1,000 concurrent failed logins", wrong_logins),
+    "delete": ("50,000 keys written, then deleted by prefix", deletion),
+    "hash": ("3 concurrent HashKV calls", hashes),
+    "observe": ("1,000 election observers that never read, 1 MB value", observers),
+    "snapshots": ("1,000 snapshot streams that are never read", snapshots),
+    "watchers": ("100 watchers of a 1 MB value (JSON)", json_watchers),
 }
 
 
@@ -257,7 +257,8 @@ def measure(member: Member, row: str, seconds: float) -> tuple[Probe, float, boo
 
 
 def print_table(rows: list[str], kinds: list[str], keys: int, seconds: float) -> None:
-    print("| meanwhile | member | p50 ms | p99 ms | worst ms | memory MB | leader |\n|---|---|---|---|---|---|---|")
+    print("| concurrent load | server | put p50 ms | put p99 ms | put worst ms | memory growth MB | leader |")
+    print("|---|---|---|---|---|---|---|")
     for kind in kinds:
         member = Member(kind)
         try:
@@ -266,10 +267,8 @@ def print_table(rows: list[str], kinds: list[str], keys: int, seconds: float) ->
             for name in rows:
                 probe, grown, changed = measure(member, name, seconds)
                 waits = f"{probe.at(0.5):.1f} | {probe.at(0.99):.1f} | {max(probe.waits_ms):.0f}"
-                print(
-                    f"| {ROWS[name][0]} | {kind} | {waits} | {grown:.0f} | {'changed' if changed else 'same'} |",
-                    flush=True,
-                )
+                leader = "changed" if changed else "unchanged"
+                print(f"| {ROWS[name][0]} | {KIND_NAMES[kind]} | {waits} | {grown:.0f} | {leader} |", flush=True)
         finally:
             member.close()
 
@@ -277,11 +276,11 @@ def print_table(rows: list[str], kinds: list[str], keys: int, seconds: float) ->
 def main() -> None:
     """Print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--keys", type=int, default=150_000)
-    parser.add_argument("--seconds", type=float, default=5)
+    parser.add_argument("--keys", type=int, default=150_000, help="number of keys for the first table")
+    parser.add_argument("--seconds", type=float, default=5, help="duration of each row of the first table")
     parser.add_argument("--reader-seconds", type=float, default=15, help="duration of each row of the second table")
-    parser.add_argument("--kind", action="append", choices=["ours", "real"])
-    parser.add_argument("rows", nargs="*", choices=[*ROWS, *slow_readers.ROWS, []])
+    parser.add_argument("--kind", action="append", choices=["ours", "real"], help="ours: Quorate; real: upstream etcd")
+    parser.add_argument("rows", nargs="*", choices=[*ROWS, *slow_readers.ROWS, []], help="default: all rows")
     chosen = parser.parse_args()
     kinds, names = chosen.kind or ["ours", "real"], chosen.rows or [*ROWS, *slow_readers.ROWS]
     if rows := [name for name in names if name in ROWS]:

@@ -1,4 +1,4 @@
-"""Connections by the thousand: idle, half-open, slow; HTTP/1 in crumbs; pings; more than there are descriptors."""
+"""Thousands of idle, half-open or slow connections, fragmented HTTP/1, ping floods and descriptor exhaustion."""
 
 from __future__ import annotations
 

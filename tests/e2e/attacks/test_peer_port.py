@@ -1,4 +1,4 @@
-"""The peer port without TLS, under attack from somebody who knows its protocol."""
+"""Malformed and hostile peer protocol messages on a peer port without TLS."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every sub-command against real etcd and ours: the calls arrive, as many as were asked for, and are reported."""
+"""Every benchmark subcommand sends and reports the requested number of calls, on upstream etcd and on Quorate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The report in the words and by the rules of etcd's pkg/report."""
+"""The benchmark report has the text and the calculations of etcd's pkg/report."""
 
 from __future__ import annotations
 

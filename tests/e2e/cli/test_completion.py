@@ -7,8 +7,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-from quorate.ops.doctor.runbooks import RUNBOOKS
 
+from quorate.ops.doctor.runbooks import RUNBOOKS
 from tests.e2e.cli.commands import output, run
 from tests.e2e.cli.test_framework import Expected
 

@@ -1,7 +1,7 @@
-"""What etcd's own end-to-end framework needs of the binaries: how it starts them, what it reads, how it ends them.
+"""The binaries can be started, monitored and stopped as etcd's own end-to-end framework does it.
 
-It starts a member under a terminal with both streams joined and little in the environment, waits for a log line, and
-takes every line for JSON (etcd: tests/framework/e2e, pkg/expect).
+The framework starts a member on a terminal, with stdout and stderr joined and a minimal environment. It waits for a log
+line, and parses every line as JSON (etcd: tests/framework/e2e, pkg/expect).
 """
 
 from __future__ import annotations

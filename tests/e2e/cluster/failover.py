@@ -1,10 +1,10 @@
-"""How long a cluster of real processes cannot write after its leader is killed, as multiples of the election timeout.
+"""Measures how long a cluster cannot write after its leader is killed, in election timeouts.
 
     python -m tests.e2e.cluster.failover --kind ours --members 3 --kills 20
 
-Every round: clients put on every other member each 10 ms, the leader gets SIGKILL, and the first put that was asked for
-after that and acknowledged ends the gap. The victim then starts again. What is printed depends on the machine's load;
-it is for comparing kinds of members in the same minutes.
+In each round, clients send a put to every follower every 10 ms, and the leader gets SIGKILL. The outage ends when the
+first put sent after the kill is acknowledged. The killed member is then restarted. Results depend on the machine's
+load, so compare Quorate and etcd only in consecutive runs.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import grpc
 
 from quorate.proto.rpc_pb2 import PutRequest
 from tests.e2e.cluster.harness import Cluster
-from tests.support.oracle import Member
+from tests.support.oracle import KIND_NAMES, Member
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
@@ -89,16 +89,16 @@ def gaps(kind: str, members: int, kills: int) -> list[float]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--kind", choices=["ours", "real"], default="ours")
-    parser.add_argument("--members", type=int, default=3)
-    parser.add_argument("--kills", type=int, default=20)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--kind", choices=["ours", "real"], default="ours", help="ours: Quorate; real: upstream etcd")
+    parser.add_argument("--members", type=int, default=3, help="cluster size")
+    parser.add_argument("--kills", type=int, default=20, help="number of times to kill the leader")
     chosen = parser.parse_args()
     found = sorted(gaps(chosen.kind, chosen.members, chosen.kills))
-    print(f"{chosen.kind}, {chosen.members} members, {len(found)} kills: gaps in election timeouts")
+    print(f"{KIND_NAMES[chosen.kind]}, {chosen.members} members, {len(found)} kills: outage in election timeouts")
     print(" ".join(f"{gap:.2f}" for gap in found))
     late = sum(gap > 2 for gap in found)
-    print(f"median {statistics.median(found):.2f}, largest {found[-1]:.2f}, over two: {late}")
+    print(f"median {statistics.median(found):.2f}, maximum {found[-1]:.2f}, outages above 2: {late}")
 
 
 if __name__ == "__main__":

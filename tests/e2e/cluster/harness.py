@@ -1,4 +1,4 @@
-"""Clusters of real processes, ours and real etcd mixed, on loopback ports of their own."""
+"""Clusters of Quorate and upstream etcd processes, in any mix, on their own loopback ports."""
 
 from __future__ import annotations
 

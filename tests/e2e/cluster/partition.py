@@ -1,7 +1,7 @@
-"""A network between members that can be cut: each peer URL is a proxy's, which holds back what the cut forbids.
+"""Network partitions between members. Each peer URL points to a proxy that holds back partitioned traffic.
 
-A cut is silent, as when a cable is pulled: connections stay open, nothing comes through, nobody is told. When it is
-healed, what was held back arrives after all, as TCP would send it again.
+A partition is silent, like a pulled cable: connections stay open, no data arrives, and neither side gets an error. When
+it heals, the held data is delivered, as TCP would retransmit it.
 """
 
 from __future__ import annotations

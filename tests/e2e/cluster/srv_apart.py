@@ -1,6 +1,6 @@
-"""Run by test_discovery in a network of its own (unshare -rmn): a mixed cluster by the SRV records of port 53.
+"""Starts a mixed cluster from SRV records. test_discovery runs this in a network namespace (unshare -rmn).
 
-There the system's resolver can be ours, which real etcd cannot be told otherwise.
+In the namespace, the test's DNS server on port 53 can be the system resolver. Upstream etcd has no other way to use it.
 """
 
 from __future__ import annotations

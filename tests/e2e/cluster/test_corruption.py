@@ -1,4 +1,4 @@
-"""A member of a mixed cluster whose database was changed on disk: it may not start, or gets the alarm when it does."""
+"""In a mixed cluster, a member whose database was modified on disk refuses to start or gets a corruption alarm."""
 
 from __future__ import annotations
 

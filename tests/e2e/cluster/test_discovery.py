@@ -1,4 +1,4 @@
-"""New clusters whose members find each other: by SRV records, by a running cluster, by a v2 service."""
+"""Cluster bootstrap by discovery: SRV records, a running cluster, or a v2 discovery service."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Five of our own members as processes lose members in every way while clients write; and what a minority answers."""
+"""A five-member Quorate cluster loses members in various ways under write load, and how a minority responds."""
 
 from __future__ import annotations
 

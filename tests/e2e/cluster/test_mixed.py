@@ -1,4 +1,4 @@
-"""Our members and real etcd in one cluster: either kind joins the other, leads, and sends snapshots."""
+"""Mixed clusters of Quorate and upstream etcd: each can join the other, lead, and send snapshots."""
 
 from __future__ import annotations
 

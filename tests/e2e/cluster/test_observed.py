@@ -1,6 +1,6 @@
-"""A three-member cluster as monitoring sees it: the dashboard and the alerts find their series, and the numbers move.
+"""Metrics of a three-member cluster: the series of the dashboard and alerts exist, and change as expected.
 
-What moves how is asked of real etcd as well, so that the expectations are its own.
+The expected changes are also checked against upstream etcd.
 """
 
 from __future__ import annotations

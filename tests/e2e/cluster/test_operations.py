@@ -1,4 +1,4 @@
-"""What operators do to clusters, with the real etcdctl: scale, replace a failed member, learners, a lost quorum."""
+"""Cluster operations with upstream's etcdctl: scaling, replacing a failed member, learners and quorum loss."""
 
 from __future__ import annotations
 

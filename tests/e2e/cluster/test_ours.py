@@ -1,4 +1,4 @@
-"""Three of our own members as processes: they serve, survive the loss of any one, and agree afterwards."""
+"""Three Quorate processes serve requests, survive the loss of any one member, and agree afterwards."""
 
 from __future__ import annotations
 

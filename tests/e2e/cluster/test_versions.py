@@ -1,4 +1,4 @@
-"""Our members in clusters with real etcd 3.6 and 3.7: upgrade, downgrade, and the versions that everybody tells."""
+"""Quorate in clusters with upstream etcd 3.6 and 3.7: upgrade, downgrade, and the versions that members report."""
 
 from __future__ import annotations
 

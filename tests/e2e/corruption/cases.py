@@ -9,9 +9,9 @@ starts a member on the result. The acceptable verdicts are:
     clean         the member has exactly the data of an intact one: the bytes were unused, or the previous state and
                   the WAL restored everything
     shortened     the end of the WAL is lost, as after a crash before fsync, and the rest is a correct prefix.
-                  `said`: the member logs it. Otherwise the cut is between two records and cannot be detected
+                  `logged`: the member logs it. Otherwise the cut is between two records and cannot be detected
     unprotected   the data differs, but only in bytes that etcd's format does not protect: inside a value, a name or
-                  a lease. `hashed`: HashKV differs from that of the intact member, and so from the other members'.
+                  a lease. `hash diff`: HashKV differs from the intact member's, and so from the other members'.
                   The other cases change the HASH of `snapshot status`
 
 Anything else is a failure: SILENT (the data differs for none of these reasons), BROKEN (an unexpected exception) or
@@ -243,17 +243,17 @@ def run(cases: int, seed: int, report: Callable[[Case, int], None]) -> dict[str,
         counts = found.setdefault(case.name, Counter())
         counts[case.verdict] += 1
         if case.hashed:
-            counts["hashed"] += 1
+            counts["hash diff"] += 1
         if case.verdict == SHORTENED and case.said:
-            counts["said"] += 1
+            counts["logged"] += 1
         report(case, seed + number)
     return found
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--cases", type=int, default=5000)
-    parser.add_argument("--seed", type=int, default=1)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--cases", type=int, default=5000, help="number of cases")
+    parser.add_argument("--seed", type=int, default=1, help="seed of the first case")
     given = parser.parse_args()
     bad = 0
     begun = time.monotonic()
@@ -265,14 +265,14 @@ def main() -> None:
             print(f"{case.verdict}: seed {seed}, {case.name}: {case.text}", flush=True)
 
     found = run(given.cases, given.seed, report)
-    columns = (REFUSED, CLEAN, SHORTENED, "said", UNPROTECTED, "hashed", *BAD)
-    print(f"{'':26}" + "".join([f"{column:>12}" for column in columns]))
+    columns = (REFUSED, CLEAN, SHORTENED, "logged", UNPROTECTED, "hash diff", *BAD)
+    print(f"{'file and corruption':26}" + "".join([f"{column:>12}" for column in columns]))
     total: Counter[str] = Counter()
     for name in sorted(found):
         total += found[name]
         print(f"{name:26}" + "".join([f"{found[name][column]:12}" for column in columns]))
-    print(f"{'all':26}" + "".join([f"{total[column]:12}" for column in columns]))
-    print(f"{given.cases} cases in {time.monotonic() - begun:.0f} s, {bad} bad")
+    print(f"{'total':26}" + "".join([f"{total[column]:12}" for column in columns]))
+    print(f"{given.cases} cases in {time.monotonic() - begun:.0f} s, {bad} failed")
     sys.exit(1 if bad else 0)
 
 

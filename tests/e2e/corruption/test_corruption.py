@@ -1,4 +1,4 @@
-"""A few hundred of the cases that `make corruption` runs by the thousand."""
+"""A short run of `make corruption`: a few hundred cases instead of thousands."""
 
 from __future__ import annotations
 

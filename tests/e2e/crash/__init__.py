@@ -1,6 +1,6 @@
-"""Processes that are killed, stopped, replaced and moved under load, and what must be true after each time.
+"""Crash tests: members are killed, paused, replaced and moved under load, and invariants are checked each time.
 
-Read `harness` first (the plan and the run), then `disturbances` (what is done to members), `checks` (what is asked
-afterwards), `fleet` (the members as an operator sees them), `writers` (the load) and `history` (what the writers know,
-and whether the store's history agrees with it).
+Reading order: `harness` (the plan and the run), `disturbances` (the injected faults), `checks` (the invariants),
+`fleet` (operations on members), `writers` (the load), `tools` (concurrent maintenance) and `history` (compares the
+writers' records with the store's history).
 """

@@ -1,4 +1,4 @@
-"""What must be true of a cluster once nothing is done to it, asked of every member."""
+"""Invariants that are checked on every member once the cluster is no longer disturbed."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""What is done to a running cluster. Each function leaves every member started that belongs to it, and waits for none.
+"""Faults and operations applied to a running cluster.
 
-The instants, the victims and the settings come from `fleet.rng`, so that a step's seed brings the same again.
+Each function leaves all members of the cluster started, but does not wait until they are ready. Timing, target members
+and settings come from `fleet.rng`, so a step's seed reproduces them.
 """
 
 from __future__ import annotations

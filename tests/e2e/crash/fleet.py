@@ -1,4 +1,4 @@
-"""The members as an operator has them: what was done to the cluster, and how it is done."""
+"""The members of the cluster under test, their state, and the operations on them."""
 
 from __future__ import annotations
 

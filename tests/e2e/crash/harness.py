@@ -1,11 +1,11 @@
-"""Disturb members under load, and check after each time that nothing acknowledged is lost and all members agree.
+"""Disturbs members under load, and checks after each step that no acknowledged write is lost and members agree.
 
     python -m tests.e2e.crash.harness [--members 3] [--steps 100] [--seed N] [--kind real] [--plan] [--keep]
 
-A seed stands for a plan: which disturbances in which order, each with a seed of its own for its instants, victims and
-settings. What the members make of it depends on the machine as well, so a fault may need a few runs of its seed. A plan
-has every kind of disturbance once before any comes again. In quiet steps nobody writes, as in a night before a power
-cut. In the end all are stopped, and real etcd goes on with their directories.
+The seed determines the plan: a sequence of disturbances, each with its own seed for timing, target members and
+settings. The outcome also depends on the machine, so a failure may take several runs of its seed to reproduce. A plan
+uses every kind of disturbance once before it repeats any. Quiet steps have no writes, like an idle cluster before a
+power failure. At the end all members are stopped, and upstream etcd is started on their data directories.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from tests.e2e.crash.fleet import Fleet
 from tests.e2e.crash.history import History
 from tests.e2e.crash.tools import Operator
 from tests.e2e.crash.writers import Load, Writer
+from tests.support.oracle import KIND_NAMES
 
 WRITERS = 6
 
@@ -114,19 +115,27 @@ def run(kind: str, members: int, seed: int, plan: Iterable[Step], keep: bool = F
 def main() -> int:
     """Run what the arguments ask for; a failure is a traceback, below the seed and the step."""
     parser = argparse.ArgumentParser(
-        prog="python -m tests.e2e.crash.harness", description="Disturb members under load."
+        prog="python -m tests.e2e.crash.harness",
+        description="Inject faults into a cluster under load, and check that no acknowledged write is lost.",
     )
-    parser.add_argument("--members", type=int, default=3, help="how many there are at first; one stays alone")
-    parser.add_argument("--steps", type=int, default=100)
-    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32))
-    parser.add_argument("--kind", choices=["ours", "real"], default="ours")
+    parser.add_argument("--members", type=int, default=3, help="initial cluster size; a single member never gets peers")
+    parser.add_argument("--steps", type=int, default=100, help="number of disturbances")
+    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32), help="default: random")
+    parser.add_argument("--kind", choices=["ours", "real"], default="ours", help="ours: Quorate; real: upstream etcd")
     names = [one.name for one in DISTURBANCES]
-    parser.add_argument("--only", nargs="+", default=[], choices=names, metavar="NAME", help=", ".join(names))
-    parser.add_argument("--plan", action="store_true", help="show the seed's plan and end")
-    parser.add_argument("--keep", action="store_true", help="leave the members' folders and logs behind")
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        default=[],
+        choices=names,
+        metavar="NAME",
+        help="use only these disturbances: " + ", ".join(names),
+    )
+    parser.add_argument("--plan", action="store_true", help="print the seed's plan and exit")
+    parser.add_argument("--keep", action="store_true", help="keep the members' data directories and logs")
     options = parser.parse_args()
     plan = list(make_plan(options.seed, options.members, options.steps, options.only))
-    print(f"seed {options.seed}, {options.members} members of kind {options.kind}")
+    print(f"{KIND_NAMES[options.kind]}, {options.members} members, seed {options.seed}")
     if options.plan:
         print("\n".join(f"{number}. {step}" for number, step in enumerate(plan, 1)))
         return 0

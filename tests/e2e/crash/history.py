@@ -1,12 +1,12 @@
-"""What writers asked for and what they were told, and whether the history of the store agrees with it.
+"""Records the writers' requests and responses, and checks them against the store's history.
 
-Every put has a value of its own, so each event of the history belongs to one request. The rules:
+Every put has a unique value, so each event in the history belongs to one request. The rules:
 
-- an acknowledged write is in the history at the revision that was told, once;
-- a write without an answer is there once or never, at any time after it was asked for;
-- nothing else is there, and nothing stands before what had been acknowledged when it was asked for;
-- a read sees the state of its revision, which is not older than what had been acknowledged when it was asked for;
-- the state of the store is what the events add up to.
+- An acknowledged write appears exactly once, at the revision in its response.
+- A write without a response appears at most once, at any time after it was sent.
+- The history contains nothing else, and no write precedes one that was acknowledged before it was sent.
+- A read sees the state at its revision, which includes every write acknowledged before the read was sent.
+- The state of the store equals the result of replaying the events.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Short forms of `make crash`, and whether its checks see what they are there for."""
+"""Short runs of `make crash`, and tests that its checks detect violations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What operators and their timers do beside it all: compaction, defragmentation, snapshots."""
+"""Maintenance that runs concurrently with the crash tests: compaction, defragmentation and snapshots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that write through all members at once and remember what they were told."""
+"""Clients that write through all members concurrently and record the responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sites of either kind."""
+"""Fixtures for deployments of Quorate and of upstream etcd."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""A site as operators' notes describe it: members started by their command lines or settings, certificates in kubeadm's
-or cfssl's layout, and a shell in which the notes' commands are typed.
+"""A deployment as operator guides describe it, and a shell that runs the guides' commands.
 
-Addresses of the notes are replaced by loopback ones, and nothing else. `Site.shell(tool, script)` runs a script with
-`etcdctl`, `etcdutl` and `etcd` in the PATH: ours, or those of 3.5, for which the notes were written. So are members.
+Members start with the guides' command lines or settings, and certificates use kubeadm's or cfssl's layout. Only the
+addresses are changed, to loopback. `Site.shell(tool, script)` runs a script with `etcdctl`, `etcdutl` and `etcd` on the
+PATH. The tools and the members are either Quorate's or those of etcd 3.5, for which the guides were written.
 """
 
 from __future__ import annotations

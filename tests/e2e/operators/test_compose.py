@@ -1,4 +1,4 @@
-"""Notes about three members under compose, and about passwords: who is root, and who needs to be asked."""
+"""Operator procedures for three members under Compose, and for password authentication."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Notes about etcd as a static pod of Kubernetes: the manifest, its probes, keys, backups, who may come in."""
+"""Operator procedures for etcd as a Kubernetes static pod: manifest, probes, keys, backups and access control."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Notes about what to watch: is a member up, has it a leader, do proposals get through, how long do disks take."""
+"""Operator procedures for monitoring: liveness, leadership, proposals and disk latency."""
 
 from __future__ import annotations
 

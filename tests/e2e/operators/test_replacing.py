@@ -1,4 +1,4 @@
-"""Replacing a failed member, step by step as the guides have it; members and commands of either kind."""
+"""Replaces a failed member step by step as operator guides do, with Quorate's and upstream's servers and tools."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Notes about the first steps: one member by two flags, several addresses, a load balancer before the members."""
+"""Getting-started procedures: one member with two flags, several addresses, and a load balancer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Notes about three members under systemd with cfssl's certificates and an EnvironmentFile."""
+"""Operator procedures for three members under systemd, with cfssl certificates and an EnvironmentFile."""
 
 from __future__ import annotations
 

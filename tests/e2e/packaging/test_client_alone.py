@@ -1,4 +1,4 @@
-"""The wheel of the client alone works in an environment that has protobuf and nothing else."""
+"""The client-only wheel works in an environment that has only protobuf installed."""
 
 from __future__ import annotations
 

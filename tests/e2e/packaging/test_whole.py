@@ -1,4 +1,4 @@
-"""What users install: the sdist of a clean tree, and the wheel that pip makes of it, each in an empty environment."""
+"""Builds the sdist from a clean tree and the wheel from the sdist, and tests each in an empty environment."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The simulated disk, which lives with the simulator."""
+"""Re-exports the simulator's disk."""
 
 from quorate.sim.disk import OpenFile, PowerCut, SimDisk
 from quorate.sim.durable_image import SECTOR

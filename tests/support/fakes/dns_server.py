@@ -1,4 +1,4 @@
-"""A name server on loopback: answers A, AAAA and SRV questions from a table, by UDP."""
+"""A DNS server on loopback that answers A, AAAA and SRV queries over UDP from a table."""
 
 from __future__ import annotations
 

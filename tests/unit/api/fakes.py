@@ -1,4 +1,4 @@
-"""A call that writes down what is sent, and a server that executes at once, over a store in memory."""
+"""A fake call that records what is sent, and a fake server that executes synchronously on an in-memory store."""
 
 from __future__ import annotations
 

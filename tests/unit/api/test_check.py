@@ -1,4 +1,4 @@
-"""What every call passes: learners, client versions, leaders, parsing, and canonical bytes for the log."""
+"""Checks that apply to every call: learner, client version, leader, parsing, and canonical bytes for the Raft log."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The complaints about malformed requests are etcd's; the answers here were given by etcd 3.5.1."""
+"""Errors for malformed requests equal etcd's. The expected texts were recorded from etcd 3.5.1."""
 
 import pytest
 from hypothesis import given

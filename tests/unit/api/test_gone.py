@@ -1,4 +1,4 @@
-"""Calls whose client has gone: nothing of them stays, though the collector does not run."""
+"""Calls of a disconnected client are freed without the garbage collector."""
 
 import gc
 

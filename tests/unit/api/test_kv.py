@@ -1,4 +1,4 @@
-"""KV: the services' checks, in order, and requests that come through."""
+"""The KV service: the order of its checks, and successful requests."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Lease: grants and looks, and the stream of keep-alives."""
+"""The Lease service: grants, lookups and the keepalive stream."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Lock and Election: who gets in, in which order, and what is left when somebody goes away."""
+"""The Lock and Election services: acquisition order, and cleanup after a client disconnects."""
 
 import random
 import sys

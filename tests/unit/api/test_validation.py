@@ -1,4 +1,4 @@
-"""The form of KV requests: etcd's refusals in etcd's order."""
+"""Validation of KV requests returns etcd's errors in etcd's order."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""Watch: the conversation on one stream, what a slow client costs, and what is announced when nothing happens."""
+"""The Watch service: requests and responses on one stream, the cost of slow clients, and progress notifications."""
 
 from itertools import pairwise
 

@@ -1,4 +1,4 @@
-"""Who may do what, for every RPC, at the level of etcd 3.7.4; the tests name what 3.5.1 does otherwise."""
+"""The permissions that every RPC needs, as in etcd 3.7.4. The tests note where 3.5.1 differs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The queue of passwords to compute: whose turn it is, who is refused, and what is not computed at all."""
+"""The password hashing queue: fairness, rejection under load, and skipping calls that have ended."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""What granted ranges cover, against a model that knows the keys one by one."""
+"""The keys that granted ranges cover, compared with a model that lists every key."""
 
 from __future__ import annotations
 

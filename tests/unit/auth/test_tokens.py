@@ -1,4 +1,4 @@
-"""Simple tokens, signed tokens, and the option that chooses."""
+"""Simple tokens, signed tokens, and the option that selects between them."""
 
 from __future__ import annotations
 

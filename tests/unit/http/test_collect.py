@@ -1,4 +1,4 @@
-"""Who gets which page of metrics, and how it is made."""
+"""Building the /metrics page in steps, and sharing it between concurrent scrapes."""
 
 from __future__ import annotations
 

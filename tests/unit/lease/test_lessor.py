@@ -1,4 +1,4 @@
-"""The lessor on virtual time, with a dictionary for a backend."""
+"""The lessor, with virtual time and a dictionary as its backend."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members come, change and go with the log, with etcd's refusals, and survive in the backend's buckets."""
+"""Adding, updating and removing members through the Raft log: etcd's errors, and persistence in the backend."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Ids, URLs and JSON of members are etcd's, to the byte."""
+"""Member IDs, URLs and JSON equal etcd's, byte for byte."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""The JSON in .snap files reads as etcd's and is written as etcd 3.6 writes it."""
+"""The JSON in .snap files is parsed as etcd parses it, and written as etcd 3.6 writes it."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Versions are read and ordered as semver has it, and the cluster's version follows etcd's rules."""
+"""Versions are parsed and ordered according to semver, and the cluster version follows etcd's rules."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A backend in memory, a loop under the test's control, leases in two dictionaries, a sink that writes down."""
+"""Fakes for the MVCC tests: an in-memory backend, a manually driven loop, leases, and a recording sink."""
 
 from __future__ import annotations
 

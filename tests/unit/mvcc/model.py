@@ -1,4 +1,4 @@
-"""The slow twin: a store that keeps the list of all changes and looks everything up by walking it."""
+"""A reference model of the store. It keeps a list of all changes, and scans that list for every lookup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HashKV against the formula computed the slow way, and against real etcd for the same history."""
+"""HashKV, compared with a naive computation and with upstream etcd's hash of the same history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What takes the space, by levels: equal to a full scan after anything that can happen to a store."""
+"""Space usage by prefix level equals a full scan after any operation on the store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The store on the real backend and a disk that loses power: each start finds the history, revision for revision."""
+"""The store on the real backend with simulated power failures: every restart recovers the history exactly."""
 
 from __future__ import annotations
 

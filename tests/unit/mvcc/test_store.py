@@ -1,4 +1,4 @@
-"""The store against its slow twin, at every revision, through compactions and restarts."""
+"""The store, compared with the reference model at every revision, across compactions and restarts."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Several clients that stall for seconds and minutes, beside compactions, paused transactions and received snapshots.
+"""Random watchers that stall for seconds or minutes during compactions, paused transactions and snapshot installs.
 
-Each watcher sees every event once and in order, or is told that it is too late.
+Each watcher receives every event once and in order, or is canceled as compacted.
 """
 
 from __future__ import annotations

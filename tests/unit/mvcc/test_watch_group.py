@@ -1,4 +1,4 @@
-"""Who wants a key: as a plain search says, and without looking at everybody."""
+"""Finding the watchers of a key gives the same result as a linear search, without scanning all watchers."""
 
 from __future__ import annotations
 

@@ -1,8 +1,10 @@
-"""What mypyc compiles to something else than Python does, and says nothing of: the compiled modules have none of it.
+"""The compiled modules avoid constructs whose behavior mypyc silently changes.
 
-Tried with mypyc 2.4. What it refuses to build, such as `break` inside a `finally`, needs no rule here. Two more traps
-cannot be seen in the source alone: `data[a:b]` of bytes is a SystemError, not b"", when b lies before a; and an object
-that may be None is true even if its `__len__` is 0.
+Checked with mypyc 2.4. Constructs that it refuses to build, such as `break` inside a `finally`, need no rule here. Two
+more traps cannot be detected from the source alone:
+
+- `data[a:b]` on bytes raises SystemError instead of returning b"" when b < a.
+- An object whose type is optional is truthy even if its `__len__` is 0.
 """
 
 from __future__ import annotations

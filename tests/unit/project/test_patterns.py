@@ -1,4 +1,4 @@
-"""No regular expression of ours can be made to try a text in exponentially many ways."""
+"""No regular expression in Quorate has nested repetition, which could cause exponential backtracking."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A slow twin of the store and of transactions: dictionaries, protobuf messages, and etcd's rules word for word."""
+"""A reference model of the store and transactions: etcd's rules, implemented on dictionaries and protobuf messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A database that is further than the entries that raft delivers: after a kill, or behind a snapshot."""
+"""A database that is ahead of the entries that Raft delivers, after a kill or a snapshot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three members in one virtual world: messages take time, get lost with their links, and carry real bytes."""
+"""Three simulated members that exchange encoded messages, with delays and with losses when links fail."""
 
 from __future__ import annotations
 

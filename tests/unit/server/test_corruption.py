@@ -1,4 +1,4 @@
-"""Three servers that talk through the peer room, of which one has another history than the others."""
+"""Corruption checks among three servers connected by the peer package, one of which has a different history."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Power cuts at every operation of the disk: what was acknowledged is there, and nothing is there in half.
+"""Power failure at every disk operation: acknowledged writes survive, and no write is partly applied.
 
-The workload is a fixed list of requests, sent in small batches. A run without a cut notes the whole state at each
-revision. With a cut at the n-th disk operation, the member that starts on what is left must show the state of some
-revision at least as new as the last one acknowledged, byte for byte, with the leases that go with it.
+The workload is a fixed list of requests, sent in small batches. A run without a failure records the full state at each
+revision. After a failure at the n-th disk operation, the restarted member must have exactly the state of some revision,
+including its leases. That revision must be at least the last acknowledged one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Entries: the bytes that are proposed, recognized and parsed."""
+"""Encoding, recognizing and parsing Raft entries."""
 
 from __future__ import annotations
 

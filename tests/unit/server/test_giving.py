@@ -1,4 +1,4 @@
-"""What goes wrong in telling a client ends its call; the member, and everybody else, goes on."""
+"""An exception while responding to a client ends only that call. The member and other calls continue."""
 
 from __future__ import annotations
 

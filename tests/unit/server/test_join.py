@@ -1,4 +1,4 @@
-"""What a member that joins a running cluster makes of the others' answers."""
+"""How a member that joins a running cluster interprets the other members' responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads that take many steps: of one revision, in slices, as fast as the client reads."""
+"""Long reads see a single revision, run in time slices, and advance only as fast as the client reads."""
 
 from __future__ import annotations
 

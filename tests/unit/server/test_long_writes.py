@@ -1,4 +1,4 @@
-"""Writes that change many keys: in parts, between which everything else goes on, and yet in one revision."""
+"""Writes to many keys run in time slices, so that other work continues, but produce a single revision."""
 
 from __future__ import annotations
 

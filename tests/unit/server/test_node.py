@@ -1,4 +1,4 @@
-"""One member in a virtual world: requests, reads, leases, alarms, snapshots, life and death."""
+"""One simulated member: requests, reads, leases, alarms, snapshots, startup and shutdown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a write may take of the backend's quota."""
+"""How writes are checked against the backend quota."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""RangeStream beside slow and vanished readers, writes and compactions. What it says is in tests/unit/api."""
+"""RangeStream with slow or disconnected readers, writes and compactions. See also tests/compat/api."""
 
 from __future__ import annotations
 

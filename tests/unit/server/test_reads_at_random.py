@@ -1,4 +1,4 @@
-"""Every kind of read against the same read done at once, while much else happens."""
+"""Every kind of read, interleaved with random other work, returns the same as an uninterrupted read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The same entries make the same state: on any member, and again after a restart that had seen some of them."""
+"""The same entries produce the same state on any member, and when some are replayed after a restart."""
 
 from __future__ import annotations
 

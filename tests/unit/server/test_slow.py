@@ -1,4 +1,4 @@
-"""What is said of slow requests: by the node itself where the disk is slow, and field by field."""
+"""Log lines for slow requests: their fields, and that a member with a slow disk writes them."""
 
 from __future__ import annotations
 

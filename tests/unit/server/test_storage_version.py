@@ -1,4 +1,4 @@
-"""A database says by its storage version who may start on it, and whether .snap files are needed for that."""
+"""The storage version determines which releases can open a database, and whether they need .snap files."""
 
 from __future__ import annotations
 

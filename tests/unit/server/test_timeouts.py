@@ -1,4 +1,4 @@
-"""Which error a request gets that was not answered in time (etcd: parseProposeCtxErr)."""
+"""The error that a request gets when it times out (etcd: parseProposeCtxErr)."""
 
 from __future__ import annotations
 

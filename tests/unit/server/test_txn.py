@@ -1,4 +1,4 @@
-"""Transactions and ranges against the naive twin, and the rules that only a special request shows."""
+"""Transactions and ranges, compared with the reference model in `naive`, and their edge cases."""
 
 from __future__ import annotations
 

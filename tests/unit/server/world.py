@@ -1,4 +1,4 @@
-"""A member in a virtual world: a loop with virtual time, the simulated disk, and the real rooms put together."""
+"""A simulated member: the production packages on a loop with virtual time and a simulated disk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A loop with a clock of its own: nothing happens until the test lets it."""
+"""An event loop with virtual time that runs only when the test advances it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Defragmentation: the same content in less space, while everything goes on, and whole at every crash."""
+"""Defragmentation keeps the content, frees space, runs alongside other work, and survives a crash at any point."""
 
 import errno
 import gc

@@ -1,4 +1,4 @@
-"""The real disk behind the port, and that the simulated one does the same."""
+"""The operating system's implementation of the disk interface, and that the simulated disk behaves the same."""
 
 import errno
 import os

@@ -1,4 +1,4 @@
-"""Snapshot files: the envelope, which one is taken, and what is cleared away."""
+"""Snapshot files: the envelope format, choosing the file to load, and cleanup."""
 
 import errno
 import random

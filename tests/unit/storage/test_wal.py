@@ -1,4 +1,4 @@
-"""The write-ahead log: etcd's bytes, and what is left of it after crashes, cuts and flipped bits."""
+"""The WAL: etcd's byte format, and recovery after crashes, truncation and flipped bits."""
 
 import errno
 import random

@@ -1,5 +1,7 @@
-"""The log of a follower through changes of leaders, snapshots of both kinds, and crashes at any write: after each
-restart it holds exactly what raft had left there, or was about to."""
+"""A follower's WAL across leader changes, both kinds of snapshot, and a crash at any write.
+
+After each restart, the WAL holds exactly what Raft had written or was about to write.
+"""
 
 from __future__ import annotations
 

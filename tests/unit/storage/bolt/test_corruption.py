@@ -1,8 +1,10 @@
-"""Flipped bits and other damage: CorruptError or a finding of `check`, never another exception.
+"""Flipped bits and other corruption cause CorruptError or a finding of `check`, never another exception.
 
-bbolt pages carry no checksums. Undetectable, and so allowed below to change what is read: bytes of values, and of keys
-that stay in order; the sizes of a page's last entry, which may grow into the zeros after it; and the current meta page,
-which then gives way to the state before.
+bbolt pages have no checksums, so the tests allow undetectable corruption to change what is read in these places:
+
+- bytes of values, and of keys that stay in order;
+- the sizes of a page's last entry, which may grow into the zeros after it;
+- the current meta page, in which case the previous state is used.
 """
 
 from __future__ import annotations

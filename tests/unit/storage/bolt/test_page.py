@@ -1,4 +1,4 @@
-"""The byte formats: vectors from real files, and hand-made files that bbolt accepts."""
+"""The page formats, tested with bytes from real files and with constructed files that bbolt accepts."""
 
 from __future__ import annotations
 
