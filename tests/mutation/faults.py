@@ -28,8 +28,8 @@ CLUSTER: Final = (
             Edit("server/apply/applier.py", "elif data and index > consistent:", "elif data:"),
             Edit(
                 "server/apply/applier.py",
-                "                else:\n                    begin_ns = self._apply_foreign",
-                "                elif index > consistent:\n                    begin_ns = self._apply_foreign",
+                "                else:\n                    begin_ns = self._apply_remote",
+                "                elif index > consistent:\n                    begin_ns = self._apply_remote",
             ),
         ),
     ),
@@ -65,8 +65,8 @@ CLUSTER: Final = (
             Edit(
                 "server/consensus/raft_loop.py",
                 "            return\n        except Exception as trouble:\n            self._die(trouble)\n"
-                "            return\n        self.schedule()\n\n    def _tell",
-                "            return\n        self.schedule()\n\n    def _tell",
+                "            return\n        self.schedule()\n\n    def _call_raft",
+                "            return\n        self.schedule()\n\n    def _call_raft",
             ),
         ),
     ),
@@ -80,7 +80,7 @@ CLUSTER: Final = (
         "proposals-without-room",
         "A member proposes more than its connection to the leader takes, and what is dropped is lost.",
         Seeds(2),
-        (Edit("server/consensus/raft_loop.py", " or not self._room()", ""),),
+        (Edit("server/consensus/raft_loop.py", " or not self._can_forward()", ""),),
     ),
     Fault(
         "hand-over-to-the-dead",
@@ -238,8 +238,8 @@ STRANGERS: Final = (
         (
             Edit(
                 "interfaces.py",
-                "                self.on_exception(error)\n\n        return tell",
-                "                raise\n\n        return tell",
+                "                self.on_exception(error)\n\n        return wrapper",
+                "                raise\n\n        return wrapper",
             ),
         ),
     ),
@@ -470,7 +470,7 @@ HISTORY: Final = (
         (
             Edit("server/cluster/leasing.py", "        self._lessor.demote()\n", ""),
             Edit(
-                "server/consensus/leadership.py",
+                "server/consensus/raft_loop.py",
                 "return self.leading and raft.role == LEADER and raft.term == self.term",
                 "return True",
             ),
@@ -513,8 +513,8 @@ HISTORY: Final = (
         (
             Edit(
                 "server/kv/writes.py",
-                "sorted(self._unsorted[-_SORTED_AT_ONCE:])",
-                "list(self._unsorted[-_SORTED_AT_ONCE:])",
+                "sorted(self._unsorted[-_SORT_BATCH_SIZE:])",
+                "list(self._unsorted[-_SORT_BATCH_SIZE:])",
             ),
         ),
     ),

@@ -58,7 +58,7 @@ class Client(KeyClient):
     - `max_receive_bytes`: the largest response that the client accepts.
     """
 
-    # The parameters are the user's options, and all have defaults.
+    # Long: the parameters are the user's options, and all have defaults.
     def __init__(
         self,
         endpoints: str | Sequence[str] = "127.0.0.1:2379",

@@ -182,7 +182,7 @@ class BlockingClient(BlockingKeyClient):
 
     _inner: Client
 
-    # The parameters are those of `Client`, written out for editors.
+    # Long: the parameters are those of `Client`, written out for editors.
     def __init__(
         self,
         endpoints: str | Sequence[str] = "127.0.0.1:2379",

@@ -152,7 +152,7 @@ class Mux(HttpHandler):
     def failed(self, request: Request, reply: Reply, error: Exception) -> None:
         """Log a handler's exception and respond with 500. A request must never crash the member."""
         what = f"{type(error).__name__}: {error}"
-        self.log.warn("etcdhttp/base.go", "failed to serve request", path=request.path, error=what)
+        self.log.warn("http/mux.py", "failed to serve request", path=request.path, error=what)
         reply(text_error(500, "Internal Server Error"))
 
 

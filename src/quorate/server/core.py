@@ -62,7 +62,7 @@ _CALLER: Final = "etcdserver/server.go"
 class Server(RaftEvents):
     """One member. Other classes only read the public attributes, except those that begin with `on_`."""
 
-    # Long, because it is the one place that builds all components, in dependency order.
+    # Long: it is the one place that builds all components, in dependency order.
     def __init__(self, parts: ServerParts) -> None:
         config = parts.config
         self.loop = parts.loop

@@ -118,7 +118,7 @@ def test_a_watch_says_that_it_waits_for_the_server() -> None:
         subprocess.run([*put, "first"], check=True, capture_output=True)
         terminal.read("first\n")
         member.stop()
-        terminal.read("connection lost; watching on from revision 3 when it is back")
+        terminal.read("connection lost; the watch will resume from revision 3")
         member.start()
         subprocess.run([*put, "second"], check=True, capture_output=True)
         text = terminal.read("second\n")

@@ -76,7 +76,7 @@ def test_a_healthy_directory(folder: Path) -> None:
     assert re.search(r"last index \d+, last term [1-9]", found["facts"]["entries"])
     done = ours(folder, "verify", "--data-dir=d")
     assert done.code == FINE
-    assert done.stdout.decode().endswith("fine: nothing is wrong\n")
+    assert done.stdout.decode().endswith("fine: no problems found\n")
     assert b"\x1b" not in done.stdout
 
 
@@ -90,8 +90,8 @@ def test_corruption_in_the_wal(folder: Path) -> None:
     assert 200 < offset <= 300
     assert text.startswith("wal: ")
     done = ours(folder, "verify", "--data-dir=d")
-    assert f"bad: {path}, offset {offset}: {text}\n  what can be done: remove this member".encode() in done.stdout
-    assert done.stdout.decode().endswith(" things are wrong\n")
+    assert f"bad: {path}, offset {offset}: {text}\n  Try: remove this member".encode() in done.stdout
+    assert re.search(r"\nbad: \d+ problems? found\n$", done.stdout.decode())
 
 
 def test_a_torn_tail_is_not_corruption(folder: Path) -> None:

@@ -18,7 +18,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from quorate.base.flag import NONE, REFUSED
-from quorate.cli.certs.command import CertsError, make, parse, told
+from quorate.cli.certs.command import CertsError, as_text, make, parse
 from quorate.cli.etcd.flags import FLAGS, OLD_NAMES, definitions
 from quorate.cli.framework.flags import GoFlagSet as FlagSet
 from quorate.cli.framework.flags import variable_of
@@ -152,7 +152,7 @@ def test_certificates(tmp_path: Path, layout: str, kind: str) -> None:
 def test_certificates_are_renewed_and_a_member_added(tmp_path: Path) -> None:
     def said(*words: str) -> list[list[str]]:
         wanted = parse(["--dir", str(tmp_path), *words])
-        table = told(wanted, make(wanted)).partition("\n\n")[0]
+        table = as_text(wanted, make(wanted)).partition("\n\n")[0]
         return [re.split("  +", line) for line in table.splitlines()]
 
     def end(days: int) -> str:
@@ -160,13 +160,13 @@ def test_certificates_are_renewed_and_a_member_added(tmp_path: Path) -> None:
 
     first = said("--expiry=48h", "m1")
     assert first == [
-        ["authority, new", f"{tmp_path}/ca/ca.pem", end(3650)],
-        ["authority for peers, new", f"{tmp_path}/ca/peer-ca.pem", end(3650)],
+        ["CA, new", f"{tmp_path}/ca/ca.pem", end(3650)],
+        ["peer CA, new", f"{tmp_path}/ca/peer-ca.pem", end(3650)],
         ["m1, new", f"{tmp_path}/m1", end(2)],
     ]
     before = {path: path.read_bytes() for path in tmp_path.rglob("*.pem")}
     second = said("m1", "m2")
-    assert [row[0] for row in second] == ["authority, kept", "authority for peers, kept", "m1, renewed", "m2, new"]
+    assert [row[0] for row in second] == ["CA, kept", "peer CA, kept", "m1, renewed", "m2, new"]
     assert {row[2] for row in second[2:]} == {end(43800 // 24)}
     same = {path.relative_to(tmp_path).as_posix() for path, old in before.items() if path.read_bytes() == old}
     assert same == {

@@ -34,7 +34,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     made = Site(tmp_path_factory.mktemp("site"), HOSTS)
     try:
         made.machines["etcd1"].run(f"ln -s {ROOT}/deploy deploy")
-        assert "authority for peers, new" in made.machines["etcd1"].run(PREPARE)
+        assert "peer CA, new" in made.machines["etcd1"].run(PREPARE)
         for machine in made.machines.values():
             machine.run(INSTALL)
         health = [machine.run(LOOK) for machine in made.machines.values()]

@@ -181,7 +181,7 @@ def test_our_members_take_notes() -> None:
         time.sleep(1.5)
         found = etcdctl(member, "get", "a", f"--at={datetime.fromtimestamp(between_s).isoformat()}")
         assert (found.returncode, found.stdout) == (0, "a\nold\n")
-        assert re.fullmatch(r"revision 2, of [-\d]+ [:\d]+ \(as a member has it\)\n", found.stderr)
+        assert re.fullmatch(r"revision 2, written at [-\d]+ [:\d]+ \(according to a member\)\n", found.stderr)
         assert etcdctl(member, "get", "a", "--at", "0s").stdout == "a\nnew\n"
         assert etcdctl(member, "get", "a", "--at", "1 hour ago").returncode == 1
         assert etcdctl(member, "get", "a", "--at", "soon").returncode == 128

@@ -258,9 +258,6 @@ use the new files for new connections.
     )
 
 
-told = as_text  # the previous name, which tests/e2e/deploy still imports
-
-
 def as_json(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
     """Return the output for `-w json`."""
 

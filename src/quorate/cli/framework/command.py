@@ -23,7 +23,7 @@ class Command:
 
     inherits_flags = True  # if False, completion does not offer the flags of the parent commands
 
-    # This is a declaration, so it has many parameters. Most commands give four of them.
+    # Long: this is a declaration, so it has many parameters. Most commands give four of them.
     def __init__(
         self,
         use: str,

@@ -50,7 +50,7 @@ class EtcdTokenCallCredentials:
 class BaseClient:
     """A connection to one endpoint. `grpc_options` is accepted and ignored."""
 
-    # The parameters are python-etcd3's.
+    # Long: the parameters are python-etcd3's.
     def __init__(
         self,
         host: str = "localhost",
