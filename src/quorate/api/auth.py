@@ -201,7 +201,7 @@ class _Login(Completion):
         try:
             if error is not None:
                 raise error
-            hashed = auth.password_of(self._name) or self._server.passwords.nobody
+            hashed = auth.password_of(self._name) or self._server.passwords.dummy_hash
         except RpcError as refusal:
             refusal.__traceback__ = None
             if refusal is not errors.AUTH_NOT_ENABLED:

@@ -94,7 +94,7 @@ class Guard:
 
     def token_pending(self, call: ServerCall) -> bool:
         """Return whether a call must `wait`, because this member has not applied its token yet."""
-        return self.server.access.early_index(call, self.server.applier.applied_index) > 0
+        return self.server.access.token_index(call, self.server.applier.applied_index) > 0
 
     def wait(self, call: ServerCall, size: int, then: Callable[[], None]) -> None:
         """Call `then` once the call's token is applied. Until then, `size` bytes are charged to `token_waits`."""
@@ -106,7 +106,7 @@ class Guard:
             elif not call.ended:
                 then()
 
-        access.wait(access.early_index(call, self.server.applier.applied_index), call.peer(), size, call.guarded(known))
+        access.wait(access.token_index(call, self.server.applier.applied_index), call.peer(), size, call.guarded(known))
 
     def _close_leaderless(self) -> None:
         calls = list(self._needing_leader)

@@ -31,7 +31,7 @@ NEEDS_ROOT: Final = 2
 _BEARER: Final = b"Bearer "
 
 
-class Asker(Completion):
+class TokenCaller(Completion):
     """A caller that presents a token outside gRPC, such as an HTTP client."""
 
     def __init__(self, token: bytes | None) -> None:
@@ -93,7 +93,7 @@ class Access:
 
     # -- Tokens whose entry is not applied yet
 
-    def early_index(self, call: Completion, applied_index: int) -> int:
+    def token_index(self, call: Completion, applied_index: int) -> int:
         """Return the index that must be applied before a call's token can be checked, or 0 if it need not wait."""
         token = None if call.as_root() else token_of(call)
         index = 0 if token is None else self.tokens.index_of(token)

@@ -58,7 +58,7 @@ class Passwords:
     def __init__(self, loop: Loop, cost: int = DEFAULT_COST) -> None:
         self._loop = loop
         self.cost = cost if MIN_COST <= cost <= MAX_COST else DEFAULT_COST
-        self.nobody = b"$2a$%02d$" % self.cost + b"." * 53
+        self.dummy_hash = b"$2a$%02d$" % self.cost + b"." * 53
         """A hash that matches no password, but takes as long to check as a real user's."""
 
         self._waiting: dict[str, deque[_Job]] = {}  # by client address, in round-robin order

@@ -396,12 +396,12 @@ class AuthStore:
         return self._range_error(info, key, end, True)
 
     def _range_error(self, info: AuthInfo, key: bytes, end: bytes, write: bool) -> RpcError | None:
-        rights = self.rights(info, write)
+        rights = self.permitted_ranges(info, write)
         if not isinstance(rights, RangeSet):
             return rights
         return None if rights.covers(key, end) else errors.PERMISSION_DENIED_ERROR
 
-    def rights(self, info: AuthInfo, write: bool) -> RangeSet | RpcError | None:
+    def permitted_ranges(self, info: AuthInfo, write: bool) -> RangeSet | RpcError | None:
         """Return the ranges that the user may read or write, None if it may access everything, or an error."""
         if info.revision == 0:
             return errors.USER_EMPTY

@@ -35,7 +35,7 @@ _REASONS: Final = {
 }
 
 
-def in_go_words(error: BaseException) -> str:
+def go_error_text(error: BaseException) -> str:
     """Return Go's text for a TLS or connection error."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return error.verify_message

@@ -89,9 +89,9 @@ def deadline_error(dial_error: OSError | None = None) -> EtcdError:
     """Return the error for a call that timed out before it was sent. `dial_error` is the last connection error."""
     text = "context deadline exceeded"
     if dial_error is not None:
-        from quorate.base.tls_errors import in_go_words
+        from quorate.base.tls_errors import go_error_text
 
-        text += f": last connection error: {in_go_words(dial_error)}"
+        text += f": last connection error: {go_error_text(dial_error)}"
     return DeadlineError(text, False)
 
 
@@ -102,9 +102,9 @@ class GreetingError(OSError):
     """
 
     def __init__(self, reason: BaseException | None) -> None:
-        from quorate.base.tls_errors import in_go_words
+        from quorate.base.tls_errors import go_error_text
 
-        super().__init__(f"error reading server preface: {in_go_words(reason) if reason is not None else 'EOF'}")
+        super().__init__(f"error reading server preface: {go_error_text(reason) if reason is not None else 'EOF'}")
 
 
 class Unprocessed(Exception):  # noqa: N818

@@ -13,8 +13,8 @@ from quorate.console.browse import Ranges, joined
 from quorate.console.urls import quote_key
 from quorate.errors import USER_NOT_FOUND
 from quorate.ops.probe.access import Access
+from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.cluster import asks_for_users
-from quorate.ops.probe.scrape import Validity
 from quorate.proto.auth_pb2 import Permission
 
 T = TypeVar("T")

@@ -18,7 +18,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from quorate.auth.access import NEEDS_ROOT, Asker
+from quorate.auth.access import NEEDS_ROOT, TokenCaller
 from quorate.http.mux import Mux, Reply, Request, Response
 from quorate.raft.core import ROLE_NAMES
 from quorate.raft.node import Status
@@ -81,7 +81,7 @@ def add_log_level(mux: Mux, server: Server, set_level: Callable[[str], None]) ->
     """Serve PUT /config/local/log: {"Level":"DEBUG"}. If authentication is enabled, it requires the root role."""
 
     def change(request: Request, reply: Reply) -> None:
-        caller = Asker(request.headers.get("authorization", "").encode("latin-1", "replace"))
+        caller = TokenCaller(request.headers.get("authorization", "").encode("latin-1", "replace"))
         refused = server.authorizer.call_error(NEEDS_ROOT, caller)
         if refused is not None:
             reply(_message(403, refused.text))

@@ -42,9 +42,9 @@ from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest
 from quorate.raft.types import MSG_APP_RESP, MSG_SNAP, Message, Snapshot
 from quorate.server.core import Server
-from quorate.server.shared.encode import AT_ONCE_BYTES
+from quorate.server.shared.encode import BATCH_BYTES
 from quorate.server.shared.lease_lists import LeaseView
-from quorate.server.shared.peer_hash import HASH_KV_PATH, PeerHash, hash_question, read_hash
+from quorate.server.shared.peer_hash import HASH_KV_PATH, PeerHash, hash_request, read_hash
 from quorate.storage.view import ReadView
 
 REMOTES_MAX: Final = 32
@@ -317,7 +317,7 @@ class Network(PeerOwner):
     def removed(self, peer_id: int) -> None:
         self._removal_reported_by.add(peer_id)
 
-    def disowned_by(self) -> set[int]:
+    def removal_reporters(self) -> set[int]:
         return self._removal_reported_by
 
     # -- Requests other than Raft messages
@@ -402,7 +402,7 @@ class Network(PeerOwner):
             then(_hash_of(member_id, status, body, error))
 
         headers: list[Field] = [(b"Content-Type", b"application/json"), (CLUSTER_ID, self.identity.cluster_text)]
-        ask = self._once(b"GET", HASH_KV_PATH, headers, hash_question(rev), MAX_HASH_REPLY_BYTES)
+        ask = self._once(b"GET", HASH_KV_PATH, headers, hash_request(rev), MAX_HASH_REPLY_BYTES)
         self._ask(member_id, None, limit_ns, ask, is_answer, ended)
 
     def _once(self, method: bytes, path: str, headers: list[Field], body: bytes, max_bytes: int) -> Ask:
@@ -511,7 +511,7 @@ def _parts(body: bytes, start: int, end: int) -> list[bytes]:
     parts: list[bytes] = []
     fields = FieldScanner(body, start, end)
     while fields.next():
-        if fields.end - start >= AT_ONCE_BYTES or fields.end == end:
+        if fields.end - start >= BATCH_BYTES or fields.end == end:
             parts.append(body[start : fields.end])
             start = fields.end
     return parts

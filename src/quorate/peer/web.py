@@ -18,7 +18,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from quorate import errors
-from quorate.auth.access import NEEDS_ROOT, Asker
+from quorate.auth.access import NEEDS_ROOT, TokenCaller
 from quorate.base.gotext import to_json
 from quorate.base.protowire import message_field
 from quorate.base.units import SECOND
@@ -148,7 +148,7 @@ class PeerWeb(HttpHandler):
                 return
             reply.respond(200, [_JSON, self._cluster], server.cluster.members_json())
 
-        refused = server.authorizer.call_error(NEEDS_ROOT, Asker(request.header(b"authorization")))
+        refused = server.authorizer.call_error(NEEDS_ROOT, TokenCaller(request.header(b"authorization")))
         if refused is not None:
             then(refused)
         elif server.raft.leading:

@@ -20,7 +20,7 @@ from quorate.base.dns import LookupFailedError, Names, dial_error, join_host_por
 from quorate.base.gotext import format_duration
 from quorate.errors import reason_of
 from quorate.interfaces import Log
-from quorate.runtime.bind import listen_at, notice_vanishing
+from quorate.runtime.bind import enable_tcp_keepalive, listen_at
 
 _CALLER: Final = "tcpproxy/userspace.go"
 _RARE: Final = 100  # if some records have a weight, those without get one connection in this many
@@ -140,7 +140,7 @@ class TcpProxy:
             try:
                 address = await loop.run_in_executor(None, lookup_host, remote.host)
                 transport, _ = await loop.create_connection(lambda out=out: out, address[0], remote.port)  # type: ignore[misc]
-                notice_vanishing(transport.get_extra_info("socket"))
+                enable_tcp_keepalive(transport.get_extra_info("socket"))
             except OSError as error:
                 if self._is_shortage(error):
                     break

@@ -49,7 +49,7 @@ def listen_at(family: int, address: tuple[Any, ...], reuse_port: bool = False) -
     """Return a TCP socket that listens at a resolved address. Raises OSError."""
     sock = bind_tcp(family, address, reuse_port)
     try:
-        notice_vanishing(sock)  # accepted sockets inherit it
+        enable_tcp_keepalive(sock)  # accepted sockets inherit it
         sock.listen(BACKLOG)
     except OSError:
         sock.close()
@@ -58,7 +58,7 @@ def listen_at(family: int, address: tuple[Any, ...], reuse_port: bool = False) -
     return sock
 
 
-def notice_vanishing(sock: socket.socket) -> None:
+def enable_tcp_keepalive(sock: socket.socket) -> None:
     """Enable TCP keepalive, so that the kernel closes connections to hosts that have disappeared."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     idle = getattr(socket, "TCP_KEEPIDLE", None) or getattr(socket, "TCP_KEEPALIVE", None)  # the second is macOS's

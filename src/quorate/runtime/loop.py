@@ -1,7 +1,7 @@
 """Implements `interfaces.Loop` on uvloop: one thread owns all state, and worker threads do the blocking work.
 
 In each iteration, uvloop first reads every readable socket. Then `_run_iteration` runs the `soon` callbacks in order,
-followed by the `at_turn_end` callbacks, which write to the sockets. So an iteration's output takes one write per
+followed by the `at_iteration_end` callbacks, which write to the sockets. So an iteration's output takes one write per
 connection. A `soon` callback that is scheduled during `_run_iteration` runs in the next iteration.
 
 An exception that escapes a `soon` callback, a timer or a completion may have left the member's state half changed, so
@@ -81,7 +81,7 @@ class UvLoop(Loop):
         if not self._armed:
             self._arm()
 
-    def at_turn_end(self, call: Callable[[], None]) -> None:
+    def at_iteration_end(self, call: Callable[[], None]) -> None:
         """Run a callback after this iteration's `soon` callbacks."""
         self._ends.append(call)
         if not self._armed:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.base.dns import LookupFailedError, Names, dial_error, lookup_failed
 from quorate.base.http_proxy import proxy_for
-from quorate.base.tls_errors import in_go_words
+from quorate.base.tls_errors import go_error_text
 from quorate.base.units import SECOND
 from quorate.base.urls import UrlError, parse_url, split_host_port
 from quorate.interfaces import Log
@@ -116,4 +116,4 @@ def _in_go_words(address: str, error: Exception) -> str:
         return f"dial tcp {address}: i/o timeout"
     if isinstance(error, OSError) and error.errno and not isinstance(error, ssl.SSLError):
         return dial_error(address, error)
-    return in_go_words(error)
+    return go_error_text(error)

@@ -257,7 +257,7 @@ class SocketGroup:
         if not sock.dirty:
             sock.dirty = True
             if not self._dirty:
-                self.loop.at_turn_end(self._flush)
+                self.loop.at_iteration_end(self._flush)
             self._dirty.append(sock)
 
     def flush(self) -> None:
@@ -289,7 +289,7 @@ class SocketGroup:
                 self.stats.late = True
                 served = len(self._dirty)
         if skipped and not self._dirty:
-            self.loop.at_turn_end(self._flush)
+            self.loop.at_iteration_end(self._flush)
         if served or skipped:
             self._dirty = skipped + self._dirty[served:] + self._dirty[:served]
         self.stats.late = False

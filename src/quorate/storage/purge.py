@@ -84,7 +84,7 @@ class Purge:
         self._done = done
         self._loop.work(self._remove, self._removed)
 
-    def at_once(self) -> None:
+    def purge_now(self) -> None:
         """Remove the files synchronously, at startup: they may fill the disk, and the first write needs space."""
         try:
             self._remove()

@@ -702,16 +702,20 @@ def test_signing_in_leaves_the_editor(browser: Browser) -> None:
 def test_a_view_as_a_command(page: Browser, client: BlockingClient, member: Member) -> None:
     client.put("/it's", "")
     at(page, "#/keys?key=/it's")
-    page.click("Copy as etcdctl")
+    page.click("Copy command")
     command = page.until("document.querySelector('output.command code')?.textContent")
     assert command == f"etcdctl --endpoints={member.endpoint} get '/it'\\''s'"
     at(page, "#/keys?key=--endpoints%3Dhttp://other")
-    page.click("Copy as etcdctl")
+    page.click("Copy command")
     command = page.until("document.querySelector('output.command code')?.textContent")
     assert command == f"etcdctl --endpoints={member.endpoint} get -- --endpoints=http://other"
+    at(page, "#/")
+    page.click("Copy command")
+    command = page.until("document.querySelector('output.command code')?.textContent")
+    assert command == f"quorate --endpoints={member.endpoint} doctor"
     client.put(b"a\0b", "")
     at(page, "#/keys?key=a%00b")
-    page.click("Copy as etcdctl")
+    page.click("Copy command")
     page.until("document.querySelector('.toast').innerText.includes('The key contains a NUL byte')")
 
 

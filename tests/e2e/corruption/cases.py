@@ -141,7 +141,7 @@ class Case:
             self.verdict = BROKEN
         elif outcome.refused:
             self.verdict = REFUSED
-            if not verify_directory(MemoryDisk(files), Paths("d")).damaged:
+            if not verify_directory(MemoryDisk(files), Paths("d")).corrupt:
                 self.verdict = MISSED
         elif outcome.dump == wanted:
             self.verdict = CLEAN

@@ -19,7 +19,7 @@ INDENT = "    "
 
 def tour() -> list[tuple[str, str]]:
     """Return the tour's commands and what they print."""
-    text = (ROOT / "README.md").read_text().split("## A five-minute tour")[1].split("\n## ")[0]
+    text = (ROOT / "README.md").read_text().split("## A short tour")[1].split("\n## ")[0]
     found: list[tuple[str, str]] = []
     for line in text.splitlines():
         if line.startswith(f"{INDENT}$ "):
@@ -41,7 +41,7 @@ def test_python(capsys: pytest.CaptureFixture[str]) -> None:
 def test_tour(tmp_path: Path) -> None:
     commands = tour()
     assert len(commands) > 5
-    for name in ("etcdctl", "etcdutl"):
+    for name in ("etcdctl", "etcdutl", "quorate"):
         tool = tmp_path / "bin" / name
         tool.parent.mkdir(exist_ok=True)
         tool.write_text(f'#!/bin/sh\nexec {sys.executable} -m quorate.cli.{name}.main "$@"\n')

@@ -25,7 +25,7 @@ def test_a_turn_makes_soon_calls_in_order_and_writes_last(loop):
         loop.soon(lambda: seen.append("next turn"))
 
     def main():
-        loop.at_turn_end(lambda: seen.append("end"))
+        loop.at_iteration_end(lambda: seen.append("end"))
         loop.soon(first)
         loop.soon(lambda: seen.append("second"))
         loop.later(20_000_000, loop.stop)

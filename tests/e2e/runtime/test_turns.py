@@ -50,7 +50,7 @@ class World:
         self.clock = Clock()
         self.ends = []
         aio = SimpleNamespace(call_later=lambda delay, call: None)
-        loop = SimpleNamespace(monotonic_ns=self.clock, at_turn_end=self.ends.append, steps=Steps(), aio=aio)
+        loop = SimpleNamespace(monotonic_ns=self.clock, at_iteration_end=self.ends.append, steps=Steps(), aio=aio)
         self.scheduler = loop.scheduler = Scheduler(self.clock, None, None, None)
         self.group = SocketGroup(loop, Limits(), NullLog())
         self.served = []

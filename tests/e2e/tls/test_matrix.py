@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.tls_errors import in_go_words
+from quorate.base.tls_errors import go_error_text
 from quorate.client.target import TlsOptions, parse_target
 from quorate.interfaces import NullLog
 from quorate.runtime.tls.contexts import ClientContext
@@ -80,7 +80,7 @@ def ask(port: int, context: ssl.SSLContext) -> str:
                 sock.sendall(b"GET /version HTTP/1.0\r\n\r\n")
             return ACCEPTED if sock.recv(100).startswith(b"HTTP/") else "closed"
     except (ssl.SSLError, ConnectionError) as error:
-        return in_go_words(error) if "alert" in str(error) else "closed"
+        return go_error_text(error) if "alert" in str(error) else "closed"
 
 
 def test_client_certificates(tmp_path: Path) -> None:

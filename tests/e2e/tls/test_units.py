@@ -13,7 +13,7 @@ from OpenSSL import SSL
 from quorate.base.addresses import parse_address
 from quorate.base.gotext import quote
 from quorate.base.start_error import StartError
-from quorate.base.tls_errors import in_go_words
+from quorate.base.tls_errors import go_error_text
 from quorate.interfaces import NullLog
 from quorate.runtime.lookups import name_matches_reverse
 from quorate.runtime.tls import ciphers
@@ -206,8 +206,8 @@ def test_the_name_that_a_client_asks_for(name: str | None) -> None:
 
 
 def test_words() -> None:
-    assert in_go_words(ssl.SSLEOFError(8, "EOF occurred")) == "EOF"
-    assert in_go_words(OSError("broken")) == "broken"
+    assert go_error_text(ssl.SSLEOFError(8, "EOF occurred")) == "EOF"
+    assert go_error_text(OSError("broken")) == "broken"
     assert quote("a") == '"a"'
     assert TlsInfo("c", "k", client_cert_auth=True).describe() == (
         "cert = c, key = k, client-cert=, client-key=, trusted-ca = , client-cert-auth = true, crl-file = "

@@ -103,7 +103,7 @@ def test_an_unknown_user_costs_what_a_known_one_does() -> None:
     for name in ("root", "nobody"):
         assert world.error(AUTH + "Authenticate", pb.AuthenticateRequest(name=name, password="x")) is errors.AUTH_FAILED
     assert len(jobs) == 2
-    assert not bcrypt.checkpw(b"x", world.server.passwords.nobody)  # which raises ValueError for what is no hash
+    assert not bcrypt.checkpw(b"x", world.server.passwords.dummy_hash)  # which raises ValueError for what is no hash
 
 
 @interpreted_only

@@ -730,7 +730,7 @@ def test_a_member_exits_only_on_an_explicit_removal_response(
     network.send([Message(kind, 77, network.identity.member_id, 1)])
     world.loop.run_until(lambda: bool(answers))
     world.loop.advance(SECOND)
-    assert network.disowned_by() == ({77} if leaves else set())
+    assert network.removal_reporters() == ({77} if leaves else set())
 
 
 def test_a_failed_snapshot_keeps_a_connected_member_active(world: World) -> None:
@@ -789,9 +789,9 @@ def test_only_a_member_of_our_cluster_can_say_that_we_were_removed(world: World)
     world.handlers["proxy"] = FunctionHandler(gone)
     network.add_peer(77, ["http://proxy:2380"])
     world.loop.run_until(lambda: len(asked) > 3)
-    assert not network.disowned_by()
+    assert not network.removal_reporters()
     headers.append((b"X-Etcd-Cluster-ID", network.identity.cluster_text))
-    world.loop.run_until(lambda: network.disowned_by() == {77})
+    world.loop.run_until(lambda: network.removal_reporters() == {77})
 
 
 def test_requests_are_checked_in_etcds_order(world: World) -> None:

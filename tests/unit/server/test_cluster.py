@@ -54,7 +54,7 @@ class Net(Transport):
     def remove_peer(self, member_id: int) -> None:
         self.peers.pop(member_id, None)
 
-    def disowned_by(self) -> set[int]:
+    def removal_reporters(self) -> set[int]:
         knowing = [each for each in self.peers if self.member_id in self.world.servers[each].cluster.removed]
         return {each for each in knowing if self.world.linked(self.member_id, each)}
 

@@ -616,7 +616,7 @@ def test_a_failed_sync_is_fatal() -> None:
 def test_without_a_leader_requests_time_out() -> None:
     node = Node().start()
     node.server.raft.leader = 0
-    node.server.raft.reads_at_once = False
+    node.server.raft.can_read_locally = False
     node.server.raft.sole_voter = False
     answer, read = Answer(), Answer()
     request = PutRequest(key=b"k", value=b"v")

@@ -12,7 +12,7 @@ from quorate.cli.benchmark.context import Context, RefusedError, ShowUsageError
 from quorate.cli.benchmark.pool import Pool
 from quorate.cli.etcdctl.session import public_text
 from quorate.cli.framework.command import Command
-from quorate.cli.framework.flags import half_pair
+from quorate.cli.framework.flags import incomplete_key_pair
 from quorate.cli.framework.process import run_process
 from quorate.cli.framework.program import ERROR, ExitError, Program
 from quorate.cli.framework.terminal import name_and_password
@@ -60,7 +60,7 @@ def tls_options(context: Context) -> TlsOptions | None:
     """Return the TLS options that were given, if any. Raises RefusedError."""
     ca, cert, key = (context.text(name) for name in ("cacert", "cert", "key"))
     skip = context.on("insecure-skip-tls-verify")
-    if problem := half_pair(cert, key):
+    if problem := incomplete_key_pair(cert, key):
         raise RefusedError(f"bad tls config: {problem}")
     return TlsOptions(ca, cert, key, skip) if ca or cert or skip else None
 

@@ -6,7 +6,7 @@ import os
 import sys
 
 from quorate.cli.etcdctl.session import SEND_BYTES, CallError, Session, client_log
-from quorate.cli.framework.flags import SHADOWED, FlagSet, half_pair, redact, take_environment, variable_of
+from quorate.cli.framework.flags import SHADOWED, FlagSet, incomplete_key_pair, redact, take_environment, variable_of
 from quorate.cli.framework.program import BAD_ARGS, BAD_CONNECTION, ERROR, Context, ExitError
 from quorate.client.policy import KEEPALIVE_NS, client_limits
 from quorate.client.target import TlsOptions
@@ -63,7 +63,7 @@ def tls_options(flags: FlagSet, side: str = "") -> tuple[TlsOptions, bool]:
     for name, file in zip(("cert", "key", "cacert"), files, strict=True):
         if not side and not file and name in flags.changed:
             raise ExitError(BAD_ARGS, f"empty string is passed to --{name} option")
-    if problem := half_pair(cert, key):
+    if problem := incomplete_key_pair(cert, key):
         raise ExitError(BAD_ARGS, problem)
     for file in (cacert, cert, key):
         if file and not os.path.exists(file):

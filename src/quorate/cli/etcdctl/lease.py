@@ -138,7 +138,7 @@ def _renew_once(session: Session, number: int) -> pb.LeaseKeepAliveResponse:
         except CallError as error:
             raise ExitError(BAD_CONNECTION, error.text) from None
         except RpcError as error:
-            if error.code == errors.UNAVAILABLE or session.strayed(error):
+            if error.code == errors.UNAVAILABLE or session.rejected_by_learner(error):
                 session.leave()
                 time.sleep(backoff_s(0))
                 continue

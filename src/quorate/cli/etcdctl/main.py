@@ -33,9 +33,9 @@ class Etcdctl(Program):
             hold_signals(False)
             context.close()
 
-    def say_error(self, text: str) -> None:
+    def print_error(self, text: str) -> None:
         """Print an error on stderr. On a terminal, also print a hint."""
-        super().say_error(text)
+        super().print_error(text)
         if sys.stderr.isatty():
             from quorate.cli.etcdctl.hints import hint
 

@@ -64,9 +64,9 @@ def handshake_text(error: Exception) -> str:
 
     if not isinstance(error, ssl.SSLError):
         return ""
-    from quorate.base.tls_errors import in_go_words
+    from quorate.base.tls_errors import go_error_text
 
-    return in_go_words(error)
+    return go_error_text(error)
 
 
 def connect_text(error: Exception, address: str) -> str:
@@ -288,7 +288,7 @@ class Session:
         elif stream.conn is self._conn:
             self.leave()
 
-    def strayed(self, error: RpcError) -> bool:
+    def rejected_by_learner(self, error: RpcError) -> bool:
         """Tell whether a learner rejected a call that another endpoint may accept."""
         return self._picker.learner_refused(error, self._picker.current)
 

@@ -37,11 +37,11 @@ def verify(context: Context) -> None:
         report = verify_file(context.snapshot_disk, context.args[0])
     if form == "json":
         findings = [asdict(each) for each in report.findings]
-        result = {"damaged": report.damaged, "facts": dict(report.facts), "findings": findings}
+        result = {"damaged": report.corrupt, "facts": dict(report.facts), "findings": findings}
         context.print(to_json(result) + "\n")
     else:
         context.print(_text(report))
-    if report.damaged:
+    if report.corrupt:
         raise ExitError(EXIT_CORRUPT)
 
 

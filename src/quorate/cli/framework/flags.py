@@ -116,7 +116,7 @@ def parse_bool(text: str) -> bool:
     raise FlagValueError(f"strconv.ParseBool: parsing {quote(text)}: invalid syntax")
 
 
-def half_pair(cert: str, key: str) -> str:
+def incomplete_key_pair(cert: str, key: str) -> str:
     """Return etcd's error text if only one of the certificate file and the key file is given, otherwise ""."""
     return "" if bool(cert) == bool(key) else f"KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
 

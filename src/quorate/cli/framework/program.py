@@ -85,7 +85,7 @@ class Program:
         except ExitError as stop:
             sys.stdout.flush()
             if stop.text:
-                self.say_error(stop.text)
+                self.print_error(stop.text)
             return stop.status
         return 0
 
@@ -93,7 +93,7 @@ class Program:
         """Run a command's function. Raises ExitError."""
         command.load(self.package)(context)
 
-    def say_error(self, text: str) -> None:
+    def print_error(self, text: str) -> None:
         sys.stderr.buffer.write(encode(f"Error: {text}\n"))
         sys.stderr.flush()
 
@@ -109,7 +109,7 @@ class Program:
 
     def usage_error(self, text: str, path: Sequence[Command]) -> int:
         """Report an invalid command line, and return the exit status."""
-        self.say_error(text)
+        self.print_error(text)
         sys.stderr.write(f"{self.usage_text(path)}\n{self.repeats.format(text)}")
         return 1
 
@@ -117,7 +117,7 @@ class Program:
         from quorate.cli.framework.usage import unknown_command
 
         text = unknown_command(self.root, word, self.suggested_hidden)
-        self.say_error(f"{text}\nRun '{self.root.name} --help' for usage.")
+        self.print_error(f"{text}\nRun '{self.root.name} --help' for usage.")
         sys.stderr.write(self.repeats.format(text))
         return 1
 

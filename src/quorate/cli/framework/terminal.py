@@ -22,14 +22,14 @@ PERIOD_S = 0.2
 END_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 
 
-def lively(stream: TextIO) -> bool:
+def is_ansi_terminal(stream: TextIO) -> bool:
     """Return whether the stream is a terminal that supports escape sequences."""
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 
 def paint(text: str, colour: str, stream: TextIO) -> str:
     """Colour a text, if the stream shows colours."""
-    if text and colour and lively(stream) and not os.environ.get("NO_COLOR"):
+    if text and colour and is_ansi_terminal(stream) and not os.environ.get("NO_COLOR"):
         return f"\x1b[{colour}m{text}\x1b[0m"
     return text
 

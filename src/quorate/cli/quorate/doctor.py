@@ -17,7 +17,7 @@ from google.protobuf import json_format
 from quorate.cli.etcdctl.access import access_of, simple_or_json
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
-from quorate.cli.framework.terminal import BOLD, RED, YELLOW, clean, lively, paint
+from quorate.cli.framework.terminal import BOLD, RED, YELLOW, clean, is_ansi_terminal, paint
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import path_error
 from quorate.ops.doctor import finding as found
@@ -87,7 +87,7 @@ def _width() -> int:
 def _field(label: str, text: str) -> str:
     """Return one labeled part of a finding. It is wrapped only on a terminal, so that grep sees whole findings."""
     head = f"  {label:9}"
-    return runbook_text.wrap(text, _width(), head) if lively(sys.stdout) else head + text
+    return runbook_text.wrap(text, _width(), head) if is_ansi_terminal(sys.stdout) else head + text
 
 
 def as_text(state: ClusterState, findings: list[found.Finding]) -> str:

@@ -16,7 +16,7 @@ const SHORTCUTS = [
 	["1 – 6", "Go to a page"],
 	["↑ ↓", "Move in the tree"],
 	["→ ←", "Expand or collapse a prefix"],
-	["c", "Copy as etcdctl"],
+	["c", "Copy command"],
 	["t", "Switch theme"],
 	["?", "Show this help"],
 ];
@@ -158,12 +158,15 @@ export function path(name, page) {
 
 function commandButton(command) {
 	const copy = async () => {
-		const code = h("code", `${session.command} ${command()}`);
+		const words = command();
+		// Upstream's etcdctl lacks these commands.
+		const program = /^(doctor|du|history|top)\b/.test(words) ? "quorate" : "etcdctl";
+		const code = h("code", `${session.command.replace("etcdctl", program)} ${words}`);
 		// If copying is denied, the text can still be selected.
 		const copied = await navigator.clipboard?.writeText(code.textContent).then(() => "Copied ", () => "");
 		toast(h("output.command", copied, code));
 	};
-	return h("button.copy", { title: "Shortcut: c", click: copy }, "Copy as etcdctl");
+	return h("button.copy", { title: "Shortcut: c", click: copy }, "Copy command");
 }
 
 // -- Keyboard shortcuts

@@ -20,7 +20,7 @@ from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.target import parse_target
 from quorate.ops.keys.kubernetes import UnreadableError, read_value
-from quorate.ops.probe.access import OPTIONAL_TIMEOUT_S, keeps_secrets
+from quorate.ops.probe.access import OPTIONAL_TIMEOUT_S, may_send_credentials
 from quorate.proto import TIMES_OF_MAX
 from quorate.proto.insight_pb2 import RevisionAtResponse, TimesOfResponse
 from quorate.proto.kv_pb2 import KeyValue
@@ -97,7 +97,7 @@ async def _ask_others(client: Client, own: Answer, request: Callable[[str], Awai
     named, is_open = client.channel.targets, not client.channel.has_credentials
     others = [each for each in await client.members(linearizable=False) if own.header.member_id != each.ID]
     listed = {url for member in others for url in member.clientURLs}
-    urls = [url for url in listed if is_open or keeps_secrets(named, parse_target(url, named[0].tls))]
+    urls = [url for url in listed if is_open or may_send_credentials(named, parse_target(url, named[0].tls))]
     results = await asyncio.gather(*[request(url) for url in urls], return_exceptions=True)
     answers = [each for each in results if not isinstance(each, BaseException)]
     return [each for each in answers if each.header.cluster_id == own.header.cluster_id]

@@ -32,7 +32,7 @@ class Report:
         self.findings: list[Finding] = []
 
     @property
-    def damaged(self) -> bool:
+    def corrupt(self) -> bool:
         """Whether any finding is BAD."""
         return any(finding.level == BAD for finding in self.findings)
 

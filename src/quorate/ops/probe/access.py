@@ -46,7 +46,7 @@ class Access:
     def client(self, *endpoints: str) -> Client:
         """Return a client for the given endpoints, by default those of the settings.
 
-        Raises EtcdError if that would send a password or token in plaintext where `keeps_secrets` forbids it.
+        Raises EtcdError if that would send a password or token in plaintext where `may_send_credentials` forbids it.
         """
         if not all(self.is_safe(endpoint) for endpoint in endpoints):
             raise EtcdError(UNAVAILABLE, "the endpoint has no TLS; refusing to send credentials in plaintext")
@@ -55,13 +55,13 @@ class Access:
     def is_safe(self, endpoint: str) -> bool:
         """Return whether the credentials, if any, may be sent to an endpoint."""
         named = [self.target(each) for each in self.endpoints]
-        return not (self.user or self.token) or keeps_secrets(named, self.target(endpoint))
+        return not (self.user or self.token) or may_send_credentials(named, self.target(endpoint))
 
     def target(self, endpoint: str) -> Target:
         return parse_targets([endpoint], self.tls is not None)[0]
 
 
-def keeps_secrets(named: Sequence[Target], target: Target) -> bool:
+def may_send_credentials(named: Sequence[Target], target: Target) -> bool:
     """Return whether credentials may be sent to a target that a member advertises. `named` are the user's endpoints.
 
     If the user's endpoints use TLS, credentials are never sent in plaintext. If they are all local, which may be a

@@ -14,7 +14,7 @@ import time
 from collections import Counter, deque
 from dataclasses import dataclass, replace
 
-from quorate.base.tls_errors import in_go_words
+from quorate.base.tls_errors import go_error_text
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.ops.probe.access import Access
@@ -144,7 +144,7 @@ class Sampler:
                 metrics = None
             self._reading = replace(self._read(status, metrics, read_s), proxy=is_proxy)
         except (EtcdError, OSError) as error:
-            text = in_go_words(error) if isinstance(error, OSError) else str(error)
+            text = go_error_text(error) if isinstance(error, OSError) else str(error)
             text = text.removeprefix("context deadline exceeded: last connection error: ") or "timed out"
             self.answered_by = 0
             has_metrics = metrics is not None and (not self.member.ID or metrics.is_from(self.member.ID))

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from quorate.client.target import Target, TlsOptions
-from quorate.ops.probe.certificates import Validity as Validity  # noqa: PLC0414 - the console imports it from here
 from quorate.ops.probe.ports import connect, server_chain
 
 

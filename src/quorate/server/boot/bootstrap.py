@@ -301,7 +301,7 @@ class Bootstrap:
         start = WalSnapshot() if snapshot is None else WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state)
         self.wal, contents = Wal.open(self.disk, config.wal_dir, start, self.log, self._wal_options())
         self._opened.callback(self.wal.close)
-        Purge(self.loop, self.disk, config.wal_dir, ".wal", config.max_wals, self.log).at_once()
+        Purge(self.loop, self.disk, config.wal_dir, ".wal", config.max_wals, self.log).purge_now()
         local_id, cluster_id = read_metadata(contents.metadata, config.wal_dir)
         if snapshot is None and self._is_unfinished(contents, index):
             if index > 0:

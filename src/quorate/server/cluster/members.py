@@ -147,7 +147,7 @@ class Members:
         remains, they may need this member's vote to get there. It then waits until a majority of them has confirmed
         the removal, for at most NEEDED_NS.
         """
-        confirmed = self._transport.disowned_by()
+        confirmed = self._transport.removal_reporters()
         if not confirmed and not self._applier.membership.removed:
             return False
         now_ns = self._loop.monotonic_ns()

@@ -22,7 +22,7 @@ Invariants:
 
 A new leader's state is complete once it has applied an entry of its own term (`term_begun`). Until then it may lack
 writes that the previous leader acknowledged. From then on, a sole voter serves reads without a read index
-(`reads_at_once`).
+(`can_read_locally`).
 
 A snapshot from the leader replaces the log and the state (see `snapshots`). Once the snapshot and the entries after it
 are durable, Raft continues: it stores entries, votes, responds to the leader, and accepts another snapshot. Committed
@@ -113,7 +113,7 @@ class RaftLoop:
         self.committed_index = parts.raft_storage.snapshot().index
         self.sole_voter = False
         self.term_begun = False
-        self.reads_at_once = False
+        self.can_read_locally = False
         self._timeout_ticks = config.request_timeout_ticks
         self._transport = parts.transport
         self._stats = parts.stats
@@ -407,7 +407,7 @@ class RaftLoop:
         """Record a new Raft configuration."""
         self._conf_state = state
         self.sole_voter = state.voters == [self._member_id] and not state.voters_outgoing
-        self.reads_at_once = self.sole_voter and self.leading and self.term_begun
+        self.can_read_locally = self.sole_voter and self.leading and self.term_begun
 
     def _note_state(self, term: int, commit: int) -> None:
         if term != self.term:
@@ -432,7 +432,7 @@ class RaftLoop:
 
     def _forget_term(self) -> None:
         self.term_begun = False
-        self.reads_at_once = False
+        self.can_read_locally = False
         self.proposals.withdraw(LEADER_CHANGED)
 
     def _note_applied(self) -> None:
@@ -443,7 +443,7 @@ class RaftLoop:
             self._configure(conf_state)
         if self.leading and not self.term_begun and applier.applied_term == self.term:
             self.term_begun = True
-            self.reads_at_once = self.sole_voter
+            self.can_read_locally = self.sole_voter
             self._ask_again = True
             self._events.term_begun()
 
@@ -454,7 +454,7 @@ class RaftLoop:
         again = self._ask_again
         self._ask_again = False
         if self.sole_voter:
-            if self.reads_at_once:
+            if self.can_read_locally:
                 reads.confirm_all(self.committed_index)
             return
         context = reads.next_context(self.leader, again)
@@ -464,7 +464,7 @@ class RaftLoop:
     def _settle_reads(self) -> None:
         if not self.reads.waiting():
             return
-        if self.reads_at_once:
+        if self.can_read_locally:
             self.reads.confirm_all(self.committed_index)
         ready = self.reads.take_ready(self._applier.applied_index)
         if ready:

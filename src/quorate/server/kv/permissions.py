@@ -104,7 +104,7 @@ class Permissions:
                 keys = [key for key in lease.added[known.seen :] if key in lease.keys]
         if not keys:
             return None
-        rights = self._auth.rights(info, write)
+        rights = self._auth.permitted_ranges(info, write)
         if not isinstance(rights, RangeSet):
             return rights
         denied = rights.find_denied(keys)

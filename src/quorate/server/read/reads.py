@@ -95,7 +95,7 @@ class Reads:
 
     def _safe_now(self) -> bool:
         raft = self._raft
-        return raft.reads_at_once and self._applier.applied_index == raft.committed_index
+        return raft.can_read_locally and self._applier.applied_index == raft.committed_index
 
     def wait(self, request: object, done: Completion | None, then: Callback | None) -> None:
         """Let a request with its completion, or a callback, wait for the next read index."""

@@ -20,7 +20,7 @@ from quorate.base.protowire import BYTES, field_length, message_field, message_f
 
 MESSAGE_MAX: Final = (1 << 31) - 1  # the largest gRPC message, in bytes
 BATCH_SIZE: Final = 1_000  # list elements per step
-AT_ONCE_BYTES: Final = 256 << 10  # bytes per step, unless a single element is larger
+BATCH_BYTES: Final = 256 << 10  # bytes per step, unless a single element is larger
 
 
 class Parts:
@@ -129,7 +129,7 @@ def portions(values: Iterable[bytes]) -> Iterator[list[bytes]]:
     for value in values:
         portion.append(value)
         size += len(value)
-        if len(portion) == BATCH_SIZE or size >= AT_ONCE_BYTES:
+        if len(portion) == BATCH_SIZE or size >= BATCH_BYTES:
             yield portion
             portion, size = [], 0
     if portion:

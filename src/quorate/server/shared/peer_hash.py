@@ -32,7 +32,7 @@ class PeerHash:
     compact_rev: int = 0
 
 
-def hash_question(rev: int) -> bytes:
+def hash_request(rev: int) -> bytes:
     """Return the body of the request."""
     return b'{"revision":%d}' % rev
 

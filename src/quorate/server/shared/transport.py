@@ -48,7 +48,7 @@ class Transport:
     def reset_peers(self, members: dict[int, list[str]]) -> None:
         """Replace the peers with these members, given as URLs by ID. The local member may be included."""
 
-    def disowned_by(self) -> set[int]:
+    def removal_reporters(self) -> set[int]:
         """Return the members that have reported this member as removed."""
         return set()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from quorate.cli.etcd.values import SettingError, Values
-from quorate.cli.framework.flags import half_pair
+from quorate.cli.framework.flags import incomplete_key_pair
 from quorate.client.target import TlsOptions, parse_targets
 from quorate.server.boot.join import Registry
 
@@ -48,7 +48,7 @@ def _tls(values: Values) -> TlsOptions | None:
     """Return TLS options if a TLS flag is set or --discovery-insecure-transport is false."""
     cert, key, ca = (values.text(f"discovery-{name}") for name in ("cert", "key", "cacert"))
     skip = values.on("discovery-insecure-skip-tls-verify")
-    if problem := half_pair(cert, key):
+    if problem := incomplete_key_pair(cert, key):
         raise SettingError(problem)
     if not (cert or ca or skip) and values.on("discovery-insecure-transport"):
         return None

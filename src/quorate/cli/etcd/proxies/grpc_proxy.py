@@ -11,7 +11,7 @@ from quorate.base.dns import LookupFailedError
 from quorate.base.gotext import encode
 from quorate.base.start_error import StartError
 from quorate.base.urls import parse_url
-from quorate.cli.framework.flags import half_pair
+from quorate.cli.framework.flags import incomplete_key_pair
 from quorate.cli.framework.program import ERROR, Context, ExitError
 from quorate.cli.srv import discover
 from quorate.client.target import TlsOptions
@@ -104,7 +104,7 @@ def _cluster_tls(flags: Context, log: ZapLog) -> TlsOptions | None:
     skip = flags.on("insecure-skip-tls-verify")
     if not (ca_file or cert or key or skip):
         return None
-    if problem := half_pair(cert, key):
+    if problem := incomplete_key_pair(cert, key):
         raise ValueError(problem)
     if cert:
         _refuse_common_name(cert, key)

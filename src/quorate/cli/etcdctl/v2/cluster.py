@@ -17,7 +17,7 @@ from quorate.base.dns import join_host_port
 from quorate.base.http_proxy import grpc_proxy_for
 from quorate.cli.etcdctl.connect import PREFIX, discovered
 from quorate.cli.etcdctl.session import CallError, Session, connect_text, handshake_text
-from quorate.cli.framework.flags import GoFlagSet, half_pair, variable_of
+from quorate.cli.framework.flags import GoFlagSet, incomplete_key_pair, variable_of
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.cli.framework.terminal import name_and_password
 from quorate.client import methods
@@ -159,7 +159,7 @@ def _endpoints(flags: GoFlagSet) -> list[str]:
 
 def _tls(flags: GoFlagSet) -> TlsOptions:
     ca, cert, key = [variable(flags, name) for name in ("ca-file", "cert-file", "key-file")]
-    if problem := half_pair(cert, key):
+    if problem := incomplete_key_pair(cert, key):
         raise ExitError(ERROR, problem)
     for name in (ca, cert, key):
         if name and not os.path.exists(name):

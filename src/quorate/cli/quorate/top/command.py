@@ -11,7 +11,7 @@ import sys
 
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import bad_args
-from quorate.cli.framework.terminal import DIM, lively, restoring
+from quorate.cli.framework.terminal import DIM, is_ansi_terminal, restoring
 from quorate.cli.quorate.top.screen import Screen
 
 SHORTEST_S = 0.1
@@ -26,7 +26,7 @@ def run(context: Context) -> None:
     screen = Screen()
     may_prompt = context.text("user") or os.environ.get("ETCDCTL_USER")  # a password prompt may follow
     with restoring(screen.close):
-        if lively(sys.stdout) and context.text("write-out") == "simple" and not may_prompt:
+        if is_ansi_terminal(sys.stdout) and context.text("write-out") == "simple" and not may_prompt:
             screen.open()
             screen.draw([[("connecting to the cluster", DIM)]])
         ended_by = _follow(context, screen, interval_s)
@@ -42,7 +42,7 @@ def _follow(context: Context, screen: Screen, interval_s: float) -> int:
     from quorate.cli.etcdctl.access import access_of, simple_or_json
     from quorate.cli.quorate.top.live import Live, print_lines
 
-    wants_json = simple_or_json(context) or not lively(sys.stdout)
+    wants_json = simple_or_json(context) or not is_ansi_terminal(sys.stdout)
     access = access_of(context)
     if wants_json:
         asyncio.run(print_lines(access, interval_s))

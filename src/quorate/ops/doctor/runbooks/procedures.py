@@ -15,10 +15,10 @@ REPLACE_MEMBER = Procedure(
           upstream etcd up to 3.6.10 refuses to add a member while another one is down.
           $ etcdctl member list -w table
           $ etcdctl member remove MEMBER_ID
-        - Add it as a new member, and copy the printed settings to its machine. If the old member was a learner, add
-          `--learner`. If the command fails with `unhealthy cluster`, a member has been connected for less than 5
-          seconds or is disconnected: wait and retry.
-          $ etcdctl member add etcd3 --peer-urls=https://etcd3:2380 | grep ^ETCD_ > joining.conf
+        - Add it as a learner, which does not count for quorum, and copy the printed settings to its machine. If the
+          command fails with `unhealthy cluster`, a member has been connected for less than 5 seconds or is
+          disconnected: wait and retry.
+          $ etcdctl member add etcd3 --peer-urls=https://etcd3:2380 --learner | grep ^ETCD_ > joining.conf
           $ scp joining.conf root@etcd3:
         - On `etcd3`, start the member with an empty data directory. If it uses `--wal-dir`, move the files in that
           directory away too.
@@ -26,7 +26,10 @@ REPLACE_MEMBER = Procedure(
           $ mv /var/lib/etcd/member /var/lib/etcd.old-$(date +%s)
           $ cat joining.conf >> /etc/etcd/etcd.conf
           $ systemctl start etcd
-        - Check that the member has joined before you add another one.
+        - Promote the learner to a voter. Send the request to the leader, and retry until the learner has caught up.
+          Check that all members are healthy before you add another one.
+          $ etcdctl endpoint status --cluster -w table
+          $ ETCDCTL_ENDPOINTS=LEADER_URL etcdctl member promote NEW_MEMBER_ID
           $ etcdctl endpoint health --cluster
     """),
 )
@@ -51,7 +54,7 @@ RECOVER_QUORUM = Procedure(
           $ systemctl start etcd
           $ systemctl unset-environment ETCD_FORCE_NEW_CLUSTER
         - Point `ETCDCTL_ENDPOINTS` at that member. Add the others one at a time, with steps 3 to 5 of "Replace a
-          member". Writes pause from the first `member add` until that second member has started.
+          member".
     """),
 )
 
