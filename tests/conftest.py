@@ -1,8 +1,7 @@
-"""What all tests share: those marked `slow` run when they are asked for, and whole suites are `long`: `make test`
-leaves them to `make check`.
+"""Shared fixtures and markers. `make test` leaves out the `long` tests, which `make check` runs.
 
-With QUORATE_REPEATABLE=1, as in CI, hypothesis tries the same examples each time, so that a change is judged by what it
-changed. How long an example takes is never held against it: the machine may be busy.
+With QUORATE_REPEATABLE=1, as in CI, Hypothesis tries the same examples in every run. It has no deadline, because the
+machine may be busy.
 """
 
 import os
@@ -16,7 +15,7 @@ from hypothesis import HealthCheck, settings
 from quorate.client import BlockingClient
 from tests.support.oracle import Member, running
 
-# Whole clusters, real etcd beside ours, attacks, simulations, packages.
+# Suites that are too slow for `make test`. Every test that starts upstream etcd is long too.
 LONG = (
     "e2e/attacks/", "e2e/benchmark/", "e2e/cluster/", "e2e/corruption/", "e2e/crash/", "e2e/deploy/", "e2e/operators/",
     "e2e/packaging/", "e2e/proxy/", "e2e/tls/", "compat/differential/", "compat/etcdctl/", "compat/etcdutl/",
@@ -29,7 +28,7 @@ pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-    # A shell starts what is to run in the background so, and every command that a test interrupts would inherit it.
+    # A shell starts background jobs with SIGINT ignored, and the commands that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -39,14 +38,14 @@ settings.load_profile("repeatable" if os.environ.get("QUORATE_REPEATABLE") == "1
 
 @pytest.fixture(scope="module", params=["ours", pytest.param("real", marks=pytest.mark.oracle)])
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
-    """A member for the tests of a module, which run once with ours and once with a real one."""
+    """A member for one module, whose tests run once with Quorate and once with upstream etcd."""
     with running(request.param) as member:
         yield member
 
 
 @pytest.fixture
 def client(member: Member) -> Iterator[BlockingClient]:
-    """Our client of that member, which has no keys."""
+    """A client of that member, with all keys deleted."""
     with BlockingClient(member.endpoint) as client:
         client.delete("", prefix=True)
         yield client

@@ -295,7 +295,7 @@ def flow_control() -> list[str]:
             f"""Requests on a watch stream, such as a cancel, are served regardless of its backlog of events. They
             wait only if {size(limits.CONTROL_BACKLOG_BYTES)} of replies to such requests are unread.""",
             f"""A range in key order buffers at most {size(limits.KEPT_RANGE_BYTES)} per client, however large it is.
-            The rest is read again while the client receives it.""",
+            The rest is read from the database as the client receives it.""",
             f"""The HTTP/2 receive windows are {size(CONNECTION.stream_window)} per stream and
             {size(CONNECTION.connection_window)} per connection.""",
         ),

@@ -101,7 +101,7 @@ class IntervalTree:
     def _rotate(self, node: _Node, side: int) -> None:
         """Rotate so that `node` becomes the `side` child of its child on the other side."""
         child = node.children[1 - side]
-        assert child is not None, "only a node with such a child is moved"
+        assert child is not None, "a rotation needs a child on that side"
         inner = child.children[side]
         node.children[1 - side] = inner
         if inner is not None:

@@ -1,6 +1,6 @@
 """The failover and retry rules of the asyncio client, etcdctl and the gRPC proxy. This module does no I/O.
 
-`Picker` says which endpoint to use, `Retry` what to do after a failed attempt, and `Silence` whether a member has
+`Picker` decides which endpoint to use, `Retry` what to do after a failed attempt, and `Silence` whether a member has
 stopped responding. The callers dial, send and sleep. etcdctl imports this module, so it must stay cheap to import.
 """
 

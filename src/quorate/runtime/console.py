@@ -43,7 +43,7 @@ class Console:
         except OSError as error:
             self._log.warn(_MAIN, "failed to start the console", error=str(error))
             return
-        self._log.info(_MAIN, "starting the console; its address is in a file", path=self._address_file)
+        self._log.info(_MAIN, "starting the console; its sign-in URL is in a file", path=self._address_file)
         self._timer = self._loop.later(POLL_INTERVAL_NS, self._poll)
 
     def _poll(self) -> None:
@@ -54,7 +54,7 @@ class Console:
             return
         with suppress(OSError):
             os.unlink(self._address_file)
-        self._log.warn(_MAIN, "the console has ended", status=status)
+        self._log.warn(_MAIN, "the console process exited", status=status)
         if status < 0:
             self.start()
 

@@ -45,7 +45,7 @@ class Budget:
         return RpcError(
             RESOURCE_EXHAUSTED,
             f'etcdserver: memory budget "{self.name}" ({self.limit} bytes) or this client\'s share of it is exhausted; '
-            "retry later, request less at once, or raise --max-client-memory-bytes",
+            "retry later, request less data per call, or raise --max-client-memory-bytes",
         )
 
 

@@ -1,4 +1,4 @@
-"""What a watcher must be sent: exactly the events of its range, each revision whole, in order, once.
+"""Check that each watcher receives exactly the events of its range: in order, once, and in complete revisions.
 
 The log determines what each watcher should receive from its first revision on. What it received must be a prefix of
 that (ordered, unique, atomic, reliable, filtered). The header of an event response or progress notification must not

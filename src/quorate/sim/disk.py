@@ -183,7 +183,7 @@ class OpenFile(File):
                 continue
             if (1 if held == LOCK_FLOCK_SHARED else held) == space and not (shared and held == LOCK_FLOCK_SHARED):
                 if wait:
-                    raise AssertionError(f"{self.path}: would wait for a lock for ever")
+                    raise AssertionError(f"{self.path}: deadlock on a file lock")
                 return False
         self._inode.locks[id(self)] = (kind, self)
         return True

@@ -145,7 +145,7 @@ class Node:
             self.kill()
 
     def _stopped(self, error: BaseException) -> None:
-        """The process ended by itself."""
+        """The process exited on its own."""
         self._look()  # clients may have seen the results of its last event-loop iteration
         if isinstance(error, PowerCut):
             self._environment.say(f"{self.name} loses power in the midst of {error}")

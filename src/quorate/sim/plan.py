@@ -1,7 +1,7 @@
 """The settings that a seed determines before the run: cluster size, configuration, faults and their rates.
 
 This is swarm testing: each kind of fault is randomly enabled or disabled for a whole run. Rare combinations occur, a
-frequent fault does not hide another, and some runs make much progress between few faults.
+frequent fault does not hide another, and some runs have long periods without faults.
 """
 
 from __future__ import annotations

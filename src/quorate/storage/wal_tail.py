@@ -4,7 +4,7 @@ A crash can leave any subset of the sectors of the last, unsynced batch. Earlier
 writes a batch (entries, then the hard state) only after it has fsynced the previous one. If the records after the
 apparent end have a hard state *between* entries, they span two batches. The first batch was then fsynced, and so was
 the place where the WAL now seems to end. Only records whose checksums form a chain are counted, so other bytes cannot
-give a false proof. etcd has no such check: it treats any zero word as the end, and a zeroed sector as a torn write.
+give a false positive. etcd has no such check: it treats any zero word as the end, and a zeroed sector as a torn write.
 
     end | entry  entry  state | entry ...     corruption
     end | entry  entry  state                 may be the rest of a torn batch

@@ -1,4 +1,4 @@
-"""Queues of unsent bytes. The queues of different clients can share a piece."""
+"""Queues of unsent bytes. The queues of different clients can share one buffer (a `Piece`)."""
 
 from __future__ import annotations
 

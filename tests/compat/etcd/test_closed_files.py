@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.oracle import our_command, our_path
+from tests.support.oracle import free_port, our_command, our_path
 
 DENIED = "permission denied"
 ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
@@ -61,7 +61,9 @@ def last_words(command: list[str], words: list[str], folder: Path) -> str:
     ],
 )
 def test_etcd(folder: Path, words: list[str], said: str) -> None:
-    found = last_words(our_command(), [word.format(folder) for word in words], folder)
+    client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+    urls = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}"]
+    found = last_words([*our_command(), *urls], [word.format(folder) for word in words], folder)
     assert found == said.replace("{}", str(folder))
 
 

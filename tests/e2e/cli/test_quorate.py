@@ -14,6 +14,7 @@ from pathlib import Path
 
 import psutil
 import pytest
+from cryptography import x509
 
 from quorate.client import BlockingClient, TlsOptions
 from tests.e2e.cli.commands import QUORATE, output, run
@@ -107,6 +108,60 @@ def test_connection_flags_and_variables(url: str) -> None:
         output("history", "/app/key", *PATIENCE, env={"ETCDCTL_ENDPOINTS": url, "ETCDCTL_WRITE_OUT": "json"}),
     ]
     assert [json.loads(each)["key"] for each in found] == 3 * [json.loads(expected)["key"]]
+
+
+def test_a_flag_overrides_its_variable_except_in_ctl(url: str) -> None:
+    env = {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_port()}"}
+    assert "put" in output("history", "/app/key", f"--endpoints={url}", *PATIENCE, env=env)
+    status, _, stderr = run(*QUORATE, "ctl", "get", "/app/key", f"--endpoints={url}", env=env)
+    assert (status, "conflicting environment variable" in stderr) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("doctor quota", "doctor accepts no arguments"),
+        ("console 127.0.0.1:1", "console accepts no arguments"),
+        ("du -w table", "use simple or json"),
+        ("completion", "expected one of bash, zsh, fish, powershell"),
+        ("completion tcsh", "expected one of bash, zsh, fish, powershell"),
+        ("certs", "give at least one NAME"),
+        ("certs --client-only", "give at least one NAME"),
+        ("certs --client-only app", "pki has no CA"),
+        ("certs --client-only app=host", "has no host names"),
+    ],
+)
+def test_usage_errors_say_what_to_type(line: str, error: str, url: str, tmp_path: Path) -> None:
+    status, stdout, stderr = run(*QUORATE, *line.split(), env={"ETCDCTL_ENDPOINTS": url}, cwd=tmp_path)
+    assert status != 0
+    assert error in stderr
+    assert (stdout, list(tmp_path.iterdir())) == ("", [])
+
+
+@pytest.mark.parametrize("line", ["doctor", "du", "history key", "benchmark put"])
+def test_an_unreachable_endpoint_is_named(line: str) -> None:
+    endpoint = f"127.0.0.1:{free_port()}"
+    status, _, stderr = run(*QUORATE, *line.split(), f"--endpoints={endpoint}", "--command-timeout=1s")
+    assert status != 0
+    assert endpoint in stderr
+
+
+def test_an_application_gets_only_a_client_certificate(tmp_path: Path) -> None:
+    output("certs", "etcd1", cwd=tmp_path)
+    for status in ("new", "renewed"):
+        assert f"app, {status}" in output("certs", "--client-only", "app", cwd=tmp_path)
+    assert sorted(path.name for path in (tmp_path / "pki/app").iterdir()) == ["ca.pem", "client-key.pem", "client.pem"]
+    certificate = x509.load_pem_x509_certificate((tmp_path / "pki/app/client.pem").read_bytes())
+    assert certificate.subject.rfc4514_string() == "CN=app"
+    assert "holds a member's certificates" in run(*QUORATE, "certs", "--client-only", "etcd1", cwd=tmp_path)[2]
+
+
+def test_du_adds_up_keys_outside_the_listed_prefixes(url: str) -> None:
+    with BlockingClient(url, timeout_s=30) as client:
+        client.put("filler", "x" * 100_000)
+    rows = output("du", f"--endpoints={url}", *PATIENCE).splitlines()
+    assert rows[-2].split()[:2] == ["100", "kB"]
+    assert rows[-2].endswith("(other keys)")
 
 
 def test_doctor_du_and_top(url: str) -> None:

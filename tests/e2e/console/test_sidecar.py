@@ -21,7 +21,7 @@ pytestmark = pytest.mark.process
 
 def address_of(member: Member) -> str:
     """Return the address from the file that the member's log names, which nobody else can read."""
-    (path,) = until(lambda: re.findall(r"address is in a file.*\"path\":\"(.+?)\"", member.log_tail()))
+    (path,) = until(lambda: re.findall(r"URL is in a file.*\"path\":\"(.+?)\"", member.log_tail()))
     file = Path(path)
     address = until(lambda: file.exists() and file.read_text().strip(), why=member.log_tail)
     assert file.stat().st_mode & 0o777 == 0o600
@@ -67,7 +67,7 @@ def test_it_is_started_again_when_something_has_killed_it() -> None:
         os.kill(int(found.stdout), signal.SIGKILL)
         path = Path(member.data_dir, "member/console")
         until(lambda: path.exists() and path.read_text().strip() not in ("", address), why=member.log_tail)
-        assert '"msg":"the console has ended","status":-9' in member.log_tail()
+        assert '"msg":"the console process exited","status":-9' in member.log_tail()
     finally:
         member.close()
 

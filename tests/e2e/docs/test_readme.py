@@ -51,8 +51,8 @@ def test_tour(tmp_path: Path) -> None:
         env = environment({"PATH": path, "ETCDCTL_ENDPOINTS": etcd.endpoint})
         for command, output in commands:
             words = command.replace("127.0.0.1:2379", etcd.endpoint)
-            if words.endswith(" &"):
-                assert printed_by_watch(words.removesuffix(" &"), output, env, tmp_path) == output, command
+            if words.endswith("# Ctrl-C stops it"):
+                assert printed_by_watch(words, output, env, tmp_path) == output, command
                 continue
             done = subprocess.run(
                 ["bash", "-c", words], capture_output=True, text=True, check=False, env=env, cwd=tmp_path, timeout=60

@@ -455,13 +455,14 @@ def test_a_learner_gets_a_vote_only_where_that_costs_no_quorum() -> None:
 
     state = healthy()
     _learner(state)
-    assert advices(state) == {"learners": "Run `etcdctl member promote 4`."}
+    promote = "Run `ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdctl member promote 4`."
+    assert advices(state) == {"learners": promote}
     state.members[3].status.raftAppliedIndex = 8000
     assert advices(state)["learners"].startswith("Check that it responds and has caught up")
     silent(4, down=False)(state)
     assert advices(state)["learners"].startswith("Check that it responds and has caught up")
     state.members[3].error = "etcdserver: rpc not supported for learner"  # as with users
-    assert advices(state)["learners"].startswith("Run `etcdctl member promote 4`. The leader refuses until")
+    assert advices(state)["learners"].startswith(f"{promote} The leader refuses until")
     silent(4)(state)
     assert list(advices(state)) == ["members-down"]
     assert advices(state)["members-down"].endswith("add it again with --learner.")
@@ -897,8 +898,22 @@ def test_the_member_to_defragment_is_named() -> None:
     (found,) = run_checks(state)
     assert (found.check, found.advice.partition(". ")[0]) == (
         "quota",
-        "Run `etcdctl --endpoints=https://10.0.0.2:2379 defrag`",
+        "Run `ETCDCTL_ENDPOINTS=https://10.0.0.2:2379 etcdctl defrag`",
     )
+
+
+def test_a_nospace_alarm_has_one_remedy() -> None:
+    state = healthy()
+    of("dbSizeQuota", 1_200_000)(state)
+    state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.NOSPACE)]
+    assert {each.check: each.advice for each in run_checks(state)}["quota"] == "Follow the fix for `no-space`."
+
+
+def test_no_voter_is_to_be_removed_while_a_learner_waits_for_promotion() -> None:
+    state = healthy()
+    for member in state.members:
+        member.members[2].isLearner = True
+    assert [each.check for each in run_checks(state)] == ["learners"]
 
 
 def test_the_smallest_quota_counts_for_all() -> None:

@@ -183,7 +183,7 @@ def test_a_cut_short_start_of_another_member_is_not_taken_over(member: Member, t
     member.start(wait=False)
     assert member.process is not None
     assert member.process.wait(15) == 1
-    assert "which never started, and --initial-cluster describes another one" in member.log_tail()
+    assert "which never started, and --initial-cluster describes another cluster" in member.log_tail()
 
 
 def test_a_database_without_its_log_is_not_mixed_with_a_new_one(member: Member, tmp_path: Path) -> None:

@@ -200,7 +200,7 @@ def test_a_log_that_has_lost_its_end_does_not_lead() -> None:
     node.server.start()
     node.loop.advance(5 * SECOND)
     assert isinstance(node.loop.dead, CorruptError)
-    assert "the log ends at index 1, but the database has applied entries up to 100" in str(node.loop.dead)
+    assert "Raft log ends at index 1, but the database has applied entries up to 100" in str(node.loop.dead)
 
 
 @pytest.mark.parametrize(("index", "term", "commit"), [(4, 2, 4), (5, 3, 5), (5, 2, 3), (6, 3, 3), (2, 1, 3)])

@@ -11,6 +11,7 @@ from itertools import cycle
 from typing import TypeVar
 
 from quorate import errors
+from quorate.base.tls_errors import go_error_text
 from quorate.cli.etcdctl.session import public_text
 from quorate.client import methods
 from quorate.client.link import Link, Stream, connect, one_answer
@@ -87,6 +88,8 @@ class Pool:
                 return await connect(target, self._tls, self._limits)
         except TimeoutError:
             raise OSError(f"context deadline exceeded: {target.name}") from None
+        except ConnectionError as error:
+            raise OSError(f"{go_error_text(error)}: {target.name}") from None
 
     async def open(self, count: int) -> None:
         """Open `count` connections to each endpoint. Raises OSError."""

@@ -8,6 +8,8 @@ keys stay in the folder `ca`. Existing CAs are reused and everything else is gen
 renews. A renewal keeps the member's names and addresses unless the argument has `=`, and keeps the client's common name
 unless `--client-cn` is given. It warns about whatever it drops. Keys have mode 0600.
 
+With `--client-only`, each argument names an application, whose folder gets only a client certificate and the CA.
+
 Without a member argument, the files of one member (`--name`, `--hosts`) and the CA key go directly into `--dir`. The
 defaults are then the current directory and the cfssl layout. The layouts:
 
@@ -42,7 +44,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from quorate.cli.framework.command import Command
-from quorate.cli.framework.flags import text
+from quorate.cli.framework.flags import switch, text
 from quorate.cli.framework.terminal import columns
 from quorate.tls.pem import readable_certificates
 
@@ -107,7 +109,7 @@ class Request:
     name: str
     folder: Path
     hosts: Mapping[str, Sequence[x509.GeneralName]]
-    """The subject alternative names of the certificates "server" and "peer"."""
+    """The subject alternative names of the certificates "server" and "peer". Empty for an application."""
 
     client_cn: str
 
@@ -125,7 +127,10 @@ examples:
   %(prog)s etcd1=192.0.2.1 etcd2=192.0.2.2 etcd3=192.0.2.3
 
   # Renew them, and keep their host names and addresses
-  %(prog)s etcd1 etcd2 etcd3"""
+  %(prog)s etcd1 etcd2 etcd3
+
+  # Create a client certificate for the etcd user "app"
+  %(prog)s --client-only app"""
 _KEY_TYPES: Final = ("ecdsa:256", "ecdsa:384", "ecdsa:521", "rsa:2048", "rsa:3072", "rsa:4096")
 _FORMATS: Final = ("simple", "json")
 _FLAGS: Final = [
@@ -134,6 +139,7 @@ _FLAGS: Final = [
         completions=lambda: sorted(LAYOUTS)
     ),
     text("client-cn", "common name (etcd user) of the client certificate (default: as in the previous run, or client)"),
+    switch("client-only", "each NAME is an application: create only a client certificate, for the etcd user NAME"),
     text("ca-cn", "common name of a new CA", "etcd"),
     text("key-type", f"one of {', '.join(_KEY_TYPES)}", "ecdsa:256"),
     text("expiry", "validity of the certificates, in hours", "43800h"),
@@ -178,6 +184,9 @@ def _parser(name: str) -> argparse.ArgumentParser:
     )
     for group, flags in ((parser, _FLAGS), (single, _SINGLE_MEMBER_FLAGS)):
         for flag in flags:
+            if flag.kind.boolean:
+                group.add_argument(f"--{flag.name}", action="store_true", help=flag.usage)
+                continue
             group.add_argument(
                 *([f"-{flag.short}"] if flag.short else []),
                 f"--{flag.name}",
@@ -192,6 +201,8 @@ def parse(words: Sequence[str], name: str = ROOT.name) -> argparse.Namespace:
     """Parse a command line. `name` is the command's name in help and usage errors."""
     parser = _parser(name)
     wanted = parser.parse_args(words)
+    if (wanted.client_only and not wanted.members) or (not words and name != ROOT.name):
+        parser.error("give at least one NAME; --help has examples")
     single_given = wanted.name is not None or wanted.hosts is not None
     if wanted.members and single_given:
         parser.error("--name and --hosts cannot be combined with NAME: write NAME=HOST,...")
@@ -223,13 +234,14 @@ def make(wanted: argparse.Namespace) -> list[Made]:
     life = datetime.timedelta(hours=int(hours[1]))
     home, layout = Path(wanted.dir), LAYOUTS[wanted.layout]
     if wanted.members:
-        requests = [_request(word, home, layout, wanted.client_cn) for word in wanted.members]
+        read = _client_request if wanted.client_only else _request
+        requests = [read(word, home, layout, wanted.client_cn) for word in wanted.members]
         pki, authority_life = Pki(home / "ca", layout, wanted.key_type), _AUTHORITY_LIFE
     else:
         requests = [_single_request(wanted)]
         pki, authority_life = Pki(home, layout, wanted.key_type), max(life, _AUTHORITY_LIFE)
         home.mkdir(mode=0o755, parents=True, exist_ok=True)
-    purposes = dict.fromkeys(("ca", layout.peer_authority))
+    purposes = ["ca"] if wanted.client_only else dict.fromkeys(("ca", layout.peer_authority))
     made = [pki.authority(purpose, wanted.ca_cn, authority_life) for purpose in purposes]
     end = datetime.datetime.now(datetime.UTC) + life
     return made + [pki.member(request, end) for request in {each.name: each for each in requests}.values()]
@@ -244,6 +256,8 @@ def as_text(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
     changes = "".join(f"Warning: {change}\n" for each in made for change in each.changes)
     if not wanted.members:
         return columns(rows, "<<<") + changes
+    if wanted.client_only:
+        return columns(rows, "<<<") + changes + "\nGive each application its folder, and keep the key in it private.\n"
     place = "/etc/kubernetes/pki/etcd" if wanted.layout == "kubeadm" else "/etc/etcd/ssl"
     return (
         columns(rows, "<<<")
@@ -288,6 +302,18 @@ def _request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Re
     if client_cn is None:
         client_cn = _earlier_names(folder / layout.cert.format(layout.client))[0] or _CLIENT_CN
     return Request(name, folder, hosts, client_cn)
+
+
+def _client_request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Request:
+    """Read an application's NAME, which is also its etcd user unless another one is given or was given before."""
+    folder = _request(word, home, layout, client_cn).folder
+    if "=" in word:
+        raise CertsError(f"invalid name {word!r}: a client certificate has no host names")
+    if not (home / "ca" / layout.cert.format("ca")).exists():
+        raise CertsError(f"{home} has no CA: set --dir to the directory that holds the members' certificates")
+    if (folder / layout.cert.format("peer")).exists():
+        raise CertsError(f"{folder} holds a member's certificates: choose another name for the application")
+    return Request(word, folder, {}, client_cn or _earlier_names(folder / layout.cert.format(layout.client))[0] or word)
 
 
 def _single_request(wanted: argparse.Namespace) -> Request:
@@ -369,7 +395,7 @@ class Pki:
     def member(self, request: Request, end: datetime.datetime) -> Made:
         """Write a member's folder. The result holds the certificate that expires first."""
         name, folder, layout = request.name, request.folder, self.layout
-        new = not (folder / layout.cert.format("server")).exists()
+        new = not (folder / layout.cert.format("server" if request.hosts else layout.client)).exists()
         changes = _changes(request, layout)
         folder.mkdir(mode=0o755, parents=True, exist_ok=True)
         if folder != self.folder:
@@ -379,16 +405,14 @@ class Pki:
                 if authority.cert.public_bytes(serialization.Encoding.DER) not in [each.raw for each in known]:
                     self._write(folder, purpose, authority.cert, None)
         certs = []
-        for purpose, signer, common_name, names in (
-            ("server", "ca", name, request.hosts["server"]),
-            ("peer", layout.peer_authority, name, request.hosts["peer"]),
-            (layout.client, "ca", request.client_cn, []),
-        ):
+        for purpose in (*request.hosts, layout.client):
+            signer = layout.peer_authority if purpose == "peer" else "ca"
+            common_name = request.client_cn if purpose == layout.client else name
             key = new_key(self.key_type)
             subject = [x509.NameAttribute(NameOID.COMMON_NAME, common_name)]
             if purpose == layout.client and layout.client_organization:
                 subject.append(x509.NameAttribute(NameOID.ORGANIZATION_NAME, layout.client_organization))
-            certs.append(_issue(self.authorities[signer], key, x509.Name(subject), names, end))
+            certs.append(_issue(self.authorities[signer], key, x509.Name(subject), request.hosts.get(purpose, []), end))
             self._write(folder, purpose, certs[-1], key)
         first_to_expire = min(certs, key=lambda cert: cert.not_valid_after_utc)
         return Made(name, False, "new" if new else "renewed", folder, first_to_expire, changes)

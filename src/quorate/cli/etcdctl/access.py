@@ -10,7 +10,7 @@ from quorate.cli.etcdctl.connect import credentials, tls_options
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import BAD_CONNECTION, BAD_FEATURE, ERROR, ExitError
 from quorate.client.aio import Client
-from quorate.client.errors import EtcdError
+from quorate.client.errors import DeadlineError, EtcdError
 from quorate.client.target import parse_targets, uses_tls
 from quorate.ops.probe.access import Access
 
@@ -63,7 +63,9 @@ def with_clients(context: Context, count: int, work: Callable[[list[Client]], Aw
     try:
         return asyncio.run(run())
     except EtcdError as error:
-        raise ExitError(ERROR, error.text) from None
+        unreachable = isinstance(error, DeadlineError) and context.is_quorate
+        where = f" (endpoints: {','.join(access.endpoints)})" if unreachable else ""
+        raise ExitError(ERROR, error.text + where) from None
 
 
 def simple_or_json(context: Context) -> bool:
@@ -71,5 +73,5 @@ def simple_or_json(context: Context) -> bool:
     context.prepare()
     form = context.text("write-out")
     if form not in ("simple", "json"):
-        raise ExitError(BAD_FEATURE, f"{form} not supported as output format")
+        raise ExitError(BAD_FEATURE, f"{form} not supported as output format; use simple or json")
     return form == "json"

@@ -408,12 +408,12 @@ _CONSOLE = Command(
     ".quorate.console:run",
     [
         text("listen", "host:port to listen on; port 0 picks a free port", "127.0.0.1:0"),
-        switch("no-browser", "print the address without opening a browser"),
+        switch("no-browser", "print the sign-in URL without opening a browser"),
         switch("write", "allow changes from the browser"),
     ],
     long="Serve a web console that shows the cluster's health, keys, space, members and users, and open it in a "
     "browser. The console is read-only unless you give --write. Press Ctrl-C to stop it.\n\n"
-    "Each printed address signs in one browser. When it has been used, a new address is printed.",
+    "Each printed URL signs in one browser. When it has been used, a new URL is printed.",
     example="""\
 # Browse the cluster
 quorate console

@@ -17,11 +17,13 @@ CONNECT_S = 20  # for one attempt, as in gRPC, when --dial-timeout sets no limit
 
 
 def apply_environment(context: Context) -> None:
-    """Set inherited flags from their environment variables. A variable that contradicts its flag is fatal."""
+    """Set inherited flags from their environment variables. For a variable that contradicts its flag,
+    etcdctl fails as upstream's does, and `quorate` uses the flag.
+    """
     flags = {flag.name: flag for each in context.path[:-1] for flag in each.flags}
     known = ["API", "WATCH_KEY", "WATCH_RANGE_END"] if context.path[-1].name == "watch" else ["API"]
     for kind, name, text in take_environment(context, flags, PREFIX, [PREFIX + each for each in known]):
-        if kind == "twice":
+        if kind == "twice" and not context.is_quorate:
             client_log().fatal("flags/flag.go:86", SHADOWED, environment_variable=name)
             raise ExitError(ERROR)
         if kind == "invalid" and name == f"{PREFIX}ENDPOINTS":

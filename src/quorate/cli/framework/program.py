@@ -37,6 +37,11 @@ class Context(FlagSet):
         super().__init__(flags_of(path))
         self.path = path
 
+    @property
+    def is_quorate(self) -> bool:
+        """Whether the program is `quorate`, whose behavior need not match an upstream program's."""
+        return self.path[0].name.partition(" ")[0] == "quorate"
+
     def expect(self, count: int, wrong: str) -> list[str]:
         """Return the arguments. Raises ExitError with the text `wrong` unless there are exactly `count`."""
         if len(self.args) != count:
@@ -145,6 +150,8 @@ class Program:
 
 def _check(command: Command, context: Context) -> None:
     """Raise UsageError if the arguments or flags violate the command's declaration."""
+    if command.choices and context.is_quorate and (len(context.args) != 1 or context.args[0] not in command.choices):
+        raise UsageError(f"expected one of {', '.join(command.choices)}")
     if command.exact not in (-1, len(context.args)):
         raise UsageError(f"accepts {command.exact} arg(s), received {len(context.args)}")
     if bad := [word for word in context.args if command.choices and word not in command.choices]:

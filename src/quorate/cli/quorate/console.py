@@ -23,6 +23,7 @@ REPEATED = ("cacert", "cert", "key", "user", "insecure-transport", "insecure-ski
 
 def run(context: Context) -> None:
     """Serve the console until a signal arrives. Each address printed on stdout signs in one browser."""
+    context.expect(0, "console accepts no arguments; use --endpoints URL or --listen HOST:PORT")
     host, colon, port = context.text("listen").rpartition(":")
     if not colon or not port.isdigit() or int(port) > 65535:
         raise bad_args(f"invalid --listen {context.text('listen')!r}: expected host:port (port 0 picks a free port)")

@@ -42,6 +42,7 @@ TOPICS = {
 
 def run(context: Context) -> None:
     """Check the cluster. The exit status is 0 without findings, 1 for warnings, and 2 for errors."""
+    context.expect(0, "doctor accepts no arguments; use --endpoints URL or --explain CHECK")
     wants_json = simple_or_json(context)
     if check := context.text("explain"):
         context.print(explain(check, wants_json))
@@ -50,7 +51,8 @@ def run(context: Context) -> None:
     try:
         state = asyncio.run(fetch_state(access))
     except EtcdError as error:
-        raise ExitError(EXIT_ERRORS, f"failed to get the member list: {error}{_hint(error)}") from None
+        text = f"failed to get the member list from {','.join(access.endpoints)}: {error}{_hint(error)}"
+        raise ExitError(EXIT_ERRORS, text) from None
     findings = run_checks(state)
     if context.text("bundle"):
         pack(context.text("bundle"), replace(state, hot_key=b"(key name omitted)"))

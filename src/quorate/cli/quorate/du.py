@@ -62,13 +62,27 @@ def as_text(usage: Usage, levels: list[Level], hexadecimal: bool = False) -> str
         name = "(all)" if level is top else clean(name)
         sizes = human_bytes(level.size), human_bytes(level.history)
         rows.append((*sizes, share, str(level.keys), human_bytes(level.largest), name))
+    if (other := _other_keys(usage)).whole:
+        sizes = human_bytes(other.size), human_bytes(other.history)
+        rows.insert(-1, (*sizes, f"{100 * other.whole / top.whole:.0f}%", str(other.keys), "-", "(other keys)"))
     if usage.has_history:
         return columns(rows, ">>>>><")
     text = columns([(row[0], *row[2:]) for row in rows], ">>>><")
     if usage.in_use:
-        other = human_bytes(max(usage.in_use - top.size, 0))
-        text += f"history and storage overhead: {other} (database in use: {human_bytes(usage.in_use)})\n"
+        overhead = human_bytes(max(usage.in_use - top.size, 0))
+        text += f"history and storage overhead: {overhead} (database in use: {human_bytes(usage.in_use)})\n"
     return text
+
+
+def _other_keys(usage: Usage) -> Level:
+    """Return the totals of the keys that no listed prefix contains, such as keys without a slash."""
+    top, listed = usage.top, usage.parted() or [usage.top]
+    return Level(
+        b"",
+        top.keys - sum(each.keys for each in listed),
+        top.size - sum(each.size for each in listed),
+        top.history - sum(each.history for each in listed),
+    )
 
 
 def as_json(usage: Usage, levels: list[Level]) -> str:

@@ -25,7 +25,7 @@ from quorate.ops.keys.times import times_of
 
 def run(context: Context) -> None:
     """Show the revisions of a key, or the difference between two."""
-    context.expect(1, "history command needs one argument as key")
+    context.expect(1, "history command needs exactly one argument, the key")
     limit, since = context.number("limit"), context.number("since")
     if limit < 1 or since < 0:
         raise bad_args("--limit must be at least 1, and --since must not be negative")

@@ -57,3 +57,7 @@ def main() -> NoReturn:
         sys.argv[:] = [command.argv0, *rest]
         sys.exit(command.main())
     run_process(lambda _: Quorate(ROOT).run(words))
+
+
+if __name__ == "__main__":
+    main()

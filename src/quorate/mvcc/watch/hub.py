@@ -6,8 +6,9 @@ A watcher is in one of three states, and in at most one container:
     (new)                         created                                             UNSYNCED, or SYNCED if it starts
                                                                                       after the current revision
     SYNCED     the hub's group    a write in its range is sent                        SYNCED
-                                  the write is not sent: the sink is not ready, too   UNSYNCED
-                                  many watch it, or it is large or applied in parts
+                                  the write is not sent: the sink is not ready, the   UNSYNCED
+                                  key has too many watchers, or the write is large
+                                  or applied in chunks
                                   a snapshot replaces the store                       UNSYNCED
     UNSYNCED   its stream's queue a batch from the history is sent                    UNSYNCED
                                   it has all revisions, and no write is in progress   SYNCED

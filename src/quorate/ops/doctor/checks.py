@@ -77,7 +77,10 @@ def members_down(state: ClusterState) -> Found:
             "add it again with --learner."
         )
     elif spare >= 0:
-        advice = f"Start the member, or {CHECK_LOG}. If it is permanently lost, replace it as the runbook describes."
+        advice = (
+            f"If the member's data directory is intact, start it, or {CHECK_LOG}. If its data is lost, do not start "
+            "it: replace it as the runbook describes."
+        )
     elif 2 * len(state.started_voters()) > voters:
         advice = (
             "Start the members that are down, or check their logs (`journalctl -u etcd`). If they are permanently "
@@ -210,16 +213,17 @@ def lagging(state: ClusterState) -> Found:
 
 
 def even_voters(state: ClusterState) -> Found:
-    """An even number of voters, which adds no fault tolerance."""
+    """An even number of voters, which adds no fault tolerance. If there is a learner, `learners` gives the advice."""
     voters = len(state.voters())
     if (
         voters
         and voters % 2 == 0
         and state.running_voters() == voters
         and state.has_quorum
+        and not state.started_learners()
         and not divergence_check(state)
     ):
-        text = f"{voters} voters tolerate no more failures than {voters - 1} would ({(voters - 1) // 2})"
+        text = f"the cluster has {voters} voters, which tolerate no more failures than {voters - 1}"
         yield WARNING, text, "Add or remove one voter, so that their number is odd."
 
 
@@ -254,14 +258,17 @@ def _promotion(state: ClusterState, learner: pb.Member) -> str:
         return "Start all voters before you promote it."
     if running <= (voters + 1) // 2:
         return "Promote it only if a third member will follow, because two voters tolerate no failure."
+    # As in etcd, a follower cannot forward the request for a user who authenticates with a certificate.
+    leader = next((each.endpoint for each in state.answering() if each.id == each.status.leader), "LEADER_URL")
+    promote = f"Run `ETCDCTL_ENDPOINTS={leader} etcdctl member promote {learner.ID:x}`."
     last = max([member.status.raftIndex for member in state.answering()], default=0)
     for member in state.answering():
         lag = last - member.status.raftAppliedIndex
         if member.id == learner.ID and lag <= min(last // 10, thresholds.LAG_ENTRIES):
-            return f"Run `etcdctl member promote {learner.ID:x}`."
+            return promote
     if any(NOT_SUPPORTED_FOR_LEARNER.text in each.error for each in state.members if each.id == learner.ID):
         # With authentication enabled, a learner rejects logins, so its progress cannot be read.
-        return f"Run `etcdctl member promote {learner.ID:x}`. The leader refuses until the learner has caught up."
+        return f"{promote} The leader refuses until the learner has caught up."
     return "Check that it responds and has caught up with the leader before you promote it."
 
 
@@ -314,15 +321,14 @@ def no_space(state: ClusterState) -> Found:
             "database is still nearly full, delete keys (see `quorate du`) and repeat, or raise --quota-backend-bytes. "
             "Finally run `etcdctl alarm disarm`."
         )
-        if blocker := divergence_check(
-            state
-        ):  # Disarming also clears CORRUPT, and compaction deletes the revisions to compare.
+        # Disarming also clears CORRUPT, and compaction deletes the revisions to compare.
+        if blocker := divergence_check(state):
             advice = f"Resolve the `{blocker}` finding first. Until then, do not disarm alarms or compact."
         yield ERROR, "the NOSPACE alarm is active: a database reached its quota, so puts are rejected", advice
 
 
 def _defrag(member: MemberState) -> str:
-    return f"Run `etcdctl --endpoints={member.endpoint} defrag`. Defragment one member at a time."
+    return f"Run `ETCDCTL_ENDPOINTS={member.endpoint} etcdctl defrag`. Defragment one member at a time."
 
 
 def quota(state: ClusterState) -> Found:
@@ -335,6 +341,8 @@ def quota(state: ClusterState) -> Found:
             advice = "Delete keys (see `quorate du`), compact and defragment, or raise --quota-backend-bytes."
             if free > size // 4:
                 advice = _defrag(member)
+            if any(no_space(state)):
+                advice = "Follow the fix for `no-space`."
             if blocker := divergence_check(state):
                 advice = f"Resolve the `{blocker}` finding first. Until then, do not compact."
             text = f"{member.endpoint} uses {100 * size // limit}% of its {human_bytes(limit)} quota"

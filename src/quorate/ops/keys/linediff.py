@@ -124,7 +124,7 @@ def _fewest_changes(old: Sequence[str], new: Sequence[str], steps: int) -> tuple
             steps -= 1
             if steps <= 0 or (at >= len(old) and at - diagonal >= len(new)):
                 return chain, steps
-    raise AssertionError("all lines can be changed")
+    raise AssertionError("unreachable: replacing every line is always a valid diff")
 
 
 def _unrolled(chain: _Chain) -> list[_Pair]:

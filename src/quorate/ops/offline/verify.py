@@ -178,7 +178,7 @@ def _check_replay(report: Report, paths: Paths, start: WalSnapshot | None) -> Wa
     if contents.entries:
         last, term = contents.entries[-1].index, contents.entries[-1].term
     report.fact("member", f"{member_id:x} of cluster {cluster_id:x}")
-    report.fact("entries", f"{len(contents.entries)} after the snapshot, last index {last}, last term {term}")
+    report.fact("entries", f"last index {last}, last term {term} ({len(contents.entries)} since the last snapshot)")
     return contents
 
 

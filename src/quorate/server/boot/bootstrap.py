@@ -349,7 +349,7 @@ class Bootstrap:
         if (local_id, cluster_id) != (self._local_id(initial), initial.cluster_id):
             raise StartError(
                 f"{self.config.wal_dir} belongs to member {hex_id(local_id)} of cluster {hex_id(cluster_id)}, which "
-                "never started, and --initial-cluster describes another one; to join a running cluster, "
+                "never started, and --initial-cluster describes another cluster; to join a running cluster, "
                 "start the member with --initial-cluster-state=existing"
             )
         self._write_first_entries(initial)

@@ -41,7 +41,8 @@ class DurableLog:
         last = self._storage.last_index()
         if last < seen:
             text = (
-                f"the log ends at index {last}, but the database has applied entries up to {seen}; replace this member"
+                f"the Raft log ends at index {last}, but the database has applied entries up to {seen}; "
+                "replace this member"
             )
             raise CorruptError("raft log", -1, text)
 

@@ -101,6 +101,8 @@ class ReadIndex:
             self._contexts = set()
         else:
             self._stats.slow_read_indexes_total += 1
+            if context == self._newest:  # a retry whose batch is already finished
+                return
             fields: dict[str, object] = {"sent-request-id": int.from_bytes(self._newest, "big")}
             fields["received-request-id"] = int.from_bytes(context, "big")
             self._log.warn(_CALLER, _OUT_OF_DATE, **fields)

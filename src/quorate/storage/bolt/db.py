@@ -110,7 +110,7 @@ class Db:
         blocks the event loop.
         """
         reach = self._reach
-        assert reach is not None, f"the free pages of {self.path} are known, or not needed"
+        assert reach is not None, f"the free pages of {self.path} are already known or are not needed"
         if reach.step(limit):
             return True
         self.freelist = _freelist_of(reach.states, self.pages, self.meta, log)

@@ -1,4 +1,4 @@
-"""Lay out the screen of `quorate top`: turn recorded moments into lines that fit a terminal of any size."""
+"""Lay out the screen of `quorate top`: turn recorded samples into lines that fit a terminal of any size."""
 
 from __future__ import annotations
 

@@ -227,8 +227,9 @@ RUNBOOKS = {
         "The leader changes frequently",
         meaning=f"""
             A member saw at least {limit.RECENT_LEADER_CHANGES} leader changes while doctor ran. Or, since it started,
-            it saw more than {limit.LEADER_CHANGES_PER_HOUR} per hour and more than {limit.LEADER_CHANGES_PER_MEMBER}
-            per member of the cluster, which is more than a rolling restart causes. This is a warning.
+            it saw more than {limit.LEADER_CHANGES_PER_HOUR} per hour, and in total more than
+            {limit.LEADER_CHANGES_PER_MEMBER} times the number of members, which is more than a rolling restart
+            causes. This is a warning.
         """,
         impact="Writes pause during each election, and requests in flight may fail.",
         confirm="""
@@ -282,7 +283,7 @@ RUNBOOKS = {
             - If you are in the middle of adding or replacing members, finish that.
             - To grow the cluster, add a learner, start it with the printed settings, and promote it.
               $ etcdctl member add etcd5 --learner --peer-urls=https://etcd5:2380
-              $ etcdctl member promote MEMBER_ID
+              $ ETCDCTL_ENDPOINTS=LEADER_URL etcdctl member promote MEMBER_ID
             - To shrink the cluster instead, remove a follower and let it exit on its own.
               $ etcdctl member remove MEMBER_ID
         """,
@@ -324,7 +325,7 @@ RUNBOOKS = {
             - If the cluster has one voter, promote the learner only if a third member will follow. Two voters tolerate
               no failure.
             - Promote the learner. The leader refuses until the learner has caught up, so retry if needed.
-              $ etcdctl member promote MEMBER_ID
+              $ ETCDCTL_ENDPOINTS=LEADER_URL etcdctl member promote MEMBER_ID
         """,
     ),
     "versions-differ": runbook(

@@ -84,8 +84,9 @@ RUNBOOKS = {
     "filling": runbook(
         "A database will reach its quota soon",
         meaning=f"""
-            At its current growth rate, a database will reach its quota within {limit.FORECAST_DAYS} days and within
-            {limit.FORECAST_FACTOR} times the observed period. This is a warning. Only `quorate console` reports it,
+            At its current growth rate, a database will reach its quota within {limit.FORECAST_DAYS} days. The forecast
+            looks ahead at most {limit.FORECAST_FACTOR} times as long as the database has been observed.
+            This is a warning. Only `quorate console` reports it,
             because it needs about 15 minutes of samples.
         """,
         impact="At the quota, the member raises the NOSPACE alarm and the whole cluster rejects puts.",

@@ -18,13 +18,13 @@ REPLACE_MEMBER = Procedure(
         - Add it as a learner, which does not count for quorum, and copy the printed settings to its machine. If the
           command fails with `unhealthy cluster`, a member has been connected for less than 5 seconds or is
           disconnected: wait and retry.
-          $ etcdctl member add etcd3 --peer-urls=https://etcd3:2380 --learner | grep ^ETCD_ > joining.conf
-          $ scp joining.conf root@etcd3:
+          $ etcdctl member add etcd3 --peer-urls=https://etcd3:2380 --learner | grep ^ETCD_ > joining.txt
+          $ scp joining.txt root@etcd3:
         - On `etcd3`, start the member with an empty data directory. If it uses `--wal-dir`, move the files in that
           directory away too.
           $ systemctl stop etcd
-          $ mv /var/lib/etcd/member /var/lib/etcd.old-$(date +%s)
-          $ cat joining.conf >> /etc/etcd/etcd.conf
+          $ if [ -d /var/lib/etcd/member ]; then mv /var/lib/etcd/member /var/lib/etcd.old-$(date +%s); fi
+          $ cat joining.txt >> /etc/etcd/etcd.conf
           $ systemctl start etcd
         - Promote the learner to a voter. Send the request to the leader, and retry until the learner has caught up.
           Check that all members are healthy before you add another one.
@@ -67,7 +67,7 @@ RESTORE_SNAPSHOT = Procedure(
         - On every machine, stop the member and move its data away. If it uses `--wal-dir`, move the files in that
           directory away too, and pass the same `--wal-dir` in the next step. Continue only when all are stopped.
           $ systemctl stop etcd
-          $ mv /var/lib/etcd/member /var/lib/etcd.old-$(date +%s)
+          $ if [ -d /var/lib/etcd/member ]; then mv /var/lib/etcd/member /var/lib/etcd.old-$(date +%s); fi
         - Restore on every machine. Use the same `--initial-cluster-token` on all members, and a new one for every
           restore. `--bump-revision` and `--mark-compacted` make watch clients read all keys again instead of missing
           events. Kubernetes requires them.
@@ -115,10 +115,10 @@ RECLAIM_SPACE = Procedure(
         - Compact to the current revision. This permanently deletes all older revisions, and cancels watches that still
           need them.
           $ revision=$(etcdctl endpoint status -w fields | awk '/^"Revision"/ {print $3; exit}')
-          $ etcdctl --command-timeout=5m compaction --physical $revision
+          $ etcdctl --command-timeout=10m compact --physical $revision
         - Defragment to shrink the database files. The command handles one member at a time. Each member needs free disk
           space for a copy of its data, and an upstream etcd member serves no requests while it defragments.
-          $ etcdctl --command-timeout=5m defrag --cluster
+          $ etcdctl --command-timeout=10m defrag --cluster
         - Check the database size of every member. If it is still close to the quota, raise `--quota-backend-bytes` on
           all members, for example with `ETCD_QUOTA_BACKEND_BYTES=8589934592`, and restart them one at a time.
           $ etcdctl endpoint status --cluster -w table

@@ -127,8 +127,8 @@ RUNBOOKS = {
         """,
         fix="""
             - Restrict the peer port to the members with a firewall.
-            - If the peer URLs use `http`, follow "Enable peer TLS". In any other order, the members lose their
-              connections.
+            - If the peer URLs use `http`, follow "Enable peer TLS". Keep the order of its steps, or the members
+              lose their connections.
             - If the members use self-signed certificates (`--peer-auto-tls`), a rolling change is not possible. Stop
               all members. Start them without that flag, with certificates from one CA, and with `--peer-cert-file`,
               `--peer-key-file`, `--peer-trusted-ca-file` and `--peer-client-cert-auth`.
