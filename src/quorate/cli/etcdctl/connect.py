@@ -17,8 +17,9 @@ CONNECT_S = 20  # for one attempt, as in gRPC, when --dial-timeout sets no limit
 
 
 def apply_environment(context: Context) -> None:
-    """Set inherited flags from their environment variables. For a variable that contradicts its flag,
-    etcdctl fails as upstream's does, and `quorate` uses the flag.
+    """Set inherited flags from their environment variables.
+
+    If a variable contradicts its flag, etcdctl fails as upstream's does, and `quorate` uses the flag.
     """
     flags = {flag.name: flag for each in context.path[:-1] for flag in each.flags}
     known = ["API", "WATCH_KEY", "WATCH_RANGE_END"] if context.path[-1].name == "watch" else ["API"]

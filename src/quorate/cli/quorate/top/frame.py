@@ -159,8 +159,8 @@ def head(moment: Moment, before: Moment | None) -> list[Line]:
     state += [("  term ", DIM), (str(moment.term), PLAIN)]
     if moment.margin is None:
         is_proxy = any(each.proxy for each in answering)
-        reason = "gRPC proxy" if is_proxy else "only learners respond"
-        state.append((f"  no member list ({reason})", YELLOW))
+        reason = "no member list (gRPC proxy)" if is_proxy else "only learners respond"
+        state.append((f"  {reason}", YELLOW))
     elif moment.margin < 0:
         state.append(("  no quorum: all writes fail", RED))
     elif len(answering) < len(moment.members) and moment.margin == 0:

@@ -25,7 +25,7 @@ REPLACE_MEMBER = Procedure(
           $ systemctl stop etcd
           $ if [ -d /var/lib/etcd/member ]; then mv /var/lib/etcd/member /var/lib/etcd.old-$(date +%s); fi
           $ cat joining.txt >> /etc/etcd/etcd.conf
-          $ systemctl start etcd
+          $ systemctl start --no-block etcd
         - Promote the learner to a voter. Send the request to the leader, and retry until the learner has caught up.
           Check that all members are healthy before you add another one.
           $ etcdctl endpoint status --cluster -w table
