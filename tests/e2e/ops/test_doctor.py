@@ -906,7 +906,9 @@ def test_a_nospace_alarm_has_one_remedy() -> None:
     state = healthy()
     of("dbSizeQuota", 1_200_000)(state)
     state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.NOSPACE)]
-    assert {each.check: each.advice for each in run_checks(state)}["quota"] == "Follow the fix for `no-space`."
+    advices = {each.check: each.advice for each in run_checks(state)}
+    assert advices["quota"] == "Follow the fix for `no-space`."
+    assert f"compact --physical --command-timeout=10m {state.members[0].status.header.revision}`" in advices["no-space"]
 
 
 def test_no_voter_is_to_be_removed_while_a_learner_waits_for_promotion() -> None:

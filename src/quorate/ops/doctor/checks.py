@@ -213,18 +213,22 @@ def lagging(state: ClusterState) -> Found:
 
 
 def even_voters(state: ClusterState) -> Found:
-    """An even number of voters, which adds no fault tolerance. If there is a learner, `learners` gives the advice."""
+    """An even number of voters, which adds no fault tolerance. If there is a learner, other checks give the advice."""
     voters = len(state.voters())
     if (
         voters
         and voters % 2 == 0
         and state.running_voters() == voters
         and state.has_quorum
-        and not state.started_learners()
+        and not any(member.isLearner for member in state.listed())
         and not divergence_check(state)
     ):
-        text = f"the cluster has {voters} voters, which tolerate no more failures than {voters - 1}"
-        yield WARNING, text, "Add or remove one voter, so that their number is odd."
+        text = f"the cluster has {voters} voters, and loses quorum if {voters // 2} of them fail{'s' * (voters == 2)}"
+        yield (
+            WARNING,
+            text,
+            "Add a member, so that the number of voters is odd. An even number adds no fault tolerance.",
+        )
 
 
 def unstarted(state: ClusterState) -> Found:
@@ -256,11 +260,11 @@ def _promotion(state: ClusterState, learner: pb.Member) -> str:
     voters, running = len(state.voters()), state.running_voters()
     if running < voters or state.has_quorum is False:
         return "Start all voters before you promote it."
-    if running <= (voters + 1) // 2:
-        return "Promote it only if a third member will follow, because two voters tolerate no failure."
     # As in etcd, a follower cannot forward the request for a user who authenticates with a certificate.
     leader = next((each.endpoint for each in state.answering() if each.id == each.status.leader), "LEADER_URL")
     promote = f"Run `ETCDCTL_ENDPOINTS={leader} etcdctl member promote {learner.ID:x}`."
+    if running <= (voters + 1) // 2:
+        return f"Promote it only if a third member will follow, because two voters tolerate no failure. {promote}"
     last = max([member.status.raftIndex for member in state.answering()], default=0)
     for member in state.answering():
         lag = last - member.status.raftAppliedIndex
@@ -316,9 +320,11 @@ def downgrade_open(state: ClusterState) -> Found:
 
 def no_space(state: ClusterState) -> Found:
     if any(alarm.alarm == pb.NOSPACE for alarm in state.alarms):
+        revision = max([member.status.header.revision for member in state.answering()], default=0)
         advice = (
-            "Run `etcdctl compaction REVISION` with the current revision, then `etcdctl defrag --cluster`. If the "
-            "database is still nearly full, delete keys (see `quorate du`) and repeat, or raise --quota-backend-bytes. "
+            f"Run `etcdctl compact --physical --command-timeout=10m {revision}`, then "
+            "`etcdctl defrag --cluster --command-timeout=10m`. Skip these if you have already run them. If a database "
+            "is still nearly full, delete keys (see `quorate du`) and repeat, or raise --quota-backend-bytes. "
             "Finally run `etcdctl alarm disarm`."
         )
         # Disarming also clears CORRUPT, and compaction deletes the revisions to compare.
