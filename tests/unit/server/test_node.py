@@ -458,7 +458,7 @@ def test_a_second_process_waits_for_the_lock_before_it_touches_anything() -> Non
     names = ["db.tmp.7", "tmp0001"]  # a defragmentation and a download under way
     for name in names:
         node.disk.write(f"d/member/snap/{name}", b"x")
-    with pytest.raises(AssertionError, match="would wait for a lock"):
+    with pytest.raises(AssertionError, match="deadlock on a file lock"):
         Node(disk=node.disk)
     assert all(node.disk.exists(f"d/member/snap/{name}") for name in names)
 
