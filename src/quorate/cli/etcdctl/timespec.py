@@ -18,12 +18,12 @@ _CLOCK = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d))?")
 _WRITTEN = re.compile(r"(^|[ T])\d{1,2}:\d\d(?P<second>:\d\d)?(?P<fraction>[.,]\d)?")  # finds a time's precision
 
 
-def parse_when(text: str, now: datetime) -> datetime:
+def parse_when(text: str, now: datetime, exact: bool = False) -> datetime:
     """Parse a time, in the local zone unless the text has one. Raises ValueError or OverflowError.
 
     A time of day means today, or yesterday if that would be in the future. A time given to the second, as `history`
     prints it, means the end of that second, and a time given to the minute means the end of that minute. This rounding
-    never moves a time past `now`.
+    never moves a time past `now`. With `exact` there is no rounding, so that a restore includes no later change.
     """
     text = text.strip()
     ago = text.removesuffix("ago").strip()
@@ -41,7 +41,7 @@ def parse_when(text: str, now: datetime) -> datetime:
         found = datetime.fromisoformat(text)
         found = found if found.tzinfo else found.astimezone()
     written = _WRITTEN.search(text)
-    if written is None or written["fraction"]:
+    if exact or written is None or written["fraction"]:
         return found
     end = found + timedelta(seconds=1 if written["second"] else 60) - datetime.resolution
     return max(found, min(end, now))

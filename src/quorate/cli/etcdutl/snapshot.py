@@ -44,12 +44,13 @@ def restore(context: Context) -> None:
         mark_compacted=mark,
         progress=_progress(),
         memory_map_size=context.number("initial-memory-map-size"),
-        resolve=_resolve,
+        resolve=resolve_host,
     )
     run(context.snapshot_disk, options, context.log)
 
 
-def _resolve(host_port: str) -> str:
+def resolve_host(host_port: str) -> str:
+    """Look up the address of a peer URL's host."""
     from quorate.base.dns import LookupFailedError, Names
     from quorate.server.boot.url_compare import ResolveError
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from quorate._typing import Any, import_module
 from quorate.cli.etcdctl.commands import QUORATE_COMMANDS
 from quorate.cli.framework.command import COMPLETION, Command
+from quorate.cli.quorate.backup.commands import BACKUP, RESTORE
 from quorate.cli.quorate.flags import GLOBAL_FLAGS
 
 
@@ -75,12 +76,15 @@ ROOT = Command(
     flags=GLOBAL_FLAGS,
     sections={
         "Inspect a cluster:": ("doctor", "top", "du", "history", "console"),
+        "Back up and restore:": ("backup", "restore"),
         "Set up and test a cluster:": ("certs", "benchmark"),
         "Run Quorate's etcd programs:": ("server", "ctl", "utl"),
         "Other commands:": ("version", "completion", "help"),
     },
     commands=[
         *QUORATE_COMMANDS,
+        BACKUP,
+        RESTORE,
         Passthrough("certs", "Create or renew TLS certificates for a cluster", "quorate certs", "certs.command"),
         Passthrough("benchmark", "Measure throughput and latency", "quorate benchmark", "benchmark.subcommand"),
         Passthrough("server", "Start a member (etcd)", "etcd", "etcd", "quorate.server_declaration"),

@@ -12,12 +12,12 @@ cannot start from an interrupted restore. Source: etcd's etcdutl/snapshot/v3_sna
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.base.start_error import StartError
-from quorate.interfaces import Disk, Log
+from quorate.interfaces import Disk, Log, NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, hex_id, member_json, parse_initial_cluster, parse_urls
 from quorate.membership.v2store import Membership, encode_v2store
@@ -28,7 +28,7 @@ from quorate.ops.offline.records import RecordCheck
 from quorate.ops.offline.status import DIGEST_BYTES, digest_of, has_digest
 from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.types import ConfState, HardState, Snapshot
-from quorate.server.boot.dirs import RESTORING
+from quorate.server.boot.dirs import ORIGIN, RESTORING
 from quorate.server.boot.initial_cluster import check_initial
 from quorate.server.boot.initial_entries import first_entries
 from quorate.server.boot.url_compare import Resolve, no_address
@@ -72,18 +72,32 @@ class RestoreOptions:
     resolve: Resolve = no_address
     """Looks up hosts if `peer_urls` and `initial_cluster` spell this member's URLs differently."""
 
+    origin: str = ""
+    """The history of a backup archive that the snapshot comes from. It is recorded in `member/restored-from`."""
+
+    @property
+    def paths(self) -> Paths:
+        return Paths(self.data_dir or f"{self.name}.etcd", self.wal_dir)
+
+
+def check_options(disk: Disk, options: RestoreOptions, log: Log | None = None) -> Cluster:
+    """Return the cluster that a restore would create. Raises BackupError if a flag or a directory is not usable."""
+    if bool(options.bump_revision) != options.mark_compacted:
+        raise BackupError("--mark-compacted required if --revision-bump > 0")
+    cluster = _cluster_of(options, log or NullLog())
+    paths = options.paths
+    if disk.exists(paths.data_dir) and not _is_empty(disk, paths.data_dir):
+        raise BackupError(f'data-dir "{paths.data_dir}" not empty or could not be read')
+    if disk.exists(paths.wal) and not _is_empty(disk, paths.wal):
+        raise BackupError(f'wal-dir "{paths.wal}" exists')
+    return cluster
+
 
 def restore(disk: Disk, options: RestoreOptions, log: Log) -> None:
     """Create the data directory. Raises BackupError, CorruptError or OSError, after removing what it had created."""
-    if bool(options.bump_revision) != options.mark_compacted:
-        raise BackupError("--mark-compacted required if --revision-bump > 0")
-    cluster = _cluster_of(options, log)
-    paths = Paths(options.data_dir or f"{options.name}.etcd", options.wal_dir)
-    if disk.exists(paths.data_dir) and not _is_empty(disk, paths.data_dir):
-        raise BackupError(f'data-dir "{paths.data_dir}" not empty or could not be read')
+    cluster = check_options(disk, options, log)
+    paths = options.paths
     wal_existed = disk.exists(paths.wal)
-    if wal_existed and not _is_empty(disk, paths.wal):
-        raise BackupError(f'wal-dir "{paths.wal}" exists')
     shown: dict[str, object] = {
         "path": options.path,
         "wal-dir": paths.wal,
@@ -157,6 +171,10 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     member = cluster.member_by_name(options.name)
     assert member is not None, options.name
     _write_wal_and_snap(disk, paths, cluster, member.id, log)
+    if options.origin:
+        with closing(disk.open(f"{paths.member}/{ORIGIN}", create=True)) as file:
+            file.write_at(f"{options.origin}\n".encode(), 0)
+            file.sync()
     disk.sync_dir(paths.member)
 
 

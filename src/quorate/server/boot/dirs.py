@@ -13,6 +13,9 @@ from quorate.interfaces import Disk, Log
 RESTORING: Final = "member.tmp"
 """The name of the `member` directory while a snapshot is being restored into it."""
 
+ORIGIN: Final = "restored-from"
+"""The file in `member` that names the backup history from which the member was restored, if it was."""
+
 # The errors of fsync on a directory without write access, or on a file system that cannot fsync directories.
 _NOT_SYNCABLE: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.EINVAL, errno.EOPNOTSUPP)
 

@@ -19,7 +19,7 @@ from typing import Final
 from quorate.interfaces import LOCK_FLOCK, Disk, File
 from quorate.storage.bolt.edit import Editor, Node, complete, inline_page
 from quorate.storage.bolt.freelist import Freelist
-from quorate.storage.bolt.page import BUCKET, BUCKET_FLAG, NO_FREELIST, Meta
+from quorate.storage.bolt.page import BUCKET, BUCKET_FLAG, NO_FREELIST, Meta, Pages
 from quorate.storage.bolt.tree import NO_PAGE, Scan, Tree, open_bucket
 from quorate.storage.bolt.tx import ReadTx, write_images
 
@@ -88,6 +88,41 @@ class _Loader:
             if self.levels[level].keys:
                 complete(self.editor.cut(self.levels[level], self.fill, self.levels[level + 1]))
         return complete(self.editor.plant(self.levels[-1], self.fill))
+
+
+class DenseWriter:
+    """Builds a new file from ascending buckets and pairs, for a restore. It has the page size of `pages`.
+
+    The methods return the pages that are finished. In order, these are the file from its third page on.
+    """
+
+    def __init__(self, pages: Pages) -> None:
+        self._editor = Editor(pages, Freelist(bytearray(2)), 1, False)
+        self._root = _Loader(self._editor, COMPACT_FILL)
+        self._bucket = _Loader(self._editor, COMPACT_FILL)
+
+    def add(self, keys: list[bytes], values: list[bytes]) -> bytes:
+        """Add pairs to the current bucket."""
+        self._bucket.add(keys, values)
+        return self._take()
+
+    def end_bucket(self, name: bytes) -> bytes:
+        """Name the current bucket, and begin the next."""
+        self._root.add_bucket(name, self._bucket.finish(0))
+        self._bucket = _Loader(self._editor, COMPACT_FILL)
+        return self._take()
+
+    def finish(self) -> tuple[bytes, bytes]:
+        """Return the last pages, and the two meta pages that begin the file."""
+        root = self._root.finish_root()
+        meta = Meta(self._editor.page_size, root, 0, NO_FREELIST, len(self._editor.freelist.state), 3)
+        return self._take(), meta.page(0, 3) + meta.page(1, 2)
+
+    def _take(self) -> bytes:
+        data = b"".join([image for _, image in self._editor.images])
+        self._editor.images.clear()
+        self._editor.taken.clear()
+        return data
 
 
 class _Frame:

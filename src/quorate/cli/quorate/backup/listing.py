@@ -1,0 +1,79 @@
+"""`quorate backup list`."""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+from typing import Any
+
+from quorate.base.units import human_bytes
+from quorate.cli.etcdctl.access import simple_or_json
+from quorate.cli.etcdctl.context import Context
+from quorate.cli.framework.terminal import clean, columns
+from quorate.cli.quorate.backup.common import opened, plural, url_of
+from quorate.ops.backup.catalog import EXPIRED
+from quorate.ops.backup.objects import SECOND_US, from_datetime, now_us, show_time
+from quorate.ops.backup.summary import summarize
+
+
+def run(context: Context) -> None:
+    """Show what an archive holds."""
+    url, wants_json = url_of(context), simple_or_json(context)
+    with opened(context, url) as archive:
+        summary = summarize(archive.store)
+    context.print(json.dumps(summary) + "\n" if wants_json else "\n".join(map(_as_text, summary["histories"])))
+
+
+def _as_text(history: dict[str, Any]) -> str:
+    stored = (
+        f"{plural(len(history['snapshots']), 'snapshot')} ({human_bytes(history['snapshot_bytes'])}), "
+        f"{plural(history['segments'], 'change segment')} ({human_bytes(history['segment_bytes'])})"
+    )
+    verified = "never"
+    if history["last_verification"]:
+        verified = f"{_with_age(history['last_verification'])}, at revision {history['verified_revision']}"
+    facts = [
+        ("History:", f"{history['name']} (cluster {history['cluster_id']})"),
+        ("Stored:", stored),
+        ("Encrypted to:", ", ".join(history["recipients"]) or ("unknown" if history["encrypted"] else "not encrypted")),
+        ("Retention:", history["keep"] or "unknown"),
+        ("Last upload:", f"{_with_age(history['last_upload'])}, by {history['agent']}" if history["windows"] else "-"),
+        ("Last verified:", verified),
+        *[("Verification failed:", error) for error in [history["verification_error"]] if error],
+        *[("Problem:", problem) for problem in history["problems"]],
+    ]
+    text = columns([(name, clean(value)) for name, value in facts], "<<")
+    if not history["windows"]:
+        return f"{text}\nNothing can be restored yet: the first snapshot is not uploaded.\n"
+    gaps = [each for each in history["gaps"] if each["reason"] != EXPIRED]
+    spans = sorted([*history["windows"], *gaps], key=lambda span: span["first_revision"])
+    text += "\n" + columns([("", "REVISIONS", "FROM", "TO"), *map(_row, spans)], "<<<<")
+    return text + "".join(f"\nRevisions {_revisions(gap)} cannot be restored: {gap['explanation']}.\n" for gap in gaps)
+
+
+def _row(span: dict[str, Any]) -> tuple[str, str, str, str]:
+    """Round the times of a window inwards, so that `--to` accepts them."""
+    start_us, end_us = _parse(span["start"]), _parse(span["end"] or span["start"])
+    if "reason" in span:
+        return "GAP", _revisions(span), show_time(start_us), show_time(end_us) if span["end"] else "-"
+    rounded_us = -(-start_us // SECOND_US) * SECOND_US
+    if rounded_us > end_us:
+        return "restorable", _revisions(span), show_time(start_us, "microseconds"), show_time(end_us, "microseconds")
+    return "restorable", _revisions(span), show_time(rounded_us), show_time(end_us)
+
+
+def _revisions(span: dict[str, Any]) -> str:
+    first, last = span["first_revision"], span["last_revision"]
+    return str(first) if first == last else f"{first} to {last}"
+
+
+def _parse(text: str) -> int:
+    return from_datetime(datetime.fromisoformat(text))
+
+
+def _with_age(text: str) -> str:
+    seconds = max(now_us() - _parse(text), 0) // SECOND_US
+    size, unit = next(
+        each for each in ((86400, "d"), (3600, "h"), (60, "min"), (1, "s")) if each[0] <= max(seconds // 2, 1)
+    )
+    return f"{show_time(_parse(text))} ({seconds // size} {unit} ago)"

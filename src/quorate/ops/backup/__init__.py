@@ -1,0 +1,14 @@
+"""Continuous backup: an archive of full snapshots and of every change between them, and restores from it.
+
+Reading order:
+- The format (docs/backup-format.md): `errors`, `objects` (names), `records` (the JSON objects), `frames` (the content
+  of a segment), `codec` (compression and encryption).
+- Access: `store` (directories and buckets), `catalog` (what a listing shows), `scratch` (temporary files),
+  `archive` (reading objects).
+- Restoring: `target` (choosing a point), `replay` (reading its objects), `database` (bbolt files), `restore`.
+- Upkeep: `verify`, `policy`, `retention`.
+- Writing: `agent/`, and `status` (its metrics).
+
+Only `agent/` talks to a cluster, and only as a client, so everything works with upstream etcd too. Times are integer
+microseconds since 1970.
+"""

@@ -1,0 +1,261 @@
+"""The agent's main loop.
+
+A session is one connection to the cluster. It begins by checking that the cluster continues the history, and ends when
+the watch breaks. The writer and its uploads go on across sessions, so what was received is uploaded even if the whole
+cluster has just died.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Coroutine
+from contextlib import aclosing, suppress
+from typing import Any, Final
+
+from quorate import errors
+from quorate.client.aio import Client
+from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
+from quorate.interfaces import Log
+from quorate.ops.backup import codec
+from quorate.ops.backup.agent import lineage
+from quorate.ops.backup.agent.feed import Feed
+from quorate.ops.backup.agent.observer import Observer
+from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S, AgentSettings
+from quorate.ops.backup.agent.standby import Standby
+from quorate.ops.backup.agent.threads import in_thread
+from quorate.ops.backup.agent.upkeep import Upkeep
+from quorate.ops.backup.agent.writer import Writer
+from quorate.ops.backup.catalog import history_names
+from quorate.ops.backup.errors import ArchiveError, RefusedError
+from quorate.ops.backup.objects import SECOND_US, snapshot_named
+from quorate.ops.backup.policy import parse_policy
+from quorate.ops.backup.records import Head
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.status import AgentStatus
+from quorate.ops.backup.store import open_store
+from quorate.ops.probe.access import Access
+
+RECONNECT_S: Final = 0.2
+LOOKUP_WAIT_S: Final = 0.2  # how long an upload waits for the TTLs of new leases
+STALLED_S: Final = 600.0  # upstream etcd can be silent for minutes while it prepares a large response
+FINAL_UPLOAD_S: Final = 5.0
+LOG_AGAIN_S: Final = 60.0
+_RETRIED: Final = (EtcdError, ArchiveError, OSError)
+
+
+def check_settings(settings: AgentSettings) -> None:
+    """Raise ArchiveError if an agent could not work with these settings. This accesses no store."""
+    codec.zstd()
+    codec.parse_recipients(settings.recipients)
+    parse_policy(settings.keep)
+    open_store(settings.url)
+    Scratch(settings.work_dir).file().close()
+
+
+class Agent:
+    """Backs up one cluster to one archive. `settings.recipients` must come from `codec.parse_recipients`."""
+
+    def __init__(self, access: Access, settings: AgentSettings, log: Log) -> None:
+        """Raises ArchiveError."""
+        check_settings(settings)
+        self._access = access
+        self._settings = settings
+        self._log = log
+        self._store = open_store(settings.url)
+        self._standby = Standby(access, self._store, log) if settings.supervised else None
+        self._writer: Writer | None = None
+        self._gaps = self._errors = 0
+        self._failing: dict[str, tuple[str, float]] = {}  # by activity: the error, and when it was logged
+        self._established = settings.supervised  # until then, an error that suggests wrong settings ends the agent
+        self._received_s = 0.0
+
+    def status(self) -> AgentStatus:
+        """Return the current state."""
+        head = self._writer.written if self._writer else (self._standby.tip if self._standby else Head())
+        snapshot = snapshot_named(head.snapshot)
+        return AgentStatus(
+            active=self._writer is not None,
+            upload_s=(head.time_us if snapshot else head.gap_start_us) / SECOND_US,
+            revision=head.revision,
+            snapshot_s=snapshot.time_us / SECOND_US if snapshot else 0.0,
+            window_start_s=head.window_start_us / SECOND_US,
+            verification_s=head.verified_us / SECOND_US,
+            verification_failed=bool(head.verify_error),
+            gaps=self._gaps,
+            errors=self._errors,
+            error="; ".join(f"failed to {activity}: {text}" for activity, (text, _) in self._failing.items()),
+        )
+
+    async def run(self) -> None:
+        """Run until canceled. Unless the agent is supervised, raises ArchiveError or EtcdError if it cannot start."""
+        if not self._established:
+            await in_thread(history_names, self._store)  # report an unusable store even if the cluster is down
+        while True:
+            try:
+                if self._standby is not None:
+                    await self._standby.wait_for_turn(self._report)
+                await self._write(await self._start_writer())
+            except _RETRIED as error:
+                if not self._settings.supervised and (isinstance(error, RefusedError) or self._is_fatal(error)):
+                    raise
+                self._report("start backing up", error)
+                await asyncio.sleep(STALE_S if isinstance(error, RefusedError) else TICK_S * random.uniform(0.5, 1))
+
+    def _is_fatal(self, error: Exception) -> bool:
+        return not self._established and isinstance(error, ArchiveError | PermissionDeniedError)
+
+    def _report(self, activity: str, error: Exception | None) -> None:
+        """Log the failure or the recovery of an activity, without repeating it every second."""
+        if error is None:
+            if self._failing.pop(activity, None):
+                self._log.info(CALLER, f"able to {activity} again")
+            return
+        if self._is_fatal(error):
+            raise error
+        self._errors += 1
+        text = str(error) or type(error).__name__
+        if isinstance(error, PermissionDeniedError):
+            text += " (backups need a user with the root role)"
+        _, logged_s = self._failing.get(activity, ("", -LOG_AGAIN_S))
+        if time.monotonic() >= logged_s + LOG_AGAIN_S or logged_s < 0:
+            logged_s = time.monotonic()
+            self._log.warn(CALLER, f"failed to {activity}; retrying", error=text)
+        self._failing[activity] = text, logged_s
+
+    async def _start_writer(self) -> Writer:
+        async with self._access.client() as client:
+            position = await lineage.position_of(client)
+            history, tip = await lineage.find_history(client, self._store, position, self._settings)
+        writer = Writer(self._store, Scratch(self._settings.work_dir), self._settings, history, tip)
+        await writer.start(is_new=tip == Head())
+        self._report("start backing up", None)
+        about = {"archive": self._store.url, "history": history, "encrypted": bool(self._settings.recipients)}
+        self._log.info(CALLER, "backing up", **about)
+        if tip.snapshot and self._settings.recipients and not tip.recipients:
+            self._log.warn(CALLER, "the archive's earlier objects stay unencrypted until retention deletes them")
+        return writer
+
+    async def _write(self, writer: Writer) -> None:
+        """Feed a writer until the cluster no longer continues its history, or another agent takes over."""
+        self._writer = writer
+        work = [self._upload(writer), self._follow(writer)]
+        if self._standby is not None:
+            work.append(self._standby.wait_for_relief(writer))
+        try:
+            await _race(*work)
+        finally:
+            self._writer = None
+            self._failing.clear()
+            try:
+                await asyncio.wait_for(writer.upload(), FINAL_UPLOAD_S)
+            except _RETRIED as error:
+                text = str(error) or "timed out"
+                self._log.warn(CALLER, "failed to upload the last changes", error=text, archived=writer.head.revision)
+            else:
+                self._log.info(CALLER, "stopped backing up", revision=writer.head.revision)
+
+    async def _upload(self, writer: Writer) -> None:
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(1.2 * TICK_S):  # usually a poll sets the event first
+                    await writer.due.wait()
+            try:
+                await writer.upload()
+            except (ArchiveError, OSError) as error:
+                self._report("upload", error)
+                await asyncio.sleep(TICK_S)
+            else:
+                self._report("upload", None)
+                self._established |= writer.written.snapshot != ""
+
+    async def _follow(self, writer: Writer) -> None:
+        """Run sessions. Return when the cluster has diverged from the writer's history."""
+        upkeep = Upkeep(self._access, writer, self._log, self._report)
+        while True:
+            try:
+                async with self._access.client() as client:
+                    feed = await self._resume(client, writer)
+                    if feed is None:
+                        return
+                    self._report("watch the cluster", None)
+                    await self._session(client, feed, writer, upkeep)
+            except CompactedError:
+                pass
+            except (EtcdError, TimeoutError) as error:
+                self._report("watch the cluster", error)
+            writer.due.set()
+            await asyncio.sleep(RECONNECT_S)
+
+    async def _resume(self, client: Client, writer: Writer) -> Feed | None:
+        """Return the feed that continues the writer's revisions, or None if this cluster has other ones."""
+        await client.status()  # connects, with a timeout
+        link = await client.channel.link(True)
+        position = await lineage.position_of(client)
+        tip = writer.tip()
+        if why := await lineage.divergence(client, position, writer.history, tip):
+            self._log.warn(CALLER, f"the cluster no longer continues the history {writer.history}", reason=why)
+            return None
+        # A compaction at the next revision counts too: etcd before 3.5.16 drops that revision's deletions.
+        if not tip.revision or await lineage.is_compacted(client, tip.revision):
+            if tip.window_start_us:
+                self._gaps += 1
+                text = "the cluster has compacted revisions that are not archived; the archive has a gap"
+                self._log.warn(CALLER, text, after=tip.revision, until=position.revision)
+            writer.skip_to(position.revision, await lineage.read_witness(client, writer.history, position.revision))
+        elif position.revision > tip.revision:
+            writer.note_unobserved()
+        return Feed(client, writer.revision + 1, link)
+
+    async def _session(self, client: Client, feed: Feed, writer: Writer, upkeep: Upkeep) -> None:
+        observer = Observer(client, self._access, writer)
+        self._received_s = time.monotonic()
+
+        async def receive() -> None:
+            async with aclosing(feed.revisions()) as stream:
+                async for revisions in stream:
+                    observer.attached(revisions.leases)
+                    self._received_s = float("inf")  # waiting for the store is no stall
+                    await writer.add_revisions(revisions)
+                    self._received_s = time.monotonic()
+
+        try:
+            work = [receive(), self._poll(feed, observer, writer), observer.look_up_leases()]
+            await _race(*work, upkeep.take_snapshots(observer), upkeep.verify_regularly())
+        finally:
+            observer.release()
+
+    async def _poll(self, feed: Feed, observer: Observer, writer: Writer) -> None:
+        while True:
+            next_s = time.monotonic() + TICK_S
+            try:
+                await observer.poll()
+            except (EtcdError, TimeoutError) as error:
+                if not feed.is_connected():
+                    raise
+                self._report("poll the cluster", error)
+            else:
+                self._report("poll the cluster", None)
+                if observer.revision <= writer.revision:
+                    self._received_s = max(self._received_s, time.monotonic())
+                if time.monotonic() > self._received_s + STALLED_S or not feed.is_connected():
+                    raise EtcdError(errors.UNAVAILABLE, "the watch has stopped delivering changes")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LOOKUP_WAIT_S):
+                    await observer.idle.wait()
+            observer.release()
+            writer.due.set()
+            await asyncio.sleep(next_s - time.monotonic())
+
+
+async def _race(*work: Coroutine[Any, Any, None]) -> None:
+    """Run coroutines until one of them returns or raises, and cancel the others."""
+    tasks = [asyncio.create_task(each) for each in work]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        done.pop().result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

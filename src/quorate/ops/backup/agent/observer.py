@@ -1,0 +1,167 @@
+"""Polls what a watch does not report: leases, users and roles, and the compact revision."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from contextlib import suppress
+from itertools import islice
+from typing import Final
+
+from quorate import errors
+from quorate.client import methods
+from quorate.client.aio import Client
+from quorate.client.errors import CompactedError, EtcdError
+from quorate.ops.backup import frames
+from quorate.ops.backup.agent.writer import Writer
+from quorate.ops.backup.frames import Frame, pack_numbers
+from quorate.ops.backup.objects import history_cluster, now_us
+from quorate.ops.probe.access import Access
+from quorate.ops.probe.metrics import Metrics
+from quorate.ops.probe.scrape import scrape
+from quorate.proto import rpc_pb2 as pb
+
+LOOKUPS: Final = 16  # concurrent LeaseTimeToLive calls
+LEASES_PER_S: Final = 20_000  # with more leases, they are listed less often than once a second
+RETRY_S: Final = 0.2
+_NO_KEY: Final = b"\0"
+
+
+class Observer:
+    """Adds frames to a writer. Methods raise EtcdError."""
+
+    def __init__(self, client: Client, access: Access, writer: Writer) -> None:
+        self._client = client
+        self._access = access
+        self._writer = writer
+        self.revision = writer.revision  # the cluster's, at the last poll
+        self.auth = ""
+        self._auth_index = -1  # the Raft index up to which `auth` is known to be current
+        self._own_entries = 1  # the Raft entries that asking for it adds: one on upstream etcd, none on Quorate
+        self._compacted = 0
+        self._leases: set[int] = set()
+        self._listed_revision = writer.revision
+        self._list_at_s = 0.0
+        self._in_sync = False  # whether the archive has no lease that `_leases` lacks
+        self._lookups: dict[int, tuple[int, int]] = {}  # for each new lease, the time and revision that showed it
+        self._has_lookups = asyncio.Event()
+        self.idle = asyncio.Event()  # set while no lookup is pending
+        self.idle.set()
+        self._held: deque[Frame] = deque()  # frames for revisions that the writer has not received yet
+
+    def resync(self) -> None:
+        """Record the whole list of leases next time, because a snapshot may have some that were never listed."""
+        self._in_sync, self._list_at_s = False, 0.0
+
+    def attached(self, leases: dict[int, int]) -> None:
+        """Take note of leases that keys were attached to, with the revisions."""
+        for lease, revision in leases.items():
+            if lease not in self._leases:
+                self._leases.add(lease)
+                self._lookups[lease] = now_us(), revision
+                self.idle.clear()
+                self._has_lookups.set()
+
+    def release(self) -> None:
+        """Pass on the frames whose revisions the writer has reached. An earlier segment might not be replayed."""
+        for _ in range(len(self._held)):
+            frame = self._held.popleft()
+            (self._writer.add if frame.revision <= self._writer.revision else self._held.append)(frame)
+
+    async def poll(self) -> None:
+        """Poll once."""
+        time_us = now_us()
+        status = await self._client.status()
+        if status.header.cluster_id != history_cluster(self._writer.history):
+            raise EtcdError(errors.UNAVAILABLE, f"{self._client.channel.endpoint} belongs to another cluster")
+        self.revision = await self._poll_compaction()
+        self._writer.mark(time_us, [status.raftTerm, status.raftAppliedIndex, self.revision])
+        if time.monotonic() >= self._list_at_s:
+            await self._poll_leases()
+        if status.raftIndex != self._auth_index:
+            await self._poll_auth(status)
+
+    async def _poll_compaction(self) -> int:
+        """Return the current revision. A read at the known compact revision fails if there was another compaction."""
+        known = max(self._compacted, 1)
+        try:
+            return (await self._client.range(_NO_KEY, count_only=True, revision=known)).header.revision
+        except CompactedError:
+            watcher = self._client.watch(_NO_KEY, start_revision=known)
+        try:
+            await watcher.next(self._access.timeout_s)
+        except CompactedError as error:
+            self._compacted = error.compact_revision
+        finally:
+            await watcher.close()
+        revision = (await self._client.range(_NO_KEY, count_only=True)).header.revision
+        self._held.append(Frame(frames.COMPACTED, now_us(), revision, pack_numbers([self._compacted])))
+        return revision
+
+    async def _poll_leases(self) -> None:
+        known, received = set(self._leases), self._writer.revision
+        answer = await self._client.channel.unary(methods.LEASE_LEASES, pb.LeaseLeasesRequest())
+        revision = answer.header.revision
+        if revision < received:  # another member, which lags
+            return
+        listed = {each.ID for each in answer.leases}
+        gone = known - listed
+        self._leases -= gone
+        self.attached(dict.fromkeys(listed, revision))
+        # A lease ended at some revision since the last poll. The earliest is exact for a lease with keys, because a
+        # restore keeps every lease that a key refers to.
+        ended = min(self._listed_revision + 1, revision)
+        if not self._in_sync:
+            self._held.append(Frame(frames.LEASES, now_us(), ended, pack_numbers(self._leases)))
+        elif gone:
+            self._held.append(Frame(frames.REVOKED, now_us(), ended, pack_numbers(gone)))
+        self._in_sync, self._listed_revision = True, revision
+        self._list_at_s = time.monotonic() + len(listed) / LEASES_PER_S
+
+    async def look_up_leases(self) -> None:
+        """Read the TTL of each new lease as soon as possible, because it cannot be read once the lease has ended."""
+        while True:
+            await self._has_lookups.wait()
+            wanted = list(islice(self._lookups, LOOKUPS))
+            calls = [self._client.lease_time_to_live(lease) for lease in wanted]
+            answers = await asyncio.gather(*calls, return_exceptions=True)
+            for lease, answer in zip(wanted, answers, strict=True):
+                if not isinstance(answer, BaseException):
+                    time_us, revision = self._lookups.pop(lease)
+                    if answer.grantedTTL > 0:
+                        payload = pack_numbers([lease, answer.grantedTTL])
+                        self._held.append(Frame(frames.GRANTED, time_us, revision, payload))
+            if any(isinstance(answer, BaseException) for answer in answers):
+                await asyncio.sleep(RETRY_S)
+            if not self._lookups:
+                self._has_lookups.clear()
+                self.idle.set()
+
+    async def _poll_auth(self, before: pb.StatusResponse) -> None:
+        """Read the state of users and roles. An idle upstream cluster must not get a Raft entry for it every second."""
+        auth = await self.read_auth()
+        after = await self._client.status()
+        added = after.raftIndex - before.raftIndex
+        self._own_entries = min(self._own_entries, max(added, 0))
+        if added == self._own_entries:
+            self._auth_index = after.raftIndex
+        if auth != (self.auth or self._writer.head.auth) and (self.auth or self._writer.head.snapshot):
+            self._held.append(Frame(frames.AUTH_CHANGED, now_us(), after.header.revision))
+        self.auth = auth
+
+    async def read_auth(self) -> str:
+        """Return a text that changes whenever a user, a role or the enabling of authentication does."""
+        try:
+            status = await self._client.auth_status()
+        except EtcdError as error:
+            if error.code != errors.UNIMPLEMENTED:
+                raise
+        else:
+            return f"{status.authRevision}{' enabled' if status.enabled else ''}"
+        with suppress(OSError, ValueError):  # etcd 3.4 has only the metric
+            async with asyncio.timeout(self._access.timeout_s):
+                page = await scrape(self._client.channel.picker.current, self._access.tls)
+            if page.status == 200:
+                return f"{Metrics(page.text).value('etcd_debugging_auth_revision'):.0f}"
+        raise EtcdError(errors.UNAVAILABLE, "failed to read the auth revision from the member's /metrics")

@@ -1,0 +1,35 @@
+"""The settings of an agent, and its intervals."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from quorate.ops.backup.policy import DEFAULT_POLICY
+
+TICK_S: Final = 1.0  # how often the agent polls the cluster and uploads
+STALE_S: Final = 5.0  # a writer whose head does not change for this long has stopped
+SNAPSHOT_INTERVAL_S: Final = 3600
+VERIFY_INTERVAL_S: Final = 1800
+CALLER: Final = "backup/agent"  # the caller field of log lines
+
+
+@dataclass(frozen=True)
+class AgentSettings:
+    """What to back up to, and how."""
+
+    url: str
+    recipients: list[str] = field(default_factory=list)
+    keep: str = DEFAULT_POLICY
+    work_dir: str = ""
+    snapshot_interval_s: float = SNAPSHOT_INTERVAL_S
+    verify_interval_s: float = VERIFY_INTERVAL_S
+    name: str = ""
+    """Identifies the agent in `backup list`. Empty: the host's name."""
+    new_history: bool = False
+    """Start a new history if the cluster does not continue one of the archive."""
+    restored_from: str = ""
+    """Like `new_history`, but only if the archive has the history of this name."""
+    supervised: bool = False
+    """The agent belongs to the member that it connects to. It never exits, and uploads only while that member is the
+    leader or while no other agent does."""

@@ -1,0 +1,113 @@
+"""Chooses which of the members' agents uploads. No lock is needed, because two agents at once only duplicate objects.
+
+The leader's agent always uploads. Another one does so only while no head in the archive is changing, for example
+because the leader cannot reach the store. Agents compare no clocks: each measures for itself how long a head has stayed
+the same.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from typing import Final
+
+from quorate.client.aio import Client
+from quorate.client.errors import EtcdError
+from quorate.interfaces import Log
+from quorate.ops.backup.agent.lineage import HEADS_READ, read_tip
+from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S
+from quorate.ops.backup.agent.threads import in_thread
+from quorate.ops.backup.agent.upkeep import Report
+from quorate.ops.backup.agent.writer import Writer
+from quorate.ops.backup.catalog import history_names, read_heads, read_record
+from quorate.ops.backup.errors import ArchiveError, DamagedError
+from quorate.ops.backup.objects import history_cluster
+from quorate.ops.backup.records import Head, head_name
+from quorate.ops.backup.store import Store
+from quorate.ops.probe.access import Access
+
+LEADER_POLL_S: Final = 0.25
+ARCHIVE_POLL_S: Final = 2 * TICK_S
+
+
+class Standby:
+    """The view of one member's agent. `access` must lead to that member only."""
+
+    def __init__(self, access: Access, store: Store, log: Log) -> None:
+        self._access = access
+        self._store = store
+        self._log = log
+        self._history = ""
+        self.tip = Head()  # of the agent that is uploading
+
+    async def wait_for_turn(self, report: Report) -> None:
+        """Return when this agent should upload."""
+        changed_s = read_s = time.monotonic() - ARCHIVE_POLL_S
+        patience_s = ARCHIVE_POLL_S + STALE_S + random.uniform(0, 2 * TICK_S)
+        async with self._access.client() as client:
+            while True:
+                is_leader, can_serve, cluster_id = await _role(client)
+                if is_leader:
+                    return
+                if cluster_id and time.monotonic() >= read_s + ARCHIVE_POLL_S:
+                    read_s, before = time.monotonic(), self.tip
+                    try:
+                        await in_thread(self._read_tip, cluster_id)
+                    except ArchiveError as error:
+                        report("read the archive", error)
+                        continue
+                    report("read the archive", None)
+                    if self.tip != before or not can_serve:
+                        changed_s = time.monotonic() - ARCHIVE_POLL_S
+                        if before.writer and can_serve:
+                            report("start backing up", None)
+                    elif time.monotonic() >= changed_s + patience_s:
+                        self._log.info(CALLER, "no other agent is uploading; taking over")
+                        return
+                await asyncio.sleep(LEADER_POLL_S)
+
+    def _read_tip(self, cluster_id: int) -> None:
+        """Update `tip`. Stores charge more for a listing than for a read, so list only if the head is unchanged."""
+        try:
+            if self.tip.writer:
+                head = read_record(self._store, Head, head_name(self._history, self.tip.writer))
+                if head != self.tip:
+                    self.tip = head
+                    return
+        except DamagedError:
+            pass
+        names = [each for each in history_names(self._store) if history_cluster(each) == cluster_id]
+        if names:
+            self._history, self.tip = names[-1], read_tip(self._store, names[-1])
+
+    async def wait_for_relief(self, writer: Writer) -> None:
+        """Return when this member is not the leader, and another agent is uploading."""
+        seen: dict[str, Head] | None = None
+        async with self._access.client() as client:
+            while True:
+                await asyncio.sleep(TICK_S * random.uniform(1, 1.5))
+                if (await _role(client))[0]:
+                    seen = None
+                    continue
+                try:
+                    heads = await in_thread(read_heads, self._store, writer.history, [], HEADS_READ)
+                except ArchiveError:
+                    continue  # the uploads report it
+                others = {head.writer: head for head in heads if head.writer != writer.head.writer}
+                for head in others.values():
+                    if seen is not None and seen.get(head.writer, head) != head and head.snapshot:
+                        self._history, self.tip = writer.history, head
+                        self._log.info(CALLER, "another agent is uploading; standing by", agent=head.agent)
+                        return
+                seen = others
+
+
+async def _role(client: Client) -> tuple[bool, bool, int]:
+    """Return whether the member is the leader, whether it could serve an agent, and its cluster's ID or 0."""
+    try:
+        status = await client.status(timeout_s=TICK_S)
+    except EtcdError:
+        return False, False, 0
+    header = status.header
+    return status.leader == header.member_id, status.leader != 0 and not status.isLearner, header.cluster_id

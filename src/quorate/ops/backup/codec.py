@@ -1,0 +1,128 @@
+"""Compression with zstd, and encryption with age (https://age-encryption.org/v1) to X25519 public keys."""
+
+from __future__ import annotations
+
+import codecs
+import sys
+from collections.abc import Sequence
+from types import ModuleType
+from typing import IO, Any, Final
+
+from quorate.errors import reason_of
+from quorate.ops.backup.errors import ArchiveError
+
+IDENTITY_BYTES_MAX: Final = 1 << 20
+_SECRET: Final = "AGE-SECRET-KEY-"
+
+
+def zstd() -> ModuleType:
+    """Import zstd late, because Python 3.14 can be built without it. Raises ArchiveError."""
+    try:
+        if sys.version_info >= (3, 14):
+            from compression import zstd
+        else:
+            from backports import zstd
+    except ImportError as error:
+        raise ArchiveError(f"backups need zstd, which this Python lacks: {error}") from None
+    return zstd
+
+
+def _age() -> Any:
+    try:
+        import pyrage
+    except ImportError as error:
+        raise ArchiveError(f"encryption needs the package pyrage, which failed to load: {error}") from None
+    return pyrage
+
+
+def parse_recipients(texts: Sequence[str]) -> list[str]:
+    """Return the public keys in sorted order. Raises ArchiveError unless each can be encrypted to."""
+    found = set()
+    for text in texts:
+        text = text.strip()
+        if _SECRET in text.upper():
+            raise ArchiveError("a recipient must be a public key (age1...), but a secret key was given")
+        age = _age()
+        try:
+            found.add(str(age.x25519.Recipient.from_str(text)))
+        except (age.RecipientError, UnicodeError):
+            raise ArchiveError(
+                f"invalid recipient {text[:80]!r}: expected an age public key (age1...); "
+                "`quorate backup keygen FILE` creates one"
+            ) from None
+    return sorted(found)
+
+
+def read_identities(path: str) -> list[str]:
+    """Return the secret keys in a file that `age-keygen` wrote. Raises ArchiveError, whose text quotes no key."""
+    try:
+        with open(path, "rb") as file:
+            content = file.read(IDENTITY_BYTES_MAX + 1)
+    except OSError as error:
+        if _SECRET in path.upper():
+            raise ArchiveError("the identity must be the path of a file, not the secret key itself") from None
+        raise ArchiveError(f"failed to read the identity file {path}: {reason_of(error)}") from None
+    if len(content) > IDENTITY_BYTES_MAX:
+        raise ArchiveError(f"{path} is not an identity file: it is larger than {IDENTITY_BYTES_MAX} bytes")
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's `>` writes this
+    age, found = _age(), []
+    for number, line in enumerate(content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace").splitlines(), 1):
+        if word := line.partition("#")[0].strip():
+            try:
+                found.append(str(age.x25519.Identity.from_str(word)))
+            except age.IdentityError:
+                what = "a public key" if word.startswith("age1") else "not a valid key"
+                raise ArchiveError(f"{path}, line {number}: {what}; expected a secret key ({_SECRET}1...)") from None
+    if not found:
+        raise ArchiveError(f"the identity file {path} has no secret key ({_SECRET}1...)")
+    return found
+
+
+def generate_key() -> tuple[str, str]:
+    """Return a new secret key and its public key."""
+    identity = _age().x25519.Identity.generate()
+    return str(identity), str(identity.to_public())
+
+
+def encrypt(source: IO[bytes], target: IO[bytes], recipients: Sequence[str]) -> None:
+    """Encrypt the rest of a file. Raises OSError."""
+    age, sink = _age(), _Sink(target)
+    try:
+        age.encrypt_io(source, sink, [age.x25519.Recipient.from_str(each) for each in recipients])
+    except age.EncryptError as error:
+        raise OSError(f"failed to encrypt: {error}") from None
+    finally:
+        sink.check()
+
+
+def decrypt(source: IO[bytes], target: IO[bytes], identities: Sequence[str]) -> bool:
+    """Decrypt the rest of a file, and return whether one of the identities could. Raises OSError."""
+    age, sink = _age(), _Sink(target)
+    try:
+        age.decrypt_io(source, sink, [age.x25519.Identity.from_str(each) for each in identities])
+    except age.DecryptError:
+        return False
+    finally:
+        sink.check()
+    return True
+
+
+class _Sink:
+    """Remembers a failed write. pyrage ignores errors in its last write, and reports the others without their cause."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self._error: OSError | None = None
+
+    def write(self, data: bytes) -> int:
+        try:
+            return self._file.write(data)
+        except OSError as error:
+            self._error = error
+            raise
+
+    def flush(self) -> None: ...
+
+    def check(self) -> None:
+        if self._error is not None:
+            raise self._error

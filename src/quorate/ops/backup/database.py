@@ -1,0 +1,206 @@
+"""Reads and writes the bbolt files of a restore, in memory that does not grow with their size.
+
+A member keeps an index of all keys in memory. Here the same question, which record of each key is current at a
+revision, is answered by `live_records` with a temporary file.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import marshal
+import mmap
+import os
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from itertools import compress
+from typing import IO, Final
+
+from google_crc32c import extend, value
+
+from quorate.errors import CorruptError
+from quorate.mvcc.record import key_of
+from quorate.mvcc.revision import PUT_LENGTH, main_of, revision_key
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.store import CHUNK_BYTES
+from quorate.storage import schema
+from quorate.storage.bolt.compact import DenseWriter
+from quorate.storage.bolt.page import META_SIZE, PAGE_HEADER_SIZE, Meta, Pages, parse_meta
+from quorate.storage.bolt.tree import Scan, Tree
+
+BATCH_LEAVES: Final = 64
+BATCH_BYTES: Final = 1 << 20
+KEYS_IN_MEMORY: Final = 40_000
+PARTITIONS: Final = 256
+
+Batch = tuple[list[bytes], list[bytes]]
+"""Ascending keys of a bucket, and their values."""
+
+
+class Database:
+    """A snapshot file, open for reading. Methods raise CorruptError."""
+
+    def __init__(self, file: IO[bytes], name: str) -> None:
+        meta = parse_meta(os.pread(file.fileno(), PAGE_HEADER_SIZE + META_SIZE, 0))  # current in every snapshot
+        self.size = os.fstat(file.fileno()).st_size
+        if not isinstance(meta, Meta) or meta.high_water * meta.page_size > self.size:
+            raise CorruptError(name, 0, meta if isinstance(meta, str) else "the file is truncated")
+        self._map = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+        self.pages = Pages(name, memoryview(self._map), meta.page_size, meta.high_water)
+        self._buckets = dict(Tree(self.pages, meta.root, meta.sequence, b"", 0).buckets())
+
+    def close(self) -> None:
+        """Unmap the file."""
+        self.pages.view.release()
+        self._map.close()
+
+    @property
+    def bucket_names(self) -> list[bytes]:
+        """The top-level buckets, in order."""
+        return list(self._buckets)
+
+    def batches(self, bucket: bytes) -> Iterator[Batch]:
+        """Iterate over a bucket, which may be absent."""
+        if bucket not in self._buckets:
+            return
+        scan, more = Scan(self._buckets[bucket], b"", None), True
+        while more:
+            keys: list[bytes] = []
+            values: list[bytes] = []
+            leaves = size = 0
+            while leaves < BATCH_LEAVES and size < BATCH_BYTES and (more := scan.next_leaf()):
+                keys += scan.keys
+                values += scan.values
+                leaves += 1
+                size += sum(map(len, scan.values))
+            self._map.madvise(mmap.MADV_DONTNEED)  # or the whole file would count as this process's memory
+            if keys:
+                yield keys, values
+
+    def pairs(self, bucket: bytes) -> dict[bytes, bytes]:
+        """Return the content of a small bucket."""
+        return {key: content for batch in self.batches(bucket) for key, content in zip(*batch, strict=True)}
+
+    @property
+    def compact_revision(self) -> int:
+        """The revision of the last compaction, even if it had not finished. 0 if there was none."""
+        meta = self.pairs(schema.META)
+        return max(main_of(meta.get(name, b"")) for name in (schema.SCHEDULED_COMPACT_REV, schema.FINISHED_COMPACT_REV))
+
+    @property
+    def revision(self) -> int:
+        """The revision that a member would have after starting on this file."""
+        last = self._buckets[schema.KEY].last() if schema.KEY in self._buckets else None
+        return max(main_of(last[0]) if last else 0, self.compact_revision, 1)
+
+
+class Spool:
+    """A list of values in a temporary file."""
+
+    def __init__(self, scratch: Scratch) -> None:
+        self._file = scratch.buffer()
+        self.size = 0
+
+    def add(self, item: Batch | dict[bytes, int]) -> tuple[int, int]:
+        """Append a value, and return its place."""
+        data = marshal.dumps(item)
+        self._file.seek(self.size)
+        self._file.write(data)
+        self.size += len(data)
+        return self.size - len(data), len(data)
+
+    def read(self, place: tuple[int, int]) -> bytes:
+        """Return the value at a place, marshaled."""
+        self._file.seek(place[0])
+        return self._file.read(place[1])
+
+    def close(self) -> None:
+        """Delete the file."""
+        self._file.close()
+
+
+def live_records(batches: Iterable[Batch], revision: int, scratch: Scratch) -> bytearray:
+    """Return a byte for each record of the `key` bucket up to a revision: 1 if it is a key's value at that revision."""
+    end, count = revision_key(revision + 1, 0), 0
+    latest: dict[bytes, int] = {}  # the position of each key's last record; -1 for a tombstone
+    spool = Spool(scratch)
+    places: list[list[tuple[int, int]]] = [[] for _ in range(PARTITIONS)]
+
+    def spill() -> None:
+        parts: list[dict[bytes, int]] = [{} for _ in places]
+        for key, position in latest.items():
+            parts[hash(key) % PARTITIONS][key] = position
+        for part, known in zip(parts, places, strict=True):
+            known.append(spool.add(part))
+        latest.clear()
+
+    try:
+        for keys, values in batches:
+            wanted = bisect_left(keys, end)
+            for at in range(wanted):
+                latest[key_of(values[at])] = count + at if len(keys[at]) == PUT_LENGTH else -1
+            count += wanted
+            if wanted < len(keys):
+                break
+            if len(latest) >= KEYS_IN_MEMORY:
+                spill()
+        spill()
+        live = bytearray(count + 1)  # the extra byte takes the tombstones
+        for known in places:
+            for place in known:
+                latest.update(marshal.loads(spool.read(place)))
+            for position in latest.values():
+                live[position] = 1
+            latest.clear()
+        del live[-1]
+        return live
+    finally:
+        spool.close()
+
+
+def selected(batches: Iterable[Batch], flags: bytearray) -> Iterator[Batch]:
+    """Iterate over the records whose flag is set. Records after the last flag are all included."""
+    position = 0
+    for keys, values in batches:
+        if position < len(flags):
+            mask = flags[position : position + len(keys)].ljust(len(keys), b"\1")
+            position += len(keys)
+            keys, values = list(compress(keys, mask)), list(compress(values, mask))
+        if keys:
+            yield keys, values
+
+
+def hash_kv(database: Database, compact_revision: int, scratch: Scratch) -> int:
+    """Return what HashKV returns at the file's revision on a member that has compacted up to `compact_revision`.
+
+    `quorate.mvcc.hash` explains which records count.
+    """
+    flags = bytearray()
+    if compact_revision > 0:
+        compacted = live_records(database.batches(schema.KEY), compact_revision, scratch)
+        live = live_records(database.batches(schema.KEY), database.revision, scratch)
+        flags = live[: len(compacted)] if 1 in live else compacted
+    crc: int = value(schema.KEY)
+    for keys, values in selected(database.batches(schema.KEY), flags):
+        crc = extend(crc, b"".join([part for pair in zip(keys, values, strict=True) for part in pair]))
+    return crc
+
+
+def write_snapshot(file: IO[bytes], like: Database, buckets: Iterable[tuple[bytes, Iterable[Batch]]]) -> bytes:
+    """Write an etcd snapshot file with the page size of `like`, and return the SHA-256 digest that ends it."""
+    writer = DenseWriter(like.pages)
+    file.seek(2 * like.pages.page_size)
+    for name, batches in buckets:
+        for keys, values in batches:
+            file.write(writer.add(keys, values))
+        file.write(writer.end_bucket(name))
+    last, metas = writer.finish()
+    file.write(last)
+    file.seek(0)
+    file.write(metas)
+    file.seek(0)
+    digest = hashlib.sha256()
+    while chunk := file.read(CHUNK_BYTES):
+        digest.update(chunk)
+    file.write(digest.digest())
+    file.flush()
+    return digest.digest()

@@ -1,0 +1,30 @@
+"""The errors of backup operations. Their texts are written for the operator."""
+
+from __future__ import annotations
+
+
+class ArchiveError(Exception):
+    """An operation on an archive failed."""
+
+
+class StoreError(ArchiveError):
+    """The directory or bucket could not be read or written. A retry may succeed."""
+
+
+class DamagedError(ArchiveError):
+    """An object is missing, or its content is wrong."""
+
+    def __init__(self, name: str, problem: str) -> None:
+        super().__init__(f"object {name} {problem}")
+        self.name = name
+
+
+class MissingError(DamagedError):
+    """An object does not exist."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name, "is missing")
+
+
+class RefusedError(ArchiveError):
+    """The agent must not write to this archive, and a retry would not change that."""

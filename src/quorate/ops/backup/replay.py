@@ -1,0 +1,235 @@
+"""Reads what a point depends on: a snapshot, and the segments from there to the point.
+
+Segments of several writers may overlap. Each revision is taken from the first segment that has it, so a damaged object
+matters only if no other has its content.
+"""
+
+from __future__ import annotations
+
+import marshal
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from typing import IO, Final
+
+from quorate.errors import CorruptError
+from quorate.mvcc.record import encode_tombstone
+from quorate.mvcc.revision import revision_key, tombstone_key
+from quorate.ops.backup import frames
+from quorate.ops.backup.archive import Archive, SegmentContent
+from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, live_records, selected
+from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
+from quorate.ops.backup.frames import Frame, changes_in
+from quorate.ops.backup.objects import Segment, Snapshot, parse_name, show_time
+from quorate.ops.backup.target import Point, unrestorable
+from quorate.storage import schema
+
+BATCH_RECORDS: Final = 4096
+
+
+class State:
+    """The cluster's state at a point: the snapshot `base`, and the changes after it in a temporary file."""
+
+    def __init__(self, archive: Archive, point: Point, base: Snapshot, database: Database, spool: Spool) -> None:
+        self.archive = archive
+        self.point = point
+        self.base = base
+        self.database = database
+        self.revision = base.revision
+        self.time_us = base.time_us  # when an agent saw `revision`
+        self.compact_revision = database.compact_revision
+        self.leases = {schema.parse_lease_key(key): value for key, value in database.pairs(schema.LEASE).items()}
+        self.ttls = {lease: schema.decode_lease(value)[1] for lease, value in self.leases.items()}  # of past ones too
+        self.damaged: dict[str, DamagedError] = {}  # objects that the restore had to do without
+        self.warnings: list[str] = []
+        self._spool = spool
+        self._places: list[tuple[int, int]] = []
+        self._batch: Batch = [], []
+        self._batch_bytes = 0
+        self._observed: list[Frame] = []
+        self._named: set[str] = set()
+
+    @property
+    def size(self) -> int:
+        """An upper bound for the size of all records."""
+        return self.database.size + self._spool.size
+
+    def records(self, stage: str) -> Iterator[Batch]:
+        """Iterate over the `key` bucket as it would be without compactions since the snapshot."""
+        done = 0
+        for batch in self._batches():
+            yield batch
+            done += sum(map(len, batch[1]))
+            self.archive.progress(stage, done, self.size)
+        self.archive.progress(stage, self.size, self.size)
+
+    def _batches(self) -> Iterator[Batch]:
+        yield from self.database.batches(schema.KEY)
+        for place in self._places:
+            yield marshal.loads(self._spool.read(place))
+
+    def key_values(self) -> Iterator[bytes]:
+        """Iterate over the encoded mvccpb.KeyValue of each key that exists at the point, in the order of revisions."""
+        live = live_records(self.records("Indexing"), self.revision, self.archive.scratch)
+        for _, values in selected(self.records("Reading keys"), live):
+            yield from filter(None, values)  # a bumped revision has an empty record
+
+    def replay(self) -> None:
+        """Read the segments. Raises ArchiveError unless they reach the point."""
+        history, wanted = self.point.history, self.point.revision
+        # The segment after the point is read too: it may say that a lease was revoked at the point's revision.
+        segments = [each for each in history.segments if each.follows(self.base) and each.first <= wanted + 1]
+        total, done = sum(each.size for each in segments), 0
+        for segment, content in self.archive.segments(segments):
+            if segment.first > self.revision + 1:
+                break
+            if isinstance(content, DamagedError):
+                self._lost(segment, content)
+            else:
+                self._apply(segment, content)
+            done += segment.size
+            self.archive.progress("Replaying changes", done, total)
+        self._flush()
+        self._note_missing()
+        if self.revision < wanted:
+            cause = "; ".join(map(str, self.damaged.values())) or f"revision {self.revision + 1} is missing"
+            raise unrestorable(history.without(self.damaged), wanted, cause)
+        for frame in sorted(self._observed, key=lambda each: each.time_us):
+            self._observe(frame)
+
+    def _lost(self, segment: Segment, error: DamagedError) -> None:
+        """Record a segment that cannot be read, unless it was written after the point."""
+        if segment.start_us <= self.point.limit_us and min(segment.first, segment.last) <= self.point.revision:
+            self.damaged[segment.name] = error
+
+    def _apply(self, segment: Segment, content: SegmentContent) -> None:
+        self._named |= {content.previous, content.snapshot}
+        if content.unobserved_us and content.unobserved_us[0] < self.point.limit_us < content.unobserved_us[1]:
+            start, end = map(show_time, content.unobserved_us)
+            self.warnings.append(
+                f"no agent was watching from {start} to {end}, so the changes in that period have no times "
+                "and are left out; use --revision to restore a point in it"
+            )
+        for frame in content.frames:
+            if frame.kind != frames.EVENTS:
+                self._observed.append(frame)
+            elif frame.revision > self.revision < self.point.revision:
+                try:
+                    self._add_events(frame)
+                except ValueError as error:
+                    history = self.point.history.without([segment.name])
+                    cause = DamagedError(segment.name, f"is corrupt: {error}")
+                    raise unrestorable(history, self.point.revision, cause) from None
+
+    def _add_events(self, frame: Frame) -> None:
+        known, sub = self.revision, 0
+        for change in changes_in(frame.payload):
+            revision = change.revision
+            if revision <= known:
+                continue
+            if revision > self.point.revision:
+                break
+            if revision == self.revision:
+                sub += 1
+            elif revision == self.revision + 1:
+                self.revision, sub = revision, 0
+            else:
+                raise ValueError(f"revision {revision} follows {self.revision}")
+            keys, values = self._batch
+            keys.append(tombstone_key(revision, sub) if change.deleted else revision_key(revision, sub))
+            values.append(encode_tombstone(change.key) if change.deleted else change.record)
+            self._batch_bytes += len(change.record)
+            if len(keys) >= BATCH_RECORDS or self._batch_bytes >= BATCH_BYTES:
+                self._flush()
+        self.time_us = frame.time_us
+
+    def _flush(self) -> None:
+        if self._batch[0]:
+            self._places.append(self._spool.add(self._batch))
+            self._batch, self._batch_bytes = ([], []), 0
+
+    def _note_missing(self) -> None:
+        """Record the objects that a segment or a head names, that the point depends on, and that do not exist."""
+        point, history = self.point, self.point.history
+        named = self._named | {name for head in history.heads for name in (head.segment, head.snapshot)}
+        named -= {each.name for each in history.segments} | {each.name for each in history.snapshots}
+        for item in map(parse_name, sorted(named)):
+            if item is None or history.horizon.expires(item):
+                continue
+            if isinstance(item, Segment):
+                if item.follows(self.base):
+                    self._lost(item, MissingError(item.name))
+            elif item > self.base and item.revision <= point.revision and item.time_us <= point.limit_us:
+                self.damaged[item.name] = MissingError(item.name)
+
+    def _observe(self, frame: Frame) -> None:
+        """Apply what the agent has polled."""
+        numbers = frame.numbers()
+        granted = dict(zip(numbers[::2], numbers[1::2], strict=True)) if frame.kind == frames.GRANTED else {}
+        if frame.revision > self.revision or frame.time_us > self.point.limit_us:
+            for lease, ttl_s in granted.items():
+                self.ttls.setdefault(lease, ttl_s)
+        elif frame.kind == frames.GRANTED:
+            self.ttls.update(granted)
+            self.leases.update({lease: schema.encode_lease(lease, ttl_s, 0) for lease, ttl_s in granted.items()})
+        elif frame.kind == frames.REVOKED:
+            for lease in numbers:
+                self.leases.pop(lease, None)
+        elif frame.kind == frames.LEASES and frame.time_us >= self.base.time_us:
+            self.leases = {lease: self.leases[lease] for lease in numbers if lease in self.leases}
+        elif frame.kind == frames.COMPACTED:
+            self.compact_revision = max(self.compact_revision, min(numbers[0], self.revision))
+        elif frame.kind == frames.AUTH_CHANGED and frame.time_us > self.base.time_us:
+            self._auth_changed(frame)
+
+    def _auth_changed(self, frame: Frame) -> None:
+        """Handle a change of users or roles that the snapshot lacks."""
+        lost = [error for name, error in self.damaged.items() if isinstance(parse_name(name), Snapshot)]
+        if lost:
+            raise ArchiveError(
+                f"cannot restore revision {self.revision}: users or roles had changed, and {lost[0]}; "
+                f"the nearest restorable point is --to {show_time(frame.time_us - 1, 'microseconds')}"
+            )
+        self.warnings.append(
+            f"users or roles changed shortly before {show_time(frame.time_us)}, and the first snapshot with that "
+            f"change is newer than this point; they are restored as they were at {show_time(self.base.time_us)}"
+        )
+
+
+@contextmanager
+def state_at(archive: Archive, point: Point) -> Iterator[State]:
+    """Read the objects of a point. Raises ArchiveError, or OSError for temporary files."""
+    history = point.history
+    damaged: dict[str, DamagedError] = {}
+    with ExitStack() as files:
+        while True:
+            intact = history.without(damaged)
+            window = next((each for each in intact.windows() if each.first <= point.revision <= each.last), None)
+            usable = [s for s in intact.snapshots if s.revision <= point.revision and s.time_us <= point.limit_us]
+            if window is None or not usable or usable[-1].revision < window.first:
+                cause = "; ".join(map(str, damaged.values())) or "no snapshot precedes it"
+                raise unrestorable(intact, point.revision, cause)
+            base = usable[-1]
+            try:
+                file = files.enter_context(archive.snapshot(base))
+                database = files.enter_context(closing(open_snapshot(file, base)))
+                break
+            except DamagedError as error:
+                damaged[base.name] = error
+        state = State(archive, point, base, database, files.enter_context(closing(Spool(archive.scratch))))
+        state.damaged.update(damaged)
+        state.replay()
+        try:
+            yield state
+        except CorruptError as error:
+            raise unrestorable(history.without([base.name]), point.revision, error) from None
+
+
+def open_snapshot(file: IO[bytes], snapshot: Snapshot) -> Database:
+    """Open the file of a snapshot. Raises DamagedError."""
+    try:
+        database = Database(file, snapshot.name)
+        if database.revision != snapshot.revision:
+            raise CorruptError(snapshot.name, -1, f"it has revision {database.revision}")
+    except CorruptError as error:
+        raise DamagedError(snapshot.name, f"is corrupt: {error.text}") from None
+    return database

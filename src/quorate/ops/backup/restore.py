@@ -1,0 +1,201 @@
+"""Writes the state at a point as a snapshot file or as a member's data directory.
+
+The database is built anew, without free pages and without the revisions that the cluster had compacted. A snapshot with
+all later changes appended could exceed the quota that the cluster itself stayed under.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import compress
+from typing import IO, Final
+
+from quorate.interfaces import Disk, NullLog
+from quorate.mvcc.record import record_fields
+from quorate.mvcc.revision import TOMBSTONE_LENGTH, revision_key
+from quorate.ops.backup import frames
+from quorate.ops.backup.archive import DIGEST_BYTES, Archive
+from quorate.ops.backup.catalog import History, load_histories
+from quorate.ops.backup.database import Batch, live_records, write_snapshot
+from quorate.ops.backup.errors import DamagedError
+from quorate.ops.backup.objects import history_cluster
+from quorate.ops.backup.replay import State, state_at
+from quorate.ops.backup.target import Point, Target, locate
+from quorate.ops.offline import restore as offline
+from quorate.storage import schema
+
+BUMP: Final = 1_000_000_000
+UNKNOWN_TTL_S: Final = 60
+LOOKAHEAD_SEGMENTS: Final = 30
+
+
+@dataclass(frozen=True)
+class Restored:
+    """The result of a restore."""
+
+    history: str
+    revision: int
+    time_us: int  # when an agent saw that revision
+    keys: int
+    leases: int
+    digest: bytes  # identifies the restored state
+    damaged: list[DamagedError]  # objects that the restore had to do without
+    warnings: list[str]
+    bump: int = 0
+    cluster_id: int = 0
+
+
+def restore_file(archive: Archive, point: Point, file: IO[bytes], keep_history: bool = True) -> Restored:
+    """Write a snapshot file. Without `keep_history`, it is compacted at its revision. Raises ArchiveError, OSError."""
+    with state_at(archive, point) as state:
+        builder = _Builder(state, state.compact_revision if keep_history else state.revision)
+        digest = write_snapshot(file, state.database, builder.buckets())
+        damaged = list(state.damaged.values())
+        warnings = list(dict.fromkeys(state.warnings))
+        return Restored(
+            point.history.name,
+            state.revision,
+            state.time_us,
+            builder.keys,
+            len(state.leases),
+            digest,
+            damaged,
+            warnings,
+        )
+
+
+def restore_member(
+    archive: Archive, target: Target, disk: Disk, options: offline.RestoreOptions, bump: int | None = None
+) -> Restored:
+    """Create a data directory. `options.path` is ignored, and a `bump` of None chooses a safe one.
+
+    Raises ArchiveError, BackupError and OSError.
+    """
+    offline.check_options(disk, options)
+    histories = load_histories(archive.store)
+    point = locate(archive, histories, target)
+    with archive.scratch.file() as file:
+        restored = restore_file(archive, point, file, keep_history=bump == 0)
+        if bump is None:
+            bump = _safe_bump(disk, options, restored, histories)
+        options = replace(
+            _for_state(options, restored.digest, bump),
+            path=f"/dev/fd/{file.fileno()}",
+            origin=restored.history,
+            progress=lambda done, total: archive.progress("Creating the data directory", done, total),
+        )
+        cluster_id = offline.check_options(disk, options).cluster_id
+        offline.restore(disk, options, NullLog())
+    return replace(restored, bump=bump, cluster_id=cluster_id)
+
+
+def restore_member_from_file(disk: Disk, options: offline.RestoreOptions, bump: int) -> int:
+    """Like `restore_member`, for the snapshot file `options.path`. Return the cluster ID."""
+    file = disk.open(options.path, read_only=True)
+    try:
+        options = _for_state(options, file.read_at(DIGEST_BYTES, max(file.size() - DIGEST_BYTES, 0)), bump)
+    finally:
+        file.close()
+    cluster_id = offline.check_options(disk, options).cluster_id
+    offline.restore(disk, options, NullLog())
+    return cluster_id
+
+
+def _for_state(options: offline.RestoreOptions, digest: bytes, bump: int) -> offline.RestoreOptions:
+    """Add the state to the token. The cluster ID derives from it, so members with other states reject each other."""
+    token = f"{options.initial_cluster_token}-{digest.hex()}-{bump}"
+    return replace(options, initial_cluster_token=token, bump_revision=bump, mark_compacted=bump > 0)
+
+
+def _safe_bump(disk: Disk, options: offline.RestoreOptions, restored: Restored, histories: Sequence[History]) -> int:
+    """Return a multiple of BUMP that puts the revision well above all that earlier restores have reached.
+
+    The cluster that this member is about to join does not count, because its other members may be running already.
+    """
+    bump = BUMP
+    while True:
+        cluster_id = offline.check_options(disk, _for_state(options, restored.digest, bump)).cluster_id
+        others = [each.revision for each in histories if history_cluster(each.name) != cluster_id]
+        if restored.revision + bump >= max(others, default=0) + BUMP // 2:
+            return bump
+        bump += BUMP
+
+
+class _Builder:
+    """Produces the buckets of the restored database. They must be read in order."""
+
+    def __init__(self, state: State, compact_revision: int) -> None:
+        self.keys = 0
+        self._state = state
+        self._compact_revision = compact_revision
+        self._attached: set[int] = set()  # the leases that keys refer to
+
+    def buckets(self) -> Iterator[tuple[bytes, Iterable[Batch]]]:
+        database = self._state.database
+        for name in sorted({*database.bucket_names, schema.KEY, schema.LEASE, schema.META}):
+            if name == schema.KEY:
+                yield name, self._records()
+            elif name == schema.LEASE:
+                yield name, _batch_of(self._leases())
+            elif name == schema.META:
+                yield name, _batch_of(self._meta())
+            else:  # alarms belong to members of the old cluster
+                yield name, () if name == schema.ALARM else database.batches(name)
+
+    def _records(self) -> Iterator[Batch]:
+        """Yield what a compaction keeps: see `quorate.mvcc.compaction`."""
+        state, compacted = self._state, self._compact_revision
+        live = kept = live_records(state.records("Indexing"), state.revision, state.archive.scratch)
+        if compacted < state.revision:
+            kept = live_records(state.records("Compacting"), compacted, state.archive.scratch)
+        position, last_compacted = 0, revision_key(compacted, 0)
+        for keys, values in state.records("Writing the database"):
+            end = position + len(keys)
+            for record in filter(None, compress(values, live[position:end])):
+                self._attached.add(record_fields(record)[4])
+                self.keys += 1
+            if position < len(kept):
+                mask = kept[position:end].ljust(len(keys), b"\1")
+                for at in range(bisect_left(keys, last_compacted), len(keys)):
+                    mask[at] |= len(keys[at]) == TOMBSTONE_LENGTH
+                keys, values = list(compress(keys, mask)), list(compress(values, mask))
+            position = end
+            yield keys, values
+
+    def _leases(self) -> dict[bytes, bytes]:
+        """Return the leases that the agent saw, and those that keys refer to, which therefore existed too."""
+        state = self._state
+        lacking = self._attached - {0} - state.leases.keys()
+        if lacking - state.ttls.keys():
+            self._look_ahead()
+        if unknown := lacking - state.ttls.keys():
+            state.warnings.append(
+                f"{len(unknown)} of the leases ended before an agent could read their TTL; they get {UNKNOWN_TTL_S} s"
+            )
+        for lease in lacking:
+            state.leases[lease] = schema.encode_lease(lease, state.ttls.get(lease, UNKNOWN_TTL_S), 0)
+        return {schema.lease_key(lease): value for lease, value in state.leases.items()}
+
+    def _look_ahead(self) -> None:
+        """Find TTLs that the agent learned late, such as during an election."""
+        state = self._state
+        later = [each for each in state.point.history.segments if each.first > state.revision + 1]
+        for _, content in state.archive.segments(later[:LOOKAHEAD_SEGMENTS]):
+            for frame in [] if isinstance(content, DamagedError) else content.frames:
+                numbers = frame.numbers() if frame.kind == frames.GRANTED else ()
+                for lease, ttl_s in zip(numbers[::2], numbers[1::2], strict=True):
+                    state.ttls.setdefault(lease, ttl_s)
+
+    def _meta(self) -> dict[bytes, bytes]:
+        meta = self._state.database.pairs(schema.META)
+        if self._compact_revision:
+            compacted = revision_key(self._compact_revision, 0)
+            meta |= {schema.SCHEDULED_COMPACT_REV: compacted, schema.FINISHED_COMPACT_REV: compacted}
+        return meta
+
+
+def _batch_of(pairs: dict[bytes, bytes]) -> list[Batch]:
+    keys = sorted(pairs)
+    return [(keys, [pairs[key] for key in keys])]

@@ -1,0 +1,50 @@
+"""Temporary files. They hold unencrypted data, so they have no name and disappear with the process."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from typing import IO, Final
+
+from quorate.base.units import human_bytes
+from quorate.errors import reason_of
+from quorate.ops.backup.errors import ArchiveError
+
+IN_MEMORY_BYTES: Final = 1 << 20
+RESERVE_BYTES: Final = 256 << 20  # never used, because a member may be on the same disk
+
+
+class Scratch:
+    """A directory for temporary files. The default is $TMPDIR, or else /var/tmp, because /tmp is often in memory."""
+
+    def __init__(self, path: str = "") -> None:
+        usual = "/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp"
+        self.path = path or os.environ.get("TMPDIR") or usual
+
+    def file(self) -> IO[bytes]:
+        """Return a new file. Raises ArchiveError."""
+        try:
+            return tempfile.TemporaryFile(dir=self.path)
+        except OSError as error:
+            raise self.failure(error) from None
+
+    def buffer(self) -> IO[bytes]:
+        """Return a new file that stays in memory while it is small."""
+        return tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES, dir=self.path)
+
+    def require(self, size: int) -> None:
+        """Raise ArchiveError unless `size` bytes can be written without filling the disk."""
+        try:
+            free = shutil.disk_usage(self.path).free
+        except OSError as error:
+            raise self.failure(error) from None
+        needed = size + min(size, RESERVE_BYTES)
+        if free < needed:
+            raise ArchiveError(
+                f"the work directory {self.path} has {human_bytes(free)} free, and {human_bytes(needed)} are needed"
+            )
+
+    def failure(self, error: OSError) -> ArchiveError:
+        """Return the error to report if a temporary file could not be written."""
+        return ArchiveError(f"failed to write a temporary file in the work directory {self.path}: {reason_of(error)}")

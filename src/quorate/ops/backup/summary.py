@@ -1,0 +1,53 @@
+"""Describes an archive as JSON, for `backup list`, `doctor` and the console. Times are RFC 3339 in UTC, or null."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.ops.backup.catalog import GAP_REASONS, Gap, History, Window, load_histories
+from quorate.ops.backup.objects import ENCRYPTED, history_cluster, to_datetime
+from quorate.ops.backup.store import Store
+
+
+def summarize(store: Store) -> dict[str, Any]:
+    """List an archive. Raises ArchiveError."""
+    return {"url": store.url, "histories": [_history(each) for each in load_histories(store)]}
+
+
+def _history(history: History) -> dict[str, Any]:
+    head, windows = history.head, history.windows()
+    verified = max([head, *history.heads], key=lambda each: each.verified_us)
+    return {
+        "name": history.name,
+        "cluster_id": f"{history_cluster(history.name):x}",
+        "agent": head.agent,
+        "encrypted": any(each.name.endswith(ENCRYPTED) for each in history.snapshots[-1:]),
+        "recipients": head.recipients,
+        "keep": head.keep,
+        "windows": [_span(each) for each in windows],
+        "gaps": [
+            {**_span(each), "reason": each.reason, "explanation": GAP_REASONS[each.reason]}
+            for each in history.gaps(windows)
+        ],
+        "snapshots": [
+            {"revision": s.revision, "time": _time(s.time_us), "reason": s.reason, "size_bytes": s.size, "name": s.name}
+            for s in history.snapshots
+        ],
+        "segments": len(history.segments),
+        "snapshot_bytes": sum(each.size for each in history.snapshots),
+        "segment_bytes": sum(each.size for each in history.segments),
+        "last_upload": _time(windows[-1].end_us if windows else 0),
+        "last_verification": _time(verified.verified_us),
+        "verified_revision": verified.verified_revision,
+        "verification_error": head.verify_error,
+        "problems": [str(each) for each in history.damaged],
+    }
+
+
+def _span(span: Window | Gap) -> dict[str, Any]:
+    revisions = {"first_revision": span.first, "last_revision": span.last}
+    return {**revisions, "start": _time(span.start_us), "end": _time(span.end_us)}
+
+
+def _time(time_us: int) -> str | None:
+    return to_datetime(time_us).strftime("%Y-%m-%dT%H:%M:%S.%fZ") if time_us else None

@@ -1,0 +1,172 @@
+"""Turns what the operator asks for (a revision, a time, a deleted key) into a point in one history."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import GAP_REASONS, MISSING, History, Window
+from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
+from quorate.ops.backup.frames import EVENTS, changes_in
+from quorate.ops.backup.objects import SECOND_US, Segment, history_number, parse_name, show_time
+
+FOREVER_US: Final = 1 << 62
+LAG_US: Final = 2 * SECOND_US  # a time this soon after the end of the archive means its newest state
+
+
+@dataclass(frozen=True)
+class Target:
+    """What to restore. At most one of the first three fields is set; none means the newest state."""
+
+    revision: int = 0
+    time_us: int | None = None
+    before_delete: bytes | None = None
+    history: str = ""  # its name or number; empty: choose one
+
+
+@dataclass(frozen=True)
+class Point:
+    """A revision in a history. Leases and users can change while the revision stays; `limit_us` says up to when."""
+
+    history: History
+    revision: int
+    limit_us: int = FOREVER_US
+
+
+def locate(archive: Archive, histories: Sequence[History], target: Target) -> Point:
+    """Return the point for a target. Raises ArchiveError, which names the nearest restorable point."""
+    history = choose_history(histories, target)
+    if target.time_us is not None:
+        point = Point(history, _revision_at(archive, history, target.time_us), target.time_us)
+    elif target.before_delete is not None:
+        point = Point(history, _deletion_of(archive, history, target.before_delete) - 1)
+    else:
+        point = Point(history, target.revision or history.revision)
+    windows = history.windows()
+    if not any(each.first <= point.revision <= each.last for each in windows):
+        raise unrestorable(history, point.revision, _why_not(archive, history, windows, point.revision))
+    return point
+
+
+def choose_history(histories: Sequence[History], target: Target) -> History:
+    """Return the history that the target names, or else the only one that can be meant."""
+    if target.history:
+        named = [
+            h for h in histories if target.history.lstrip("0") in (h.name.lstrip("0"), str(history_number(h.name)))
+        ]
+        if len(named) != 1:
+            raise ArchiveError(f"--history {target.history!r} must name one of: {_names(histories)}")
+        histories = named
+    spans = [(history, windows) for history in histories if (windows := history.windows())]
+    if not spans:
+        if named_snapshot := histories[-1].head.snapshot:
+            raise ArchiveError(f"{MissingError(named_snapshot)}, and no other snapshot exists")
+        raise ArchiveError("nothing can be restored yet: the archive has no snapshot")
+    if target.revision:
+        found = [span for span in spans if span[1][0].first <= target.revision <= span[0].revision]
+        found = found or [min(spans, key=lambda span: abs(span[0].revision - target.revision))]
+    else:
+        limit_us = FOREVER_US if target.time_us is None else target.time_us
+        newest = ([span for span in spans if span[1][0].start_us <= limit_us] or spans[:1])[-1]
+        start_us = newest[1][0].start_us
+        found = [span for span in spans if span is newest or span[1][0].start_us <= start_us < span[1][-1].end_us]
+    if len(found) > 1:
+        why = f"have revision {target.revision}" if target.revision else "were written at the same time"
+        raise ArchiveError(
+            f"the histories {_names([history for history, _ in found])} {why}; "
+            "choose one with --history (`quorate backup list` shows them)"
+        )
+    return found[0][0]
+
+
+def unrestorable(history: History, revision: int, cause: object) -> ArchiveError:
+    """Return the error for a revision that cannot be restored, with the nearest revisions that can."""
+    windows = history.windows()
+    before = [each for each in windows if each.last < revision]
+    after = [each for each in windows if each.first > revision]
+    return ArchiveError(f"cannot restore revision {revision}: {cause}{_nearest(before, after)}")
+
+
+def _nearest(before: list[Window], after: list[Window]) -> str:
+    points = [(each.last, each.end_us) for each in before[-1:]] + [(each.first, each.start_us) for each in after[:1]]
+    shown = " and ".join(f"--revision {revision} ({show_time(time_us)})" for revision, time_us in points)
+    if not points:
+        return "; no other point can be restored"
+    return f"; the nearest restorable {'points are' if len(points) > 1 else 'point is'} {shown}"
+
+
+def _names(histories: Sequence[History]) -> str:
+    return ", ".join(history.name for history in histories)
+
+
+def _why_not(archive: Archive, history: History, windows: list[Window], revision: int) -> object:
+    if revision < windows[0].first:
+        return "it is older than the archive's oldest snapshot"
+    for gap in history.gaps(windows):
+        if gap.first <= revision <= gap.last:
+            name = _missing_name(archive, history, gap.first) if gap.reason == MISSING else ""
+            cause = MissingError(name) if name else GAP_REASONS[gap.reason]
+            return f"revisions {gap.first} to {gap.last} are a gap in the archive: {cause}"
+    return "it is newer than the archive's newest revision"
+
+
+def _missing_name(archive: Archive, history: History, revision: int) -> str:
+    """Return the name of a missing object that a revision depends on, if a later segment or a head has it."""
+    named = [name for head in history.heads for name in (head.segment, head.snapshot)]
+    for _, content in archive.segments([each for each in history.segments if each.first > revision][:3]):
+        if not isinstance(content, DamagedError):
+            named[:0] = [content.previous, content.snapshot]
+    listed = {each.name for each in history.segments} | {each.name for each in history.snapshots}
+    for item in [parse_name(name) for name in named if name not in listed]:
+        if item is not None and (item.last if isinstance(item, Segment) else item.revision) >= revision:
+            return item.name
+    return ""
+
+
+def _revision_at(archive: Archive, history: History, time_us: int) -> int:
+    """Return the last revision that an agent had seen by a time."""
+    windows = history.windows()
+    lag_us = LAG_US if windows[-1].last == history.revision else 0
+    inside = [w for w in windows if w.start_us <= time_us <= w.end_us + (lag_us if w is windows[-1] else 0)]
+    if not inside:
+        before = [each for each in windows if each.end_us < time_us]
+        after = [each for each in windows if each.start_us > time_us]
+        cause: object = "it is outside the restorable window"
+        if before and any(gap.first == before[-1].last + 1 for gap in history.gaps(windows)):
+            cause = _why_not(archive, history, windows, before[-1].last + 1)
+        raise ArchiveError(f"cannot restore the state at {show_time(time_us)}: {cause}{_nearest(before, after)}")
+    revision = max(
+        [each.revision for each in history.snapshots if each.time_us <= time_us]
+        + [each.last for each in history.segments if each.end_us <= time_us]
+    )
+    straddling = [each for each in history.segments if each.start_us <= time_us < each.end_us and each.last > revision]
+    for segment, content in archive.segments(straddling):
+        if isinstance(content, DamagedError):
+            raise unrestorable(history.without([segment.name]), max(segment.first, revision + 1), content)
+        seen = [each.revision for each in content.frames if each.kind == EVENTS and each.time_us <= time_us]
+        revision = max([revision, *seen])
+    return revision
+
+
+def _deletion_of(archive: Archive, history: History, key: bytes) -> int:
+    """Return the revision of a key's most recent deletion."""
+    segments = sorted((each for each in history.segments if each.last >= each.first), key=lambda each: -each.last)
+    total, done = sum(each.size for each in segments), 0
+    for segment, content in archive.segments(segments):
+        if isinstance(content, DamagedError):
+            raise unrestorable(
+                history.without([segment.name]), segment.last, f"the search for the key stopped: {content}"
+            )
+        frames = [each.payload for each in content.frames if each.kind == EVENTS and key in each.payload]
+        found = [each.revision for data in frames for each in changes_in(data) if each.deleted and each.key == key]
+        if found:
+            return found[-1]
+        done += segment.size
+        archive.progress("Searching for the deletion", done, total)
+    first, last = history.windows()[0].first, history.revision
+    raise ArchiveError(
+        f"the archive has no deletion of the key {key.decode(errors='backslashreplace')!r} "
+        f"in revisions {first} to {last}; --before-delete needs a whole key, not a prefix"
+    )
