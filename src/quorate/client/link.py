@@ -165,7 +165,9 @@ async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, ad
         options = tls if tls is not None else TlsOptions()
         context = options.context()
         name = options.server_name or target.tls_name
-    if target.path:
+    if target.dial is not None:
+        await loop.create_unix_connection(lambda: link, sock=target.dial(), ssl=context, server_hostname=name)
+    elif target.path:
         await loop.create_unix_connection(lambda: link, target.path, ssl=context, server_hostname=name)
     elif (proxy := target.proxy()) is not None:
         tunnel = await proxy.connect_async((target.host, target.dialled_port()))

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import os
 
-from quorate._typing import TYPE_CHECKING, Sequence
+from quorate._typing import TYPE_CHECKING, Callable, Sequence
 
 if TYPE_CHECKING:
+    import socket
     import ssl
 
     from quorate.base.http_proxy import Proxy
@@ -85,6 +86,7 @@ class Target:
         self.path = path
         self.tls = tls
         self.first: Target | None = None  # the first endpoint of the list that this one belongs to
+        self.dial: Callable[[], socket.socket] | None = None  # returns a connected socket to use instead of `path`
 
     def proxy(self) -> Proxy | None:
         """Return the proxy that HTTPS_PROXY and NO_PROXY select; None for a direct connection.

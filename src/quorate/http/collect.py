@@ -101,10 +101,17 @@ class Metrics:
         self.client_requests: Callable[[], Iterable[tuple[str, bytes, int]]] = tuple
         """Client request counts: (type, API version, count)."""
 
+        self._families = FAMILIES
+        self._optional: list[Callable[[], Mapping[str, float]]] = []
         self._received = 0
         self._page = b""
         self._page_received = 0  # the number of scrapes received when `_page` was started
         self._work: Iterator[None] | None = None  # builds the next page
+
+    def add_families(self, families: Mapping[str, tuple[str, str]], values: Callable[[], Mapping[str, float]]) -> None:
+        """Also report the families of an optional feature, which have no labels. `values` returns them by name."""
+        self._families = {**self._families, **families}
+        self._optional.append(values)
 
     def register(self, mux: Mux) -> None:
         mux.add("/metrics", partial(self.metrics, mux))
@@ -129,7 +136,7 @@ class Metrics:
     def _make(self) -> Iterator[None]:
         """Build a page for all scrapes received so far."""
         asked = self._received
-        out = Exposition(FAMILIES)
+        out = Exposition(self._families)
         for add in (_server, _cluster, _mvcc, _disk):
             add(out, self.server)
         yield
@@ -143,8 +150,9 @@ class Metrics:
         self._page_received = asked
 
     def _process(self, out: Exposition) -> None:
-        for name, value in self.process().items():
-            out.add(name, value)
+        for values in (self.process, *self._optional):
+            for name, value in values().items():
+                out.add(name, value)
         quantiles, total, count = self.pauses()
         out.summary("go_gc_duration_seconds", quantiles, total, count)
         python = platform.python_version()

@@ -7,6 +7,7 @@ Reading order:
   (outgoing connections), `lookups` (DNS), `security` and `tls`.
 - Start: `settings`, `boot`, `domain` (SRV discovery), `remote_peers`, `hosts` (the default address to advertise).
 - The member: `member` connects all parts, and `handlers` its HTTP endpoints.
-- Running it: `process` with `signals` and `console` for the `etcd` command, `embedded` for a thread.
+- Running it: `process` with `signals` for the `etcd` command, `embedded` for a thread.
+- Child processes: `child` (supervision), `console`, `backup` (the backup agent).
 - Observability: `usage` (process metrics), `profile` (/debug/pprof), `tracing` (OpenTelemetry).
 """

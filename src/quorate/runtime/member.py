@@ -2,7 +2,8 @@
 
     start:  bind peer, client and metrics ports -> directories, db, WAL (runtime.boot) -> Server -> services
             -> serve peer and metrics ports -> publish the member's attributes -> serve client ports -> ready
-    stop:   drain client ports -> the server finishes its iteration, commits and closes -> close the other ports
+    stop:   drain client ports -> the backup agent archives the last writes -> the server finishes its iteration,
+            commits and closes -> close the other ports
 
 As in etcd, clients can connect before the member is ready, but get no response until then. To embed a member, give
 `Member` its own loop, or use `MemberThread` (runtime.embedded).
@@ -26,6 +27,7 @@ from quorate.interfaces import Disk
 from quorate.membership.member import hex_id
 from quorate.peer.network import Network
 from quorate.peer.versions import Identity
+from quorate.runtime.backup import FAMILIES, BackupAgent
 from quorate.runtime.boot import boot
 from quorate.runtime.handlers import Handlers
 from quorate.runtime.listeners import Listeners
@@ -68,6 +70,7 @@ class Member:
         self.router = Router()
         self.server: Server | None = None
         self._tracing: Tracing | None = None
+        self._backup: BackupAgent | None = None
         self._open = ExitStack()  # resources to close after the server has stopped
         self._disk = disk
         self._security = Security(settings, self.loop, self._disk, log)
@@ -98,6 +101,9 @@ class Member:
         services.register(self.router)
         handlers = Handlers(self.settings, self.loop, self.log, self.router, self.listeners, server)
         handlers.metrics.client_requests = services.requests
+        if self.settings.backup_url:
+            self._backup = BackupAgent(self.settings, self.log, self.loop, self.router, server)
+            handlers.metrics.add_families(FAMILIES, self._backup.metrics)
         self._time_calls()
         network.start(server)
         server.start()
@@ -162,6 +168,8 @@ class Member:
         self.log.info("embed/serve.go", "ready to serve client requests")
         self.loop.steps.log = self.log
         self.listeners.serve_clients(self.router, lambda url: handlers.for_clients(url, self._set_log_level))
+        if self._backup is not None:
+            self._backup.start()
         if self.on_ready is not None:
             self.on_ready()
 
@@ -208,6 +216,8 @@ class Member:
                 after_server()
             elif polls and self.loop.scheduler.busy():  # for example, closed calls still have to leave lock queues
                 self.loop.later(MILLISECOND, partial(after_clients, polls - 1))
+            elif self._backup is not None:
+                self._backup.stop(partial(self.server.stop, after_server))
             else:
                 self.server.stop(after_server)
 

@@ -131,7 +131,8 @@ class Process:
         gc.collect()
         gc.freeze()
         gc.set_threshold(*_GC_THRESHOLDS)
-        self._console.start()
+        if self.settings.listen_console_urls:
+            self._console.start()
         announce(self.log)
 
     def _removed(self) -> None:

@@ -127,6 +127,19 @@ class MemberSettings:
 
     tracing: TracingSettings | None = None
 
+    backup_url: str = flag("backup-url", "string", "",
+        "Back up continuously to this archive: a directory, s3://, gs:// or az://. Set the same URL on all members.")
+    backup_recipients: list[str] = flag("backup-recipient", "repeated strings", [],
+        "Comma-separated age public keys (age1...) to encrypt backups to. The flag may be repeated.")
+    backup_keep: str = flag("backup-keep", "string", "all:2d,hourly:7d,daily:30d,monthly:1y",
+        "Retention policy of the archive.")
+    backup_work_dir: str = flag("backup-work-dir", "string", "",
+        "Directory for the temporary files of backups. The default is $TMPDIR, or else /var/tmp.")
+    backup_restore_if_empty: bool = flag("backup-restore-if-empty", "bool", False,
+        "If the member has no data, restore the newest state from --backup-url. Only for a cluster of one member.")
+    backup_identity: str = flag("backup-identity", "string", "",
+        "Path to the age secret key with which --backup-restore-if-empty reads an encrypted archive.")
+
     client_tls: TlsInfo = field(default_factory=_no_tls)
     """For the client and metrics listeners."""
 

@@ -39,6 +39,7 @@ class Endpoint:
     def __init__(self) -> None:
         self.peer = ""  # the client's "host:port"
         self.common_name: str | None = None  # from the client's verified certificate
+        self.as_root = False  # whether the calls of this connection need no permission
         self.closed = False
         self.close_text = ""  # why the connection was closed; empty after a clean close
         self.reading_paused = False  # the endpoint wants no more bytes for now

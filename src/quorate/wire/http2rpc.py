@@ -292,6 +292,10 @@ class Http2Call(ServerCall):
         """Return the CommonName of the client's verified certificate."""
         return self._stream.conn.common_name
 
+    def as_root(self) -> bool:
+        """Return whether the connection comes from the member's own backup agent."""
+        return self._stream.conn.as_root
+
     def complete(self, response: bytes) -> None:
         """Respond to a unary call, or send the last message of a stream and end it."""
         if self.ended:

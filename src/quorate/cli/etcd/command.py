@@ -27,6 +27,7 @@ from quorate.version import ETCD_VERSION, VERSION
 if TYPE_CHECKING:
     from quorate.cli.etcd.values import Values
     from quorate.runtime.log.zap import ZapLog
+    from quorate.runtime.settings import MemberSettings
 
 _MAIN: Final = "etcdmain/etcd.go"
 _CONFIG: Final = "etcdmain/config.go"
@@ -142,9 +143,15 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
             log.warn(_MAIN, "advertise client URLs are not set", error=problem)
         log.flush()
         return 1
+    return _run_member(settings, log)
+
+
+def _run_member(settings: MemberSettings, log: ZapLog) -> int:
+    from quorate.cli.etcd.backup import restore_if_empty
     from quorate.runtime.process import serve
 
-    status = serve(settings, log)
+    may_start = not settings.backup_restore_if_empty or restore_if_empty(settings, log)
+    status = serve(settings, log) if may_start else 1
     log.flush()
     return status
 

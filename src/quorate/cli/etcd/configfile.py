@@ -156,7 +156,7 @@ def _mismatch(node: Node, key: str, wanted: str, hint: str = "") -> SettingError
 
 def _value(flag: Flag, key: str, node: Node) -> object:
     wanted = "string" if flag.name in _TEXT_LISTS else GO_TYPES.get(flag.kind, "string")
-    if wanted == "[]string" and isinstance(node, list):
+    if (wanted == "[]string" or flag.kind == "repeated strings") and isinstance(node, list):
         words = [_text(item, key) for item in node]
         return sorted(set(words)) if flag.kind == "unique strings" else words
     if wanted == "[]string" or not isinstance(node, Scalar):

@@ -123,6 +123,7 @@ PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "urls": _urls,
     "origins": _origins,
     "strings": lambda text: text.split(","),
+    "repeated strings": lambda text: text.split(","),
     "unique strings": lambda text: sorted(set(text.split(","))),
     "cluster state": _choice(CLUSTER_STATES),
     "fallback": _choice(FALLBACKS),
@@ -431,6 +432,7 @@ def definitions() -> list[framework.Flag]:
     kinds |= {"config-file": Kind("", str), "version": Kind("", PARSERS["bool"], boolean=True)}
     flags = [framework.Flag(name, kind, FLAGS[name].value if name in FLAGS else None) for name, kind in kinds.items()]
     for each in flags:
+        each.accumulates = each.name in FLAGS and FLAGS[each.name].kind == "repeated strings"
         if each.name in REMOVED:
             each.ignores_variable = partial(_unusable, FLAGS[OLD_NAMES.get(each.name, each.name)])
     return flags

@@ -13,6 +13,7 @@ from quorate.base.flag import REFUSED, flags_of
 from quorate.base.gotext import format_duration, quote
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.base.urls import Url, UrlError, check_advertised, check_bind, split_host_port
+from quorate.cli.etcd.backup import check_backup
 from quorate.cli.etcd.flags import CLUSTER_STATES, DEFAULT_NAME, FLAGS, MAX_SAMPLING_RATE
 from quorate.cli.etcd.values import SettingError, Values
 from quorate.interfaces import Log
@@ -55,6 +56,7 @@ def resolve(values: Values, gates: dict[str, bool], log: Log) -> MemberSettings:
         from quorate.cli.etcd.discovery.settings import chosen_registry  # imports the client library
 
         settings.registry = chosen_registry(values)
+    check_backup(values, settings, log)
     return settings
 
 

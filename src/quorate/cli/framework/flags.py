@@ -153,6 +153,8 @@ class Flag:
         self.usage = usage
         self.short = short
         self.hidden = hidden
+        self.accumulates = False
+        """Whether a `GoFlagSet` joins the lists of a flag that is given twice."""
         self.ignores_variable: Callable[[str], bool] = lambda _: False
         """Whether a variable with this text is treated as an unknown variable."""
         self.completions: Callable[[], Iterable[str]] = tuple
@@ -326,6 +328,12 @@ def redact(name: str, text: str) -> str:
         return f"{text.partition(':')[0]}:{REDACTED}"
     if "@" in text and name in ("discovery", "discovery-proxy"):
         return f"{REDACTED}@{text.rpartition('@')[2]}"
+    if name.startswith("backup-") and "AGE-SECRET-KEY-" in text.upper():
+        return REDACTED
+    if name == "backup-url" and "://" in text:  # such a URL is refused, but only after it has been logged
+        options = {option.partition("=")[0] for option in text.partition("?")[2].split("&")}
+        if "@" in text or options - {"", "endpoint", "region", "account"}:
+            return REDACTED
     return text
 
 
@@ -386,6 +394,8 @@ class GoFlagSet(FlagSet):
         return UsageError(f"flag provided but not defined: -{name}")
 
     def _give(self, flag: Flag, text: str) -> None:
+        if flag.accumulates and flag.name in self.values:
+            text = ",".join([*self.strings(flag.name), text])
         try:
             self.set(flag.name, text)
         except ValueError as error:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
+from collections import Counter
 from typing import Final
 
 from quorate.client.aio import Client
@@ -29,6 +30,7 @@ from quorate.ops.probe.access import Access
 
 LEADER_POLL_S: Final = 0.25
 ARCHIVE_POLL_S: Final = 2 * TICK_S
+CHANGES_TO_YIELD: Final = 3  # see `wait_for_relief`
 
 
 class Standby:
@@ -56,6 +58,7 @@ class Standby:
                         await in_thread(self._read_tip, cluster_id)
                     except ArchiveError as error:
                         report("read the archive", error)
+                        changed_s = time.monotonic() - ARCHIVE_POLL_S  # after an outage, the others need time too
                         continue
                     report("read the archive", None)
                     if self.tip != before or not can_serve:
@@ -82,13 +85,18 @@ class Standby:
             self._history, self.tip = names[-1], read_tip(self._store, names[-1])
 
     async def wait_for_relief(self, writer: Writer) -> None:
-        """Return when this member is not the leader, and another agent is uploading."""
-        seen: dict[str, Head] | None = None
+        """Return when this member is not the leader, and another agent is uploading.
+
+        Two followers that took over together must not both stand by. The one with the higher writer ID does so at the
+        first change of the other's head, and the other one only after several changes.
+        """
+        seen: dict[str, Head] = {}
+        changes: Counter[str] = Counter()
         async with self._access.client() as client:
             while True:
                 await asyncio.sleep(TICK_S * random.uniform(1, 1.5))
                 if (await _role(client))[0]:
-                    seen = None
+                    seen, changes = {}, Counter()
                     continue
                 try:
                     heads = await in_thread(read_heads, self._store, writer.history, [], HEADS_READ)
@@ -96,7 +104,8 @@ class Standby:
                     continue  # the uploads report it
                 others = {head.writer: head for head in heads if head.writer != writer.head.writer}
                 for head in others.values():
-                    if seen is not None and seen.get(head.writer, head) != head and head.snapshot:
+                    changes[head.writer] += seen.get(head.writer, head) != head and head.snapshot != ""
+                    if changes[head.writer] >= (1 if head.writer < writer.head.writer else CHANGES_TO_YIELD):
                         self._history, self.tip = writer.history, head
                         self._log.info(CALLER, "another agent is uploading; standing by", agent=head.agent)
                         return

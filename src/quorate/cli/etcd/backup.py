@@ -1,0 +1,117 @@
+"""Checks the --backup-* settings, and runs --backup-restore-if-empty before the member starts."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from typing import Final
+
+from quorate.cli.etcd.values import SettingError, Values
+from quorate.interfaces import Log
+from quorate.membership.member import parse_initial_cluster
+from quorate.runtime.settings import MemberSettings
+
+RESTORE_MODULE: Final = "quorate.cli.etcd.self_restore"
+STAGING: Final = "self-restore.tmp"
+"""The directory in the data directory in which a member builds its restored `member` directory."""
+
+_DEPENDENT: Final = (
+    "backup-recipient", "backup-keep", "backup-work-dir", "backup-restore-if-empty", "backup-identity",
+)  # fmt: skip
+_CALLER: Final = "etcdmain/config.go"
+
+
+def check_backup(values: Values, settings: MemberSettings, log: Log) -> None:
+    """Check the backup settings without accessing the store, and normalize the recipients. Raises SettingError."""
+    if not settings.backup_url:
+        for name in _DEPENDENT:
+            if name in values.changed and values.value(name):
+                raise SettingError(f"--{name} requires --backup-url; without it, nothing is backed up")
+        return
+    _check_agent(settings, "backup-recipient" in values.changed)
+    if "AGE-SECRET-KEY-" in settings.backup_identity.upper():
+        raise SettingError("--backup-identity must be the path of a file, not the secret key itself")
+    if settings.backup_restore_if_empty:
+        _check_alone(settings)
+        if settings.backup_recipients and not settings.backup_identity:
+            log.warn(_CALLER, "--backup-restore-if-empty cannot restore an encrypted archive without --backup-identity")
+    elif settings.backup_identity:
+        raise SettingError("--backup-identity is used only by --backup-restore-if-empty; backups need no secret key")
+
+
+def _check_agent(settings: MemberSettings, has_recipient: bool) -> None:
+    from quorate.ops.backup.agent.agent import check_settings
+    from quorate.ops.backup.agent.settings import AgentSettings
+    from quorate.ops.backup.codec import parse_recipients
+    from quorate.ops.backup.errors import ArchiveError
+    from quorate.ops.backup.policy import parse_policy
+    from quorate.ops.backup.scratch import Scratch
+
+    name = "backup-recipient"
+    try:
+        # An empty recipient, as from an unset variable, must not mean plaintext.
+        settings.backup_recipients = parse_recipients(settings.backup_recipients or [""] * has_recipient)
+        name = "backup-keep"
+        parse_policy(settings.backup_keep)
+        name = "backup-work-dir"
+        Scratch(settings.backup_work_dir).file().close()
+        name = "backup-url"
+        check_settings(AgentSettings(settings.backup_url, work_dir=settings.backup_work_dir))
+    except ArchiveError as error:
+        raise SettingError(f"--{name}: {error}") from None
+
+
+def _check_alone(settings: MemberSettings) -> None:
+    """Members that restored themselves independently would not form one cluster."""
+    if settings.registry is not None or settings.srv_domain or not settings.initial_cluster:
+        problem = "this member uses discovery"
+    elif not settings.new_cluster:
+        problem = "--initial-cluster-state is existing"
+    else:
+        try:
+            count = len(parse_initial_cluster(settings.initial_cluster))
+        except ValueError as error:
+            raise SettingError(f"error setting up initial cluster: {error}") from None
+        if count == 1:
+            return
+        problem = f"--initial-cluster has {count} members"
+    raise SettingError(
+        f"--backup-restore-if-empty is only for a cluster of one member, and {problem}; "
+        "replace a lost member with `etcdctl member add`, or restore all members with `quorate restore`"
+    )
+
+
+def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
+    """Restore the member if it has no data. Return whether it may start; if not, the reason has been logged."""
+    from quorate.runtime.backup import CALLER, relay
+    from quorate.runtime.child import spawn
+    from quorate.runtime.disk import OsDisk
+    from quorate.storage.wal import has_segments
+
+    server = settings.server
+    config = {
+        "url": settings.backup_url,
+        "identity": settings.backup_identity,
+        "work_dir": settings.backup_work_dir,
+        "options": {
+            "name": server.name,
+            "data_dir": server.data_dir,
+            "wal_dir": server.dedicated_wal_dir,
+            "initial_cluster": settings.initial_cluster,
+            "initial_cluster_token": settings.initial_cluster_token,
+            "peer_urls": settings.peer_urls(),
+        },
+    }
+    try:
+        if has_segments(OsDisk(), server.wal_dir) and not os.path.exists(f"{server.data_dir}/{STAGING}"):
+            return True
+        process, stdin = spawn(RESTORE_MODULE, config, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    except OSError as error:
+        log.error(CALLER, "failed to restore from the archive", error=str(error))  # noqa: TRY400
+        return False
+    with process, stdin:
+        for line in process.stdout or ():
+            relay(log, line)
+        if status := process.wait():
+            log.error(CALLER, "the member has no data and was not restored; refusing to start", status=status)
+    return status == 0

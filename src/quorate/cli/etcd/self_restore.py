@@ -1,0 +1,159 @@
+"""The child process that restores a member without data (--backup-restore-if-empty).
+
+It reads its settings from stdin, logs through the member, and exits with 0 if the member may start. It builds the data
+in a staging directory, and moves it into place last. If that directory exists at the next start, the restore was
+interrupted, and the files in it and in a dedicated WAL directory are its own.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import shutil
+import signal
+import sys
+import threading
+import time
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from quorate.base.units import human_bytes
+from quorate.cli.etcd.backup import STAGING
+from quorate.cli.etcdutl.snapshot import resolve_host
+from quorate.errors import CorruptError
+from quorate.ops.backup.agent.lineage import CLOCK_SKEW_US, read_tip
+from quorate.ops.backup.agent.settings import CALLER, TICK_S
+from quorate.ops.backup.agent.sidecar import MemberLog
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import history_names
+from quorate.ops.backup.codec import read_identities
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.objects import ENCRYPTED, now_us, show_time
+from quorate.ops.backup.restore import Restored, restore_member
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.store import DirectoryStore, Store, open_store, sync_folder
+from quorate.ops.backup.target import Target
+from quorate.ops.offline.files import BackupError
+from quorate.ops.offline.restore import RestoreOptions
+from quorate.runtime.disk import OsDisk
+from quorate.server.boot.dirs import RESTORING, make_path_durable
+from quorate.storage.wal import has_segments
+
+PROGRESS_S: Final = 5.0
+QUIET_S: Final = 3 * TICK_S  # an archive that changes within this time belongs to a running cluster
+_LOG: Final = MemberLog()
+
+
+class _Progress:
+    """Logs the current stage every few seconds."""
+
+    def __init__(self) -> None:
+        self._next_s = time.monotonic() + PROGRESS_S
+
+    def __call__(self, stage: str, done: int, total: int) -> None:
+        if time.monotonic() >= self._next_s:
+            self._next_s = time.monotonic() + PROGRESS_S
+            _LOG.info(CALLER, "restoring", stage=stage, done=human_bytes(done), total=human_bytes(total))
+
+
+def restore_if_empty(store: Store, identity: str, work_dir: str, options: RestoreOptions) -> None:
+    """Create the member's directory, unless it has data or the archive is new. The caller holds the lock."""
+    paths, staging = options.paths, f"{options.data_dir}/{STAGING}"
+    _clean_up(options)
+    if has_segments(OsDisk(), paths.wal) or os.path.exists(f"{options.data_dir}/{RESTORING}"):
+        return  # the member starts, or explains what is wrong with its files
+    if isinstance(store, DirectoryStore) and not os.path.isdir(store.url):
+        raise ArchiveError(
+            f"the archive directory {store.url} does not exist; mount its volume, or create it for a new cluster"
+        )
+    names = history_names(store)
+    if not names:
+        _LOG.info(CALLER, "the archive has no backups; starting a new cluster", archive=store.url)
+        return
+    if any(files for _, _, files in os.walk(paths.member)):
+        raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
+    tip, quiet_at_s = read_tip(store, names[-1]), time.monotonic() + QUIET_S
+    if tip.snapshot.endswith(ENCRYPTED) and not identity:
+        raise ArchiveError(f"the archive {store.url} is encrypted; set --backup-identity to the file with its key")
+    _LOG.info(CALLER, "the member has no data; restoring it from the archive", archive=store.url)
+    identities = read_identities(identity) if identity else []
+    archive = Archive(store, identities, Scratch(work_dir or options.data_dir), _Progress())
+    with suppress(FileNotFoundError):
+        shutil.rmtree(paths.member)  # only empty directories
+    os.mkdir(staging, 0o700)
+    make_path_durable(OsDisk(), staging)
+    try:
+        restored = restore_member(archive, Target(), OsDisk(), replace(options, data_dir=f"{staging}/data"))
+        if restored.damaged:
+            raise ArchiveError(f"{restored.damaged[0]}; `quorate restore` can restore without it")
+        if now_us() < tip.time_us + CLOCK_SKEW_US:
+            time.sleep(max(quiet_at_s - time.monotonic(), 0))
+        if read_tip(store, names[-1]) != tip:
+            raise ArchiveError(
+                f"a running cluster is writing to the archive {store.url}; if this member belongs to that cluster, "
+                "remove --backup-restore-if-empty and replace the member with `etcdctl member add`"
+            )
+        os.rename(f"{staging}/data/member", paths.member)
+        sync_folder(options.data_dir)
+    finally:
+        _clean_up(options)
+    _log_result(restored)
+
+
+def _clean_up(options: RestoreOptions) -> None:
+    """Remove the staging directory, and the WAL files of a restore that did not finish."""
+    paths, staging = options.paths, f"{options.data_dir}/{STAGING}"
+    if not os.path.exists(staging):
+        return
+    if not os.path.exists(paths.member) and os.path.isdir(paths.wal):
+        for name in os.listdir(paths.wal):
+            if name.endswith((".wal", ".tmp")):
+                os.unlink(f"{paths.wal}/{name}")
+        sync_folder(paths.wal)
+    shutil.rmtree(staging)
+    sync_folder(options.data_dir)
+
+
+def _log_result(restored: Restored) -> None:
+    for text in restored.warnings:
+        _LOG.warn(CALLER, "the restore may not be exact", reason=text)
+    _LOG.info(
+        CALLER,
+        "restored the member from the archive",
+        history=restored.history,
+        revision=restored.revision,
+        time=show_time(restored.time_us),
+        keys=restored.keys,
+        leases=restored.leases,
+        new_revision=restored.revision + restored.bump,
+        cluster_id=f"{restored.cluster_id:x}",
+    )
+
+
+def _exit_with_member() -> None:
+    with suppress(OSError):
+        os.read(0, 1)
+    os._exit(1)
+
+
+def main() -> None:
+    """Run the restore that stdin describes."""
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    config = json.loads(sys.stdin.buffer.readline())
+    threading.Thread(target=_exit_with_member, daemon=True).start()
+    options = RestoreOptions("", **config["options"], resolve=resolve_host)
+    try:
+        os.makedirs(options.data_dir, 0o700, exist_ok=True)
+        with suppress(OSError):  # some network file systems cannot lock a directory
+            fcntl.flock(os.open(options.data_dir, os.O_RDONLY), fcntl.LOCK_EX)
+        restore_if_empty(open_store(config["url"]), config["identity"], config["work_dir"], options)
+    except (ArchiveError, BackupError, CorruptError, OSError) as error:
+        _LOG.error(CALLER, "failed to restore from the archive", error=str(error))
+        os._exit(1)
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

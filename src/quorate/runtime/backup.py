@@ -1,0 +1,192 @@
+"""Runs the backup agent as a child process of the member (--backup-url). See `quorate.ops.backup.agent.sidecar`.
+
+The agent needs no address and no credentials. For each connection it creates a socket pair, and passes one end to the
+member through its stdin socket. Calls on such a connection run as root. No other process can connect that way, because
+the sockets have no names.
+
+The agent writes its log and its status to stdout, as lines of JSON. The member reads a limited amount at each poll.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import socket
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from quorate.base.units import SECOND
+from quorate.interfaces import Log
+from quorate.ops.backup.status import METRICS
+from quorate.runtime.child import POLL_INTERVAL_NS, Child, spawn
+from quorate.runtime.listen import Listener
+from quorate.runtime.loop import UvLoop
+from quorate.runtime.settings import MemberSettings
+from quorate.server.boot.dirs import ORIGIN
+from quorate.server.core import Server
+from quorate.wire.rpc import Router
+from quorate.wire.server import ServerConnection
+
+MODULE: Final = "quorate.ops.backup.agent.sidecar"
+CALLER: Final = "backup/agent"
+FAMILIES: Final = {name: (kind, text) for _, name, kind, text in METRICS}
+LINE_BYTES: Final = 16 << 10  # a longer line is split
+LINES_PER_POLL: Final = 20
+READS_AFTER_EXIT: Final = 10  # enough for a traceback
+CONNECTIONS_PER_POLL: Final = 4
+CONNECTIONS_MAX: Final = 16
+# Counted in polls, so that a pause of the member itself is not blamed on the agent.
+SILENT_POLLS: Final = 4 * SECOND // POLL_INTERVAL_NS  # without a status for this long, the agent is not active
+HUNG_POLLS: Final = 60 * SECOND // POLL_INTERVAL_NS  # without a status for this long, it is killed
+STOP_POLLS: Final = 5 * SECOND // POLL_INTERVAL_NS  # how long a shutdown waits for the last upload
+_COUNTERS: Final = tuple(field for field, _, kind, _ in METRICS if kind == "counter")
+
+
+def relay(log: Log, line: bytes) -> dict[str, float] | None:
+    """Log one line of a backup process. If the line is a status, return its values instead."""
+    try:
+        message = json.loads(line)
+        if "status" in message:
+            return {field: float(message["status"][field]) for field, *_ in METRICS}
+        write = {"debug": log.debug, "info": log.info, "warn": log.warn, "error": log.error}[message["level"]]
+        write(CALLER, str(message["msg"]), **message["fields"])
+    except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
+        if text := line.decode(errors="replace").rstrip():
+            log.warn(CALLER, "output of the backup process", text=text)
+    return None
+
+
+class _RootListener(Listener):
+    """Serves the agent's connections."""
+
+    def http2(self, peer: str) -> ServerConnection:
+        conn = super().http2(peer)
+        conn.as_root = True
+        return conn
+
+
+class BackupAgent(Child):
+    """Supervises the agent, serves its connections, and keeps its metrics."""
+
+    def __init__(self, settings: MemberSettings, log: Log, loop: UvLoop, router: Router, server: Server) -> None:
+        super().__init__("backup agent", log, loop)
+        self._settings = settings
+        self._server = server
+        self._aio = loop.aio
+        self._listener = _RootListener(loop, router, log=log, budgets=server.budgets)
+        self._listener.max_connections = CONNECTIONS_MAX
+        self._connecting: set[asyncio.Task[None]] = set()
+        self._output = b""
+        self._status = {field: 0.0 for field, *_ in METRICS}
+        self._earlier = dict.fromkeys(_COUNTERS, 0.0)  # the counts of the processes that have exited
+        self._silent_polls = 0
+        self._stop_polls = 0
+        self._stopped: Callable[[], None] | None = None
+
+    def metrics(self) -> dict[str, float]:
+        """Return the values of the metrics by name."""
+        return {name: self._status[field] + self._earlier.get(field, 0) for field, name, *_ in METRICS}
+
+    def spawn(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
+        settings = self._settings
+        origin = ""
+        with suppress(FileNotFoundError), open(f"{settings.server.member_dir}/{ORIGIN}", errors="replace") as file:
+            origin = file.readline(LINE_BYTES).strip()
+        config = {
+            "url": settings.backup_url,
+            "recipients": settings.backup_recipients,
+            "keep": settings.backup_keep,
+            "work_dir": settings.backup_work_dir,
+            "name": settings.server.name,
+            "restored_from": origin,
+        }
+        # In its own session, the agent and its children do not get the signals of the member's terminal.
+        process, stdin = spawn(MODULE, config, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
+        assert process.stdout is not None, "stdout is a pipe"
+        os.set_blocking(process.stdout.fileno(), False)
+        self._output, self._silent_polls = b"", 0
+        self.log.info(CALLER, "started the backup agent", pid=process.pid)
+        return process, stdin
+
+    def poll(self) -> None:
+        if self.process is None or self.process.stdout is None or self.stdin is None:
+            return
+        self._silent_polls += 1
+        self._accept(self.stdin)
+        for _ in range(1 if self.process.returncode is None else READS_AFTER_EXIT):
+            self._read(self.process.stdout.fileno())
+        if self._silent_polls >= SILENT_POLLS:
+            self._status["active"] = 0
+        if self._stopped is not None:
+            self._stop_polls += 1
+        if self.process.returncode is None and (self._silent_polls == HUNG_POLLS or self._stop_polls == STOP_POLLS):
+            self.log.warn(CALLER, "the backup agent does not respond; killing it")
+            self.process.kill()
+        if self._stop_polls > STOP_POLLS:  # a process that waits for a hung file system cannot be killed
+            self._finish_stop()
+
+    def exited(self, status: int) -> bool:
+        if self._stop_polls:
+            self._finish_stop()
+            return False
+        self.log.warn(CALLER, "the backup agent exited; restarting it", status=status)
+        self._status["active"] = 0
+        self._status["errors"] += 1
+        for field in _COUNTERS:
+            self._earlier[field] += self._status[field]
+            self._status[field] = 0
+        return True
+
+    def stop(self, then: Callable[[], None]) -> None:
+        """If this agent is the one to upload, let it archive the last writes. Then call `then`."""
+        self._stopped = then
+        if self.stdin is not None and (self._status["active"] or self._server.raft.leader == self._server.member_id):
+            with suppress(OSError):
+                self.stdin.send(b"\n")
+                return
+        self._finish_stop()
+
+    def _finish_stop(self) -> None:
+        then, self._stopped = self._stopped, None
+        if then is not None:
+            self.stop_monitoring()
+            if self.process is not None and self._silent_polls >= SILENT_POLLS:
+                self.process.kill()  # it would not notice that the member has exited
+            self.release()
+            self._listener.close()
+            then()
+
+    def _accept(self, stdin: socket.socket) -> None:
+        with suppress(OSError):
+            for _ in range(CONNECTIONS_PER_POLL):
+                for descriptor in socket.recv_fds(stdin, 1, 1)[1]:
+                    task = self._aio.create_task(self._serve(descriptor))
+                    self._connecting.add(task)
+                    task.add_done_callback(self._connecting.discard)
+
+    async def _serve(self, descriptor: int) -> None:
+        try:
+            sock = socket.socket(fileno=descriptor)
+        except OSError:
+            os.close(descriptor)
+            return
+        try:
+            await self._aio.connect_accepted_socket(self._listener.protocol, sock)
+        except (OSError, ValueError):
+            sock.close()
+
+    def _read(self, descriptor: int) -> None:
+        with suppress(OSError):
+            self._output += os.read(descriptor, LINE_BYTES - len(self._output))
+        *lines, self._output = self._output.split(b"\n", LINES_PER_POLL)
+        if len(self._output) == LINE_BYTES:
+            lines, self._output = [self._output], b""
+        for line in lines:
+            if status := relay(self.log, line):
+                self._silent_polls = 0
+                # A new process reports zeros until it has read the archive. The last values are still true.
+                known = status if status["revision"] or status["upload_s"] else ("active", *_COUNTERS)
+                self._status.update({field: status[field] for field in known})
