@@ -190,8 +190,8 @@ class State:
                 f"the nearest restorable point is --to {show_time(frame.time_us - 1, 'microseconds')}"
             )
         self.warnings.append(
-            f"users or roles changed shortly before {show_time(frame.time_us)}, and the first snapshot with that "
-            f"change is newer than this point; they are restored as they were at {show_time(self.base.time_us)}"
+            f"users or roles changed at about this point, and no snapshot up to it has that change; "
+            f"they are restored as they were at revision {self.base.revision} ({show_time(self.base.time_us)})"
         )
 
 

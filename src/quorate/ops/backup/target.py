@@ -10,9 +10,10 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import GAP_REASONS, MISSING, History, Window
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
 from quorate.ops.backup.frames import EVENTS, changes_in
-from quorate.ops.backup.objects import SECOND_US, Segment, history_number, parse_name, show_time
+from quorate.ops.backup.objects import SECOND_US, Segment, Snapshot, history_number, parse_name, show_time
 
 FOREVER_US: Final = 1 << 62
+NAMING_SEGMENTS: Final = 8  # how many segments to read for the name of a missing object
 LAG_US: Final = 2 * SECOND_US  # a time this soon after the end of the archive means its newest state
 
 
@@ -103,7 +104,8 @@ def _names(histories: Sequence[History]) -> str:
 
 def _why_not(archive: Archive, history: History, windows: list[Window], revision: int) -> object:
     if revision < windows[0].first:
-        return "it is older than the archive's oldest snapshot"
+        name = _missing_name(archive, history, revision)
+        return MissingError(name) if name else "it is older than the archive's oldest snapshot"
     for gap in history.gaps(windows):
         if gap.first <= revision <= gap.last:
             name = _missing_name(archive, history, gap.first) if gap.reason == MISSING else ""
@@ -115,12 +117,14 @@ def _why_not(archive: Archive, history: History, windows: list[Window], revision
 def _missing_name(archive: Archive, history: History, revision: int) -> str:
     """Return the name of a missing object that a revision depends on, if a later segment or a head has it."""
     named = [name for head in history.heads for name in (head.segment, head.snapshot)]
-    for _, content in archive.segments([each for each in history.segments if each.first > revision][:3]):
+    for _, content in archive.segments([each for each in history.segments if each.last >= revision][:NAMING_SEGMENTS]):
         if not isinstance(content, DamagedError):
             named[:0] = [content.previous, content.snapshot]
     listed = {each.name for each in history.segments} | {each.name for each in history.snapshots}
     for item in [parse_name(name) for name in named if name not in listed]:
-        if item is not None and (item.last if isinstance(item, Segment) else item.revision) >= revision:
+        if isinstance(item, Segment) and item.first <= revision <= item.last and not history.horizon.expires(item):
+            return item.name
+        if isinstance(item, Snapshot) and not history.horizon.expires(item):
             return item.name
     return ""
 

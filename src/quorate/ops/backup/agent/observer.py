@@ -38,6 +38,8 @@ class Observer:
         self.revision = writer.revision  # the cluster's, at the last poll
         self.auth = ""
         self._auth_index = -1  # the Raft index up to which `auth` is known to be current
+        self._auth_revision = writer.revision  # the same, as a revision
+        self._auth_lock = asyncio.Lock()
         self._own_entries = 1  # the Raft entries that asking for it adds: one on upstream etcd, none on Quorate
         self._compacted = 0
         self._leases: set[int] = set()
@@ -140,17 +142,24 @@ class Observer:
 
     async def _poll_auth(self, before: pb.StatusResponse) -> None:
         """Read the state of users and roles. An idle upstream cluster must not get a Raft entry for it every second."""
-        auth = await self.read_auth()
+        await self.check_auth()
         after = await self._client.status()
         added = after.raftIndex - before.raftIndex
         self._own_entries = min(self._own_entries, max(added, 0))
         if added == self._own_entries:
             self._auth_index = after.raftIndex
-        if auth != (self.auth or self._writer.head.auth) and (self.auth or self._writer.head.snapshot):
-            self._held.append(Frame(frames.AUTH_CHANGED, now_us(), after.header.revision))
-        self.auth = auth
 
-    async def read_auth(self) -> str:
+    async def check_auth(self) -> str:
+        """Update `auth`, and return it. A change is recorded at the earliest revision at which it can have happened."""
+        async with self._auth_lock:
+            before = self.revision
+            auth = await self._read_auth()
+            if (self.auth or self._writer.head.auth) not in ("", auth):
+                self._held.append(Frame(frames.AUTH_CHANGED, now_us(), min(self._auth_revision + 1, before)))
+            self.auth, self._auth_revision = auth, before
+            return auth
+
+    async def _read_auth(self) -> str:
         """Return a text that changes whenever a user, a role or the enabling of authentication does."""
         try:
             status = await self._client.auth_status()

@@ -89,7 +89,7 @@ class Upkeep:
         writer, head = self._writer, self._writer.head
         begun_s, change_bytes = time.monotonic(), head.change_bytes
         self._log.info(CALLER, "taking a full snapshot", reason=reason)
-        auth = await observer.read_auth()
+        auth = await observer.check_auth()
         async with self._access.client() as client:  # its own connection, so that it does not delay the watch
             snapshot, size = await take_snapshot(client, writer, reason)
         if not head.snapshot:
