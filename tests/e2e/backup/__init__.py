@@ -1,0 +1,1 @@
+"""Continuous backup with real agents and clusters."""

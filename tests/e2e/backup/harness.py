@@ -1,0 +1,182 @@
+"""Runs backup agents as processes, and reads snapshot files without the backup package's own reader."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from quorate.interfaces import NullLog
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import History, history_names, load_histories, load_history
+from quorate.ops.backup.codec import read_identities
+from quorate.ops.backup.objects import now_us
+from quorate.ops.backup.restore import Restored, restore_file
+from quorate.ops.backup.store import open_store
+from quorate.ops.backup.target import Target, locate
+from quorate.ops.offline.files import leaves, meta_value, reading
+from quorate.proto.auth_pb2 import Role, User
+from quorate.proto.kv_pb2 import KeyValue
+from quorate.runtime.disk import OsDisk
+from quorate.storage import schema
+from tests.support.oracle import Member, environment, real_binary, run
+from tests.support.waiting import until
+
+QUORATE = (sys.executable, "-m", "quorate")
+
+
+def quorate(*words: object) -> subprocess.CompletedProcess[str]:
+    done = run(*QUORATE, *map(str, words), timeout=100)
+    assert "Traceback" not in done.stderr, done.stderr
+    return done
+
+
+def succeeds(*words: object) -> str:
+    done = quorate(*words)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def fails(*words: object) -> str:
+    done = quorate(*words)
+    assert done.returncode != 0, done.stdout
+    return done.stderr
+
+
+def keygen(path: Path) -> str:
+    return succeeds("backup", "keygen", path).strip()
+
+
+class AgentProcess:
+    """`quorate backup run` with a directory as its archive."""
+
+    def __init__(self, archive: Path, endpoints: str, *flags: str) -> None:
+        self.archive = archive
+        self._command = [*QUORATE, "backup", "run", str(archive), f"--endpoints={endpoints}", *flags]
+        self._log = archive.parent / f"agent-{id(self)}.log"
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def start(self) -> AgentProcess:
+        with self._log.open("ab") as log:
+            self.process = subprocess.Popen(self._command, stdout=log, stderr=log, env=environment())
+        return self
+
+    @property
+    def log(self) -> str:
+        return self._log.read_text()
+
+    def stop(self, number: int = signal.SIGTERM) -> int:
+        process, self.process = self.process, None
+        if process is None:
+            return 0
+        process.send_signal(number)
+        return process.wait(30)
+
+    def history(self) -> History:
+        store = open_store(str(self.archive))
+        names = history_names(store)
+        return load_history(store, names[-1]) if names else History("")
+
+    def wait(self, condition):
+        """Wait until a condition holds for the newest history."""
+
+        def holds():
+            assert self.process is not None
+            assert self.process.poll() is None, self.log
+            return condition(self.history())
+
+        return until(holds, 60, lambda: self.log)
+
+    def settle(self) -> None:
+        """Wait until all that has happened is archived: a poll must begin, and any snapshot that it causes must end."""
+        for _ in range(2):
+            since_us = now_us()
+            self.wait(lambda history, since_us=since_us: history.head.snapshot and history.head.time_us > since_us)
+        until(lambda: self.log.rfind("taking a full") <= self.log.rfind("uploaded a full"), 60, lambda: self.log)
+
+
+@contextmanager
+def backing_up(archive: Path, endpoints: str, *flags: str) -> Iterator[AgentProcess]:
+    """Run an agent, from the moment that it has archived the cluster's state."""
+    agent, since_us = AgentProcess(archive, endpoints, *flags).start(), now_us()
+    try:
+        agent.wait(lambda history: history.head.snapshot and history.head.time_us > since_us)
+        yield agent
+    finally:
+        agent.stop(signal.SIGKILL)
+    assert "Traceback" not in agent.log, agent.log
+
+
+def open_archive(path: Path, identity: Path | None = None) -> Archive:
+    return Archive(open_store(str(path)), read_identities(str(identity)) if identity else [])
+
+
+def restore(archive: Archive, path: Path, **target) -> Restored:
+    with path.open("w+b") as file:
+        return restore_file(archive, locate(archive, load_histories(archive.store), Target(**target)), file)
+
+
+@dataclass
+class Content:
+    """What a cluster or a snapshot holds."""
+
+    revision: int
+    keys: dict[bytes, KeyValue]
+    leases: dict[int, int]  # granted TTLs
+    users: dict[str, list[str]]
+    roles: dict[str, list]
+
+
+def content_of_cluster(client) -> Content:
+    found = client.range(b"", prefix=True)
+    return Content(
+        found.header.revision,
+        {each.key: each for each in found.kvs},
+        {lease: client.lease_time_to_live(lease).grantedTTL for lease in client.leases()},
+        {name: client.user_get(name) for name in client.users()},
+        # etcd 3.6 and later report a permission for root that is not stored.
+        {name: client.role_get(name) if name != "root" else [] for name in client.roles()},
+    )
+
+
+def content_of_file(path: Path) -> Content:
+    with reading(OsDisk(), str(path), NullLog()) as (db, tx):
+        assert list(db.check()) == []
+
+        def pairs(bucket):
+            return [pair for scan in leaves(tx.bucket(bucket)) for pair in zip(scan.keys, scan.values, strict=True)]
+
+        keys, revision = {}, max(compact_revision(tx), 1)
+        for position, record in pairs(schema.KEY):
+            pair, revision = KeyValue.FromString(record), max(revision, int.from_bytes(position[:8]))
+            keys[pair.key] = None if position.endswith(b"t") and len(position) == 18 else pair
+        return Content(
+            revision,
+            {key: pair for key, pair in keys.items() if key and pair is not None},
+            dict(schema.decode_lease(value)[:2] for _, value in pairs(schema.LEASE)),
+            {name.decode(): list(User.FromString(value).roles) for name, value in pairs(schema.AUTH_USERS)},
+            {name.decode(): list(Role.FromString(value).keyPermission) for name, value in pairs(schema.AUTH_ROLES)},
+        )
+
+
+def compact_revision(tx) -> int:
+    return int.from_bytes((meta_value(tx, schema.SCHEDULED_COMPACT_REV) or b"")[:8])
+
+
+def member_flags(member: Member) -> list[str]:
+    """Return the flags with which `quorate restore` and `etcdutl snapshot restore` create a member's directory."""
+    return [
+        f"--data-dir={member.data_dir}",
+        f"--name={member.name}",
+        f"--initial-cluster={member.initial_cluster or f'{member.name}={member.peer_url}'}",
+        f"--initial-advertise-peer-urls={member.peer_url}",
+    ]
+
+
+def restore_with_upstream(snapshot: Path, member: Member, *flags: str) -> None:
+    done = run(real_binary("etcdutl"), "snapshot", "restore", str(snapshot), *member_flags(member), *flags)
+    assert done.returncode == 0, done.stderr

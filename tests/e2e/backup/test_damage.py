@@ -1,0 +1,272 @@
+"""Damaged archives, encryption, and the errors for bad input."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import shutil
+import signal
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from quorate.client import BlockingClient
+from quorate.ops.backup import codec
+from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.objects import Segment, Snapshot, now_us, parse_name, show_time
+from quorate.ops.backup.verify import verify
+from tests.e2e.backup.harness import (
+    QUORATE,
+    backing_up,
+    content_of_cluster,
+    content_of_file,
+    fails,
+    keygen,
+    open_archive,
+    restore,
+    succeeds,
+)
+from tests.support.oracle import environment, running
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+KEY, VALUE, USER = b"/confidential-key", b"confidential-value", "confidential-user"
+
+
+@dataclass
+class Recorded:
+    archive: Path
+    identity: Path
+    states: list  # the time and the cluster's content, after each step
+    deleted: int  # the revision that deleted KEY
+
+
+@pytest.fixture(scope="module")
+def recorded(tmp_path_factory):
+    """An encrypted archive by two agents in turn. One snapshot is for a new user, and one is for its age."""
+    folder, states = tmp_path_factory.mktemp("recorded"), []
+    flags = [f"--recipient={keygen(folder / 'key')}"]
+    with running("ours", flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint) as client:
+
+        def step(agent, value):
+            client.put(KEY, VALUE + value, lease=client.lease_grant(600).ID)
+            agent.settle()
+            states.append((now_us(), content_of_cluster(client)))
+
+        client.put(KEY + b"/old", VALUE)
+        with backing_up(folder / "archive", member.endpoint, *flags) as agent:
+            step(agent, b"1")
+            client.user_add(USER, "secret")
+            step(agent, b"2")
+            deleted = client.delete(KEY).header.revision
+            step(agent, b"3")
+        with backing_up(folder / "archive", member.endpoint, *flags, "--snapshot-interval=1s") as agent:
+            agent.wait(lambda history: history.snapshots[-1].reason == "age")
+        with backing_up(folder / "archive", member.endpoint, *flags) as agent:
+            step(agent, b"4")
+            step(agent, b"5")
+            agent.stop()
+    return Recorded(folder / "archive", folder / "key", states, deleted)
+
+
+def files_of(archive):
+    return sorted(path for path in archive.rglob("*") if path.is_file() and not path.name.startswith("."))
+
+
+def flip(path):
+    content = bytearray(path.read_bytes())
+    content[len(content) // 2] ^= 1
+    path.write_bytes(content)
+
+
+def truncate(path):
+    path.write_bytes(path.read_bytes()[:-1])
+
+
+def depends_on(item, history, content):
+    """Return whether a revision cannot be restored exactly without an object."""
+    base = [each for each in history.snapshots if each.revision <= content.revision][-1]
+    if isinstance(item, Snapshot):
+        return item == base and item.reason != "age"
+    return (
+        isinstance(item, Segment)
+        and item.first <= item.last
+        and base.revision < item.last
+        and item.first <= content.revision
+    )
+
+
+@pytest.mark.parametrize("damage", [flip, truncate, os.unlink])
+def test_verify_names_any_damaged_object_and_other_points_restore(recorded, damage, tmp_path):
+    (history,) = load_histories(open_archive(recorded.archive).store)
+    for original in files_of(recorded.archive):
+        name, copy = str(original.relative_to(recorded.archive)), tmp_path / "archive"
+        item = parse_name(name, original.stat().st_size)
+        shutil.rmtree(copy, ignore_errors=True)
+        shutil.copytree(recorded.archive, copy)
+        damage(copy / name)
+        archive = open_archive(copy, recorded.identity)
+        (verdict,) = verify(archive)
+        assert verdict.problems, name
+        assert name in verdict.problems[0]
+        for _, content in recorded.states:
+            if depends_on(item, history, content):
+                with pytest.raises(ArchiveError, match="nearest restorable point") as raised:
+                    restore(archive, tmp_path / "out.db", revision=content.revision)
+                assert name in str(raised.value)
+            else:
+                restored = restore(archive, tmp_path / "out.db", revision=content.revision)
+                found = content_of_file(tmp_path / "out.db")
+                assert (found.keys, found.users) == (content.keys, content.users), name
+                assert found.leases == content.leases or name in [each.name for each in restored.damaged]
+
+
+def test_verify_command_exits_1_for_damage_and_restore_leaves_nothing(recorded, tmp_path):
+    copy, identity = tmp_path / "archive", f"--identity={recorded.identity}"
+    shutil.copytree(recorded.archive, copy)
+    assert succeeds("backup", "verify", copy, identity).endswith("OK: the archive restores.\n")
+    last = next(path for path in files_of(copy) if f"-{recorded.states[-1][1].revision:019}-2" in path.name)
+    flip(last)
+    assert last.name in fails("backup", "verify", copy, identity)
+    for target in (f"--output={tmp_path}/out.db", f"--data-dir={tmp_path}/data"):
+        error = fails("restore", copy, identity, target)
+        assert f"{last.name} is corrupt" in error
+        assert f"the nearest restorable point is --revision {recorded.states[-2][1].revision} " in error
+    assert os.listdir(tmp_path) == ["archive"]
+
+
+def test_encrypted_archive_has_no_key_value_or_user(recorded):
+    secrets = [b"confidential", b"confidential".hex().encode(), base64.b64encode(KEY)[:16], b"AGE-SECRET"]
+    for path in files_of(recorded.archive):
+        content = path.read_bytes()
+        assert not [secret for secret in secrets if secret in content + bytes(path.relative_to(recorded.archive))]
+        if path.suffix != ".json":
+            assert content.startswith(b"age-encryption.org/v1\n")
+            with pytest.raises(codec.zstd().ZstdError):
+                codec.zstd().decompress(content)
+
+
+def test_targets(recorded, tmp_path):
+    def restored(*flags):
+        (tmp_path / "out.db").unlink(missing_ok=True)
+        words = ["--identity", recorded.identity, "--output", tmp_path / "out.db", "-w", "json", *flags]
+        printed = json.loads(succeeds("restore", recorded.archive, *words))
+        content = content_of_file(tmp_path / "out.db")
+        assert (printed["revision"], printed["keys"]) == (content.revision, len(content.keys))
+        return content
+
+    assert restored() == recorded.states[-1][1]
+    for time_us, content in recorded.states[:4]:
+        assert restored("--to", show_time(time_us, "microseconds")) == content
+    before = restored("--before-delete", KEY.decode())
+    assert (before.revision, before.keys[KEY].value) == (recorded.deleted - 1, VALUE + b"2")
+    shown = succeeds("backup", "list", recorded.archive).splitlines()[-1].split()
+    assert restored("--to", shown[-2]).revision <= restored("--to", shown[-1]).revision
+
+
+@pytest.mark.parametrize(
+    ("flags", "expected"),
+    [
+        (["--revision=1"], "older than the archive's oldest snapshot; the nearest restorable point is --revision 2 "),
+        (["--revision=999"], "newer than the archive's newest revision; the nearest restorable point is --revision "),
+        (["--revision=0"], "--revision must be at least 1"),
+        (["--to=2001-01-01"], "outside the restorable window; the nearest restorable point is --revision 2 "),
+        (["--to=2999-01-01"], "outside the restorable window; the nearest restorable point is --revision "),
+        (["--to="], "invalid --to"),
+        (["--to=1m", "--revision=3"], "cannot be combined"),
+        (["--before-delete=/confidential"], "no deletion of the key '/confidential'"),
+        (["--history=7"], "must name one of: 0001-"),
+        (["--name=other"], "--name applies only to --data-dir"),
+    ],
+)
+def test_bad_target(recorded, tmp_path, flags, expected):
+    words = ["--identity", recorded.identity, "--output", tmp_path / "out.db", *flags]
+    assert expected in fails("restore", recorded.archive, *words)
+    assert os.listdir(tmp_path) == []
+
+
+def test_bad_identity_source_and_destination(recorded, tmp_path):
+    keygen(tmp_path / "other")
+    output, identity = f"--output={tmp_path}/out.db", f"--identity={recorded.identity}"
+    assert "--identity FILE" in fails("restore", recorded.archive, output)
+    assert "--identity FILE" in fails("backup", "verify", recorded.archive)
+    assert "wrong identity" in fails("restore", recorded.archive, output, "--identity", tmp_path / "other")
+    assert "no such directory" in fails("restore", tmp_path / "absent", output)
+    assert "already exists" in fails("restore", recorded.archive, identity, "--output", tmp_path / "other")
+    assert "not empty" in fails("restore", recorded.archive, identity, "--data-dir", tmp_path)
+    assert "exists" in fails("backup", "keygen", tmp_path / "other")
+    assert os.listdir(tmp_path) == ["other"]
+
+
+@pytest.mark.parametrize(
+    ("flag", "expected"),
+    [
+        ("--recipient=", "invalid recipient ''"),
+        ("--recipient=age1typo", "invalid recipient 'age1typo'"),
+        ("--recipient=AGE-SECRET-KEY-1QQQ", "a secret key was given"),
+        ("--keep=", "invalid retention rule"),
+        ("--keep=monthly:6m", "mo months"),
+        ("--work-dir=/dev/null/none", "work directory /dev/null/none"),
+    ],
+)
+def test_agent_refuses_bad_settings_before_it_writes(tmp_path, flag, expected):
+    error = fails("backup", "run", tmp_path / "archive", "--endpoints", f"unix://{tmp_path}/absent", flag)
+    assert expected in error
+    assert "1QQQ" not in error
+    assert os.listdir(tmp_path) == []
+
+
+def test_interrupted_restore_leaves_nothing(recorded, tmp_path):
+    """The snapshot is a pipe here, so the restore waits until it is interrupted."""
+    shutil.copytree(recorded.archive, tmp_path / "archive")
+    snapshot = [path for path in files_of(tmp_path / "archive") if path.parent.name == "snapshots"][-1]
+    snapshot.unlink()
+    os.mkfifo(snapshot)
+    words = ["restore", tmp_path / "archive", "--identity", recorded.identity, "--output", tmp_path / "out.db"]
+    with subprocess.Popen([*QUORATE, *words], env=environment()) as process, snapshot.open("wb"):
+        assert list(tmp_path.glob("out.db.*.part"))
+        process.terminate()
+        assert process.wait(30) == 128 + signal.SIGTERM
+    assert os.listdir(tmp_path) == ["archive"]
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_agent_notices_damage_and_takes_a_new_snapshot(tmp_path, encrypted):
+    flags = ["--verify-interval=1s", *([f"--recipient={keygen(tmp_path / 'key')}"] * encrypted)]
+    with running("ours") as member, BlockingClient(member.endpoint) as client:
+        with backing_up(tmp_path / "archive", member.endpoint, *flags) as agent:
+            revision = client.put("a", "1").header.revision
+            agent.wait(lambda history: history.head.verified_revision == revision)
+            (damaged,) = [each.name for each in agent.history().segments if each.first == each.last == revision]
+            flip(tmp_path / "archive" / damaged)
+            agent.wait(lambda history: damaged in history.head.verify_error)
+            agent.wait(lambda history: history.snapshots[-1].reason == "verify" and not history.head.verify_error)
+        archive = open_archive(tmp_path / "archive", tmp_path / "key" if encrypted else None)
+        restore(archive, tmp_path / "out.db")
+        assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
+
+
+def test_agent_outlasts_a_store_that_fails(tmp_path):
+    path = tmp_path / "archive"
+    with (
+        running("ours") as member,
+        BlockingClient(member.endpoint) as client,
+        backing_up(path, member.endpoint) as agent,
+    ):
+        agent.process.send_signal(signal.SIGSTOP)
+        path.rename(tmp_path / "away")
+        path.write_text("not a directory")
+        agent.process.send_signal(signal.SIGCONT)
+        client.put("during", "1")
+        until(lambda: "failed to upload" in agent.log)
+        revision = client.put("during", "2").header.revision
+        agent.process.send_signal(signal.SIGSTOP)
+        path.unlink()
+        (tmp_path / "away").rename(path)
+        agent.process.send_signal(signal.SIGCONT)
+        agent.wait(lambda history: history.head.revision == revision)
+    assert f"revisions 1 to {revision}," in succeeds("backup", "verify", path)

@@ -1,0 +1,187 @@
+"""An archive's history belongs to one cluster, and members that were restored from different states stay apart."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import urllib.request
+from contextlib import closing
+
+import pytest
+
+from quorate.client import BlockingClient, CompactedError
+from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.restore import BUMP
+from tests.e2e.backup.harness import (
+    backing_up,
+    content_of_cluster,
+    content_of_file,
+    fails,
+    keygen,
+    member_flags,
+    open_archive,
+    restore,
+    restore_with_upstream,
+    succeeds,
+)
+from tests.e2e.cluster.harness import Cluster
+from tests.support.oracle import Member, free_port, running
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+KINDS = ["ours", pytest.param("real", marks=pytest.mark.oracle)]
+
+
+def listing(path):
+    return {each: each.read_bytes() for each in path.rglob("*") if each.is_file()}
+
+
+def put(member, value, count=1):
+    with BlockingClient(member.endpoint) as client:
+        return [client.put("key", f"{value}{number}").header.revision for number in range(count)][-1]
+
+
+def wipe(member):
+    member.kill()
+    shutil.rmtree(member.data_dir)
+
+
+def refusal(path, member, *flags):
+    before = listing(path)
+    error = fails("backup", "run", path, "--endpoints", member.endpoint, *flags)
+    assert listing(path) == before
+    return error
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_other_cluster_is_refused_even_with_the_same_id(kind, tmp_path):
+    path = tmp_path / "archive"
+    with running(kind) as member:
+        with backing_up(path, member.endpoint) as agent:
+            put(member, "original", 5)
+            agent.settle()
+            with running(kind) as other:
+                assert "it belongs to cluster" in fails("backup", "run", path, "--endpoints", other.endpoint)
+                assert "is in use" in fails("backup", "run", path, "--endpoints", other.endpoint, "--new-history")
+            member.kill()
+            before = {each: content for each, content in listing(path).items() if each.suffix != ".json"}
+            wipe(member)
+            member.start()
+            assert agent.process.wait(30) == 1
+            assert "the cluster is at 1" in agent.log
+            assert before == {each: content for each, content in listing(path).items() if each.suffix != ".json"}
+
+        # The same number of writes, and enough Raft entries: only the changes themselves differ.
+        put(member, "different", 9)
+        with BlockingClient(member.endpoint) as client:
+            for _ in range(50):
+                client.lease_grant(600)
+        for _ in range(2):
+            member.stop()
+            member.start()
+        assert "other changes at revision 6" in refusal(path, member)
+
+        # etcdutl keeps the cluster ID, and the bump hides the archived revisions.
+        succeeds("restore", path, "--output", tmp_path / "out.db", "--revision=4")
+        wipe(member)
+        restore_with_upstream(tmp_path / "out.db", member, "--bump-revision=1000", "--mark-compacted")
+        assert "Raft log does not continue" in refusal(path, member.start())
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_restored_cluster_starts_a_new_history(kind, tmp_path):
+    path, output = tmp_path / "archive", tmp_path / "out.db"
+    with running(kind) as member:
+        with backing_up(path, member.endpoint) as agent:
+            old = put(member, "old", 3)
+            agent.settle()
+        wipe(member)
+        first = listing(path)
+        succeeds("restore", path, *member_flags(member), f"--revision={old - 1}")
+        with BlockingClient(member.start().endpoint) as client:
+            assert client.range("key").header.revision == old - 1 + BUMP
+            with pytest.raises(CompactedError):
+                client.get("key", revision=old - 1)
+            assert "--new-history" in refusal(path, member)
+            with backing_up(path, member.endpoint, "--new-history") as agent:
+                new = put(member, "new")
+                agent.wait(lambda history: history.head.revision == new and history.head.verified_us)
+            with backing_up(path, member.endpoint):  # the flag is needed only once
+                expected = content_of_cluster(client)
+        assert first.items() <= listing(path).items()
+        assert len(load_histories(open_archive(path).store)) == 2
+        succeeds("backup", "verify", path)
+        restore(open_archive(path), output)
+        assert content_of_file(output) == expected
+        restore(open_archive(path), output, revision=old)
+        assert content_of_file(output).keys[b"key"].value == b"old2"
+
+        # Clients have seen revision `new`, so another restore of the first history must go beyond it.
+        wipe(member)
+        printed = json.loads(succeeds("restore", path, *member_flags(member), "--history=1", "-w", "json"))
+        assert (printed["revision"], printed["bump_revision"]) == (old, 2 * BUMP)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_members_restored_from_different_states_reject_each_other(kind, tmp_path):
+    path = tmp_path / "archive"
+    with running("ours") as source, backing_up(path, source.endpoint) as agent:
+        revision = put(source, "value", 3)
+        agent.settle()
+    with closing(Cluster([kind] * 3)) as cluster:
+        *agreeing, different = cluster.members
+        for member in agreeing:
+            assert f"--revision={revision} --bump-revision={BUMP}" in succeeds("restore", path, *member_flags(member))
+        succeeds("restore", path, "--output", tmp_path / "older.db", f"--revision={revision - 1}")
+        succeeds("restore", tmp_path / "older.db", *member_flags(different))
+        for member in cluster.members:
+            member.start(wait=False)
+        for member in agreeing:
+            member.wait_healthy()
+        until(lambda: "cluster ID mismatch" in different.log_tail(100_000), why=different.log_tail)
+        assert different.etcdctl("get", "key", "--dial-timeout=1s", "--command-timeout=1s").returncode != 0
+
+        # A late member gets the same cluster ID, although the others are already writing a new history.
+        with backing_up(path, agreeing[0].endpoint, "--new-history"):
+            wipe(different)
+            succeeds("restore", path, *member_flags(different), f"--revision={revision}")
+            assert different.start().etcdctl("get", "key", "--print-value-only").stdout == "value2\n"
+
+
+def test_encryption_is_never_dropped_and_a_new_key_gets_a_snapshot(tmp_path):
+    path, old, new = tmp_path / "archive", keygen(tmp_path / "old"), keygen(tmp_path / "new")
+    with running("ours") as member:
+        with backing_up(path, member.endpoint, f"--recipient={old}") as agent:
+            put(member, "old")
+            agent.settle()
+        assert f"is encrypted to {old}" in refusal(path, member)
+        with backing_up(path, member.endpoint, f"--recipient={new}") as agent:
+            agent.wait(lambda history: history.head.recipients == [new])
+    succeeds("restore", path, "--identity", tmp_path / "new", "--output", tmp_path / "out.db")
+    assert content_of_file(tmp_path / "out.db").keys[b"key"].value == b"old0"
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_agent_changes_nothing_and_serves_metrics(kind, tmp_path):
+    port = free_port()
+
+    def metrics():
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as answer:
+            lines = [line.split() for line in answer.read().decode().splitlines() if line[0] != "#"]
+        return {name.removeprefix("quorate_backup_"): float(value) for name, value in lines}
+
+    with closing(Member(kind)) as member, BlockingClient(member.start().endpoint) as client:
+        revision = put(member, "value", 3)
+        client.compact(revision)  # upstream then answers HashKV from a cache
+        before = content_of_cluster(client)
+        with backing_up(tmp_path / "archive", member.endpoint, f"--listen-metrics=127.0.0.1:{port}") as agent:
+            until(lambda: metrics()["last_verification_timestamp_seconds"], why=lambda: agent.log)
+            agent.settle()
+            index = client.status().raftIndex
+            agent.settle()
+            assert client.status().raftIndex == index
+            found = metrics()
+        assert content_of_cluster(client) == before
+    assert (found["active"], found["revision"], found["errors_total"]) == (1, revision, 0)
+    assert found["last_upload_timestamp_seconds"] > found["last_snapshot_timestamp_seconds"] > 0

@@ -1,0 +1,320 @@
+"""A restore equals what the cluster held, whatever happened to the cluster and to the agent."""
+
+from __future__ import annotations
+
+import json
+import random
+import shutil
+import signal
+import threading
+import time
+from contextlib import ExitStack, closing, suppress
+
+import pytest
+
+from quorate.client import BlockingClient, EtcdError, ops
+from quorate.interfaces import NullLog
+from quorate.mvcc.revision import revision_key
+from quorate.ops.backup.catalog import COMPACTED
+from quorate.ops.backup.objects import now_us, show_time
+from quorate.ops.backup.restore import UNKNOWN_TTL_S
+from quorate.ops.offline.files import change, reading
+from quorate.runtime.disk import OsDisk
+from quorate.storage import schema
+from tests.e2e.backup.harness import (
+    backing_up,
+    compact_revision,
+    content_of_cluster,
+    content_of_file,
+    fails,
+    keygen,
+    member_flags,
+    open_archive,
+    restore,
+    restore_with_upstream,
+    succeeds,
+)
+from tests.e2e.cluster.harness import Cluster
+from tests.support.oracle import Member, real_binary, run, running, today_only
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+KINDS = ["ours", pytest.param("real", marks=pytest.mark.oracle)]
+ROUNDS, WRITES = 6, 70
+
+
+class Workload:
+    """Random writes. After each, it records the keys and the HashKV that the cluster reports."""
+
+    def __init__(self, client, seed):
+        self.client = client
+        self.random = random.Random(seed)
+        self.keys = {}  # by revision
+        self.hashes = {}  # by revision: the hash and the compact revision
+        self.users = {}  # by revision
+        self.ttls = {}
+        self.leases = []
+        self.revision = 0
+
+    def key(self):
+        return b"/%c/%d\xff" % (self.random.choice(b"abc"), self.random.randrange(12))
+
+    def write(self):
+        client, choice = self.client, self.random.random()
+        value = self.random.randbytes(self.random.choice([0, 5, 100, 5000]))
+        if choice < 0.06 or not self.leases:
+            ttl_s = self.random.randrange(600, 9000)
+            self.leases.append(client.lease_grant(ttl_s, lease_id=self.random.randrange(-(2**63), 2**63)).ID)
+            self.ttls[self.leases[-1]] = ttl_s
+        elif choice < 0.1:
+            client.lease_revoke(self.leases.pop(self.random.randrange(len(self.leases))))
+        elif choice < 0.5:
+            client.put(self.key(), value, lease=self.random.choice([0, *self.leases]))
+        elif choice < 0.6:
+            client.delete(self.key())
+        elif choice < 0.63:
+            client.delete(self.key()[:3], prefix=True)
+        else:
+            first, *others = self.random.sample(sorted({self.key() for _ in range(20)}), 4)
+            puts = [ops.put(key, value, lease=self.random.choice([0, *self.leases])) for key in others]
+            client.txn([ops.version(first, ">", 0)], [puts[0], ops.delete(first), *puts[1:]], puts)
+        self.record()
+
+    def record(self):
+        found = self.client.range(b"", prefix=True)
+        self.revision = found.header.revision
+        self.keys[self.revision] = {each.key: each for each in found.kvs}
+        self.users[self.revision] = sorted(self.client.users())
+        answer = self.client.hash_kv(revision=self.revision)
+        self.hashes[self.revision] = answer.hash, max(answer.compact_revision, 0)
+
+    def compact(self, revision):
+        self.client.compact(revision, physical=True)
+        self.record()
+
+    def change_users(self, number):
+        self.client.role_add(f"role{number}")
+        self.client.role_grant(f"role{number}", "read", self.key(), prefix=True)
+        self.client.user_add(f"user{number}", "secret")
+        self.client.user_grant_role(f"user{number}", f"role{number}")
+        if number % 2:
+            self.client.user_delete(f"user{number - 1}")
+        self.record()
+
+
+def upstream_hash(path, compacted):
+    """Return upstream's HashKV of a snapshot. The archive learns of a compaction up to a second late."""
+    with reading(OsDisk(), str(path), NullLog()) as (_, tx):
+        known = compact_revision(tx)
+    assert known <= compacted
+    if known < compacted:
+        position = revision_key(compacted, 0)
+        change(
+            OsDisk(), str(path), NullLog(), lambda tx: tx.bucket(b"meta").put(schema.SCHEDULED_COMPACT_REV, position)
+        )
+    done = run(real_binary("etcdutl"), "hashkv", str(path), "-w", "json")
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)["hash"]
+
+
+def disturb(number, cluster, client, agent, work):
+    if number % 3 == 0:
+        agent.stop(signal.SIGKILL)
+        for _ in range(10):
+            work.write()
+        agent.start()
+        return
+    members = {client.status(each.endpoint).header.member_id: each for each in cluster.members}
+    leader = members.pop(client.status().leader)
+    if number % 3 == 1:
+        client.move_leader(min(members), endpoint=leader.endpoint)
+    else:
+        leader.kill()
+        leader.start()
+    for member in cluster.members:
+        member.wait_healthy()
+
+
+@today_only("etcdutl hashkv needs 3.6")
+@pytest.mark.oracle
+@pytest.mark.parametrize("kind", ["ours", "real"])
+def test_random_revisions_equal_what_the_cluster_held(kind, tmp_path):
+    recipient, checkpoints = keygen(tmp_path / "key"), []
+    with ExitStack() as stack:
+        cluster = stack.enter_context(closing(Cluster([kind] * 3, ["--bcrypt-cost=4"]))).start()
+        endpoints = ",".join(member.endpoint for member in cluster.members)
+        client = stack.enter_context(BlockingClient(endpoints, timeout_s=30))
+        agent = stack.enter_context(backing_up(tmp_path / "archive", endpoints, f"--recipient={recipient}"))
+        work = Workload(client, seed=29)
+        work.record()
+        for number in range(ROUNDS):
+            for step in range(WRITES):
+                work.write()
+                if step == 10 and checkpoints:
+                    work.compact(checkpoints[-1].revision - 3)
+                elif step == 25:
+                    disturb(number, cluster, client, agent, work)
+                elif step == 50 and number in (1, 2, 3):
+                    work.change_users(number - 1)
+            agent.settle()
+            checkpoints.append(content_of_cluster(client))
+            client.put(b"round", b"%d" % number)
+            work.record()
+        agent.settle()
+        assert "failed to verify" not in agent.log
+    archive, path = open_archive(tmp_path / "archive", tmp_path / "key"), tmp_path / "restored.db"
+    (window,) = agent.history().windows()
+    assert (window.first, window.last) == (1, work.revision)
+    for revision in work.random.sample(range(2, work.revision + 1), 200):
+        restored = restore(archive, path, revision=revision)
+        content = content_of_file(path)
+        assert (content.revision, content.keys) == (revision, work.keys[revision])
+        assert {each.lease for each in content.keys.values()} <= {0, *content.leases}
+        guessed = [lease for lease, ttl_s in content.leases.items() if ttl_s != work.ttls[lease]]
+        assert [content.leases[lease] for lease in guessed] == [UNKNOWN_TTL_S] * len(guessed)
+        assert bool(guessed) == any("could read their TTL" in text for text in restored.warnings)
+        assert sorted(content.users) == work.users[revision] or any("users or" in text for text in restored.warnings)
+        assert upstream_hash(path, work.hashes[revision][1]) == work.hashes[revision][0], revision
+    for expected in checkpoints:
+        assert restore(archive, path, revision=expected.revision).warnings == []
+        assert content_of_file(path) == expected
+    with closing(Member("real")) as member:
+        restore_with_upstream(path, member)
+        with BlockingClient(member.start().endpoint) as client:
+            assert content_of_cluster(client) == checkpoints[-1]
+            answer = client.hash_kv()
+            assert (answer.hash, answer.compact_revision) == work.hashes[checkpoints[-1].revision]
+    succeeds("backup", "verify", tmp_path / "archive", "--identity", tmp_path / "key")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_loss_of_all_disks_loses_at_most_two_seconds(kind, tmp_path):
+    acknowledged = []  # the time of each write
+
+    def write(client):
+        with suppress(EtcdError):
+            while True:
+                client.put(b"%08d" % len(acknowledged), b"x" * 100)
+                acknowledged.append(time.monotonic())
+                time.sleep(0.002)
+
+    with closing(Cluster([kind] * 3)) as cluster:
+        endpoints = ",".join(member.endpoint for member in cluster.start().members)
+        with backing_up(tmp_path / "archive", endpoints) as agent, BlockingClient(endpoints, timeout_s=3) as client:
+            writer = threading.Thread(target=write, args=[client])
+            writer.start()
+            try:
+                until(lambda: len(acknowledged) > 300)
+                # The worst moment is just before an upload.
+                archived = agent.history().head.revision
+                agent.wait(lambda history: history.head.revision > archived)
+                time.sleep(0.85)
+            finally:
+                for process in [agent.process, *[member.process for member in cluster.members]]:
+                    process.kill()
+                writer.join()
+        for member in cluster.members:
+            member.kill()
+            shutil.rmtree(member.data_dir)
+            succeeds("restore", tmp_path / "archive", *member_flags(member))
+        with BlockingClient(cluster.start().members[0].endpoint) as client:
+            keys = [each.key for each in client.range(b"", prefix=True).kvs]
+    assert keys == [b"%08d" % number for number in range(len(keys))]
+    missing = acknowledged[len(keys) :]
+    lost_s = acknowledged[-1] - missing[0] if missing else 0
+    print(f"{kind}: lost {len(missing)} writes, {lost_s:.2f} s")
+    assert lost_s <= 2
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_compaction_that_overtakes_the_agent_is_reported_as_a_gap(kind, tmp_path):
+    path, output = tmp_path / "archive", tmp_path / "out.db"
+    with running(kind) as member, BlockingClient(member.endpoint) as client, backing_up(path, member.endpoint) as agent:
+        before = client.put("a", "1").header.revision
+        agent.settle()
+        assert agent.stop() == 0
+        inside_us = now_us()
+        after = [client.put("a", str(number)).header.revision for number in range(5)][-1]
+        client.compact(after)
+        agent.start().wait(lambda history: len(history.windows()) == 2 and history.head.verified_revision == after)
+        assert "the archive has a gap" in agent.log
+    (history,) = json.loads(succeeds("backup", "list", path, "-w", "json"))["histories"]
+    assert [(g["first_revision"], g["last_revision"], g["reason"]) for g in history["gaps"]] == [(3, 6, COMPACTED)]
+    assert "GAP" in succeeds("backup", "list", path)
+    assert "Gap: revisions 3 to 6" in succeeds("backup", "verify", path)
+    for flag in (f"--revision={before + 1}", f"--to={show_time(inside_us, 'microseconds')}"):
+        error = fails("restore", path, flag, "--output", output)
+        assert "the cluster compacted them" in error
+        assert f"--revision {before} (" in error
+        assert f"--revision {after} (" in error
+    assert f"revision {after} " in succeeds("restore", path, "--output", output)
+
+
+@today_only("etcdutl hashkv needs 3.6")
+@pytest.mark.parametrize("kind", KINDS)
+def test_large_responses_while_catching_up(kind, tmp_path):
+    """Large values make the feed ask for fragments, and a large deletion makes it lift its size limit."""
+    path, rng = tmp_path / "archive", random.Random(1)
+    with running(kind) as member, BlockingClient(member.endpoint, timeout_s=60) as client:
+        with backing_up(path, member.endpoint) as agent:
+            agent.stop()
+            for number in range(10):
+                client.txn([], [ops.put(f"/big/{number}/{part}", rng.randbytes(700_000)) for part in range(2)])
+            for number in range(170):
+                client.txn([], [ops.put(f"/many/{number}/{part}/{'x' * 600}", b"") for part in range(128)])
+            agent.start().settle()
+            client.delete("/many/", prefix=True)
+            client.put("after", "1")
+            agent.settle()
+        restore(open_archive(path), tmp_path / "out.db")
+        assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
+        assert upstream_hash(tmp_path / "out.db", 0) == client.hash_kv().hash
+    assert [each.reason for each in agent.history().snapshots] == ["first"]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_two_agents_at_once(kind, tmp_path):
+    path = tmp_path / "archive"
+    with running(kind) as member, BlockingClient(member.endpoint) as client:
+        work = Workload(client, seed=2)
+        with backing_up(path, member.endpoint) as first, backing_up(path, member.endpoint) as second:
+            for agent in (first, second):
+                for _ in range(60):
+                    work.write()
+                agent.settle()
+                agent.stop(signal.SIGKILL)
+        expected = content_of_cluster(client)
+    assert len({each.writer for each in first.history().segments}) == 2
+    assert "OK" in succeeds("backup", "verify", path)
+    restore(open_archive(path), tmp_path / "out.db")
+    assert content_of_file(tmp_path / "out.db") == expected
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize("version", ["3.4", "3.5", "3.6"])
+def test_older_etcd_with_authentication(version, tmp_path):
+    path = tmp_path / "archive"
+    with running(version, flags=["--bcrypt-cost=4"]) as member:
+        with BlockingClient(member.endpoint, user="root", password="secret") as client:
+            client.user_add("root", "secret")
+            client.role_add("root")
+            client.user_grant_role("root", "root")
+            client.auth_enable()
+        with BlockingClient(member.endpoint, user="root", password="secret") as client:
+            with backing_up(path, member.endpoint, "--user=root:secret", "--verify-interval=1s") as agent:
+                work = Workload(client, seed=3)
+                work.change_users(0)
+                agent.wait(lambda history: history.snapshots[-1].reason == "auth")
+                for _ in range(40):
+                    work.write()
+                work.compact(work.revision - 5)
+                agent.settle()
+                agent.wait(lambda history: history.head.verified_revision == work.revision)
+                assert "failed to verify" not in agent.log
+            expected = content_of_cluster(client)
+    succeeds("restore", path, "--data-dir", tmp_path / "data", "--bump-revision=0")
+    with (
+        running("ours", str(tmp_path / "data")) as member,
+        BlockingClient(member.endpoint, user="root", password="secret") as client,
+    ):
+        assert content_of_cluster(client) == expected

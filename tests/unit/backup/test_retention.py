@@ -1,0 +1,158 @@
+"""Properties of retention, on archives whose objects have the right names and checksums but no content."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+from contextlib import suppress
+
+import pytest
+from hypothesis import given, seed, settings
+from hypothesis import strategies as st
+
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import load_history
+from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
+from quorate.ops.backup.objects import SECOND_US, segment_name, snapshot_name, to_datetime
+from quorate.ops.backup.policy import DEFAULT_POLICY, parse_policy
+from quorate.ops.backup.records import Horizon, encode_record, horizon_name
+from quorate.ops.backup.retention import prune
+from quorate.ops.backup.store import Entry, Store
+
+HISTORY = "0001-00000000000000aa"
+TAIL = f"0123456789ab-{hashlib.sha256(b'content').hexdigest()[:16]}"
+START_US = 1_800_000_000 * SECOND_US
+HOUR_US = 3600 * SECOND_US
+FOREIGN = ["notes.txt", f"{HISTORY}/snapshots/mine.db", f"{HISTORY}/changes/0-1.log.zst", f"{HISTORY}/writers/x.json"]
+PERIODS = {"hourly": 13, "daily": 10, "monthly": 7, "yearly": 4}  # the length of the period's ISO date
+
+
+class MemoryStore(Store):
+    url = "memory"
+
+    def __init__(self):
+        self.objects = dict.fromkeys(FOREIGN, b"foreign") | {horizon_name(HISTORY): encode_record(Horizon())}
+        self.deletions_left = 10**9
+
+    def put(self, name, file):
+        self.objects[name] = file.read()
+
+    def read(self, name):
+        if name not in self.objects:
+            raise MissingError(name)
+        yield self.objects[name]
+
+    def entries(self, folder):
+        return iter([Entry(name, 1, 0) for name in self.objects if name.startswith(f"{folder}/")])
+
+    def folders(self):
+        return [HISTORY]
+
+    def delete(self, names):
+        for name in names:
+            if not self.deletions_left:
+                raise StoreError("interrupted")
+            self.deletions_left -= 1
+            del self.objects[name]
+
+
+steps = st.lists(
+    st.tuples(
+        st.sampled_from(["changes", "changes", "snapshot", "snapshot", "corrupt snapshot", "gap"]),
+        st.sampled_from([1, 60, 1800, 3600, 40_000, 90_000, 3_000_000]),  # seconds since the previous step
+        st.integers(0, 3),  # new revisions
+    ),
+    max_size=40,
+)
+policies = st.dictionaries(
+    st.sampled_from(["all", "hourly", "daily", "weekly", "monthly", "yearly"]),
+    st.sampled_from(["1h", "5h", "2d", "3w", "2mo", "1y", "forever"]),
+    min_size=1,
+).map(lambda rules: parse_policy(",".join(f"{rule}:{age}" for rule, age in rules.items())))
+
+
+def build(steps):
+    """Return a store, the time of its last object, and the names of its corrupt snapshots."""
+    store, time_us, revision, corrupt = MemoryStore(), START_US, 1, set()
+    for kind, seconds, count in [("snapshot", 0, 0), *steps]:
+        time_us += seconds * SECOND_US
+        if kind == "changes":
+            name = segment_name(HISTORY, (revision + 1, revision + count), (time_us, time_us), TAIL)
+            revision += count
+        else:
+            revision += 5 * (kind == "gap")
+            name = snapshot_name(HISTORY, revision, time_us, "gap" if kind == "gap" else "age", TAIL)
+        store.put(name, io.BytesIO(b"corrupt" if kind == "corrupt snapshot" else b"content"))
+        corrupt |= {name} if kind == "corrupt snapshot" else set()
+    return store, time_us, corrupt
+
+
+def restorable(history, corrupt):
+    """Return the revisions that can be restored, worked out without `History.windows`."""
+    found = {each.revision for each in history.snapshots if each.name not in corrupt}
+    for segment in history.segments:
+        if segment.first - 1 in found:
+            found |= set(range(segment.first, segment.last + 1))
+    return found
+
+
+@seed(29)
+@settings(max_examples=300)
+@given(steps, policies, st.sampled_from([0, 1, 50, 10_000]))
+def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
+    store, time_us, corrupt = build(steps)
+    now_us, before, objects = time_us + idle_h * HOUR_US, load_history(store, HISTORY), dict(store.objects)
+    planned = prune(Archive(store), HISTORY, policy, dry_run=True, time_us=now_us)
+    assert store.objects == objects
+    assert prune(Archive(store), HISTORY, policy, time_us=now_us) == planned
+    after = load_history(store, HISTORY)
+    assert len(objects) - len(store.objects) == planned.snapshots + planned.segments
+    assert [store.objects[name] for name in FOREIGN] == [b"foreign"] * len(FOREIGN)
+
+    could, can = restorable(before, corrupt), restorable(after, corrupt)
+    assert max(can) == max(could)
+    since_us = now_us - policy.get("all", 0)
+    times = [(each.time_us, each.revision) for each in before.snapshots] + [(s.end_us, s.last) for s in before.segments]
+    current_then = max([revision for time_us, revision in times if time_us <= since_us], default=0)
+    assert {revision for revision in could if revision >= current_then} <= can
+
+    def periods(snapshots, rule):
+        young = [each for each in snapshots if each.time_us >= now_us - policy[rule] and each.name not in corrupt]
+        return {to_datetime(each.time_us).isoformat()[: PERIODS[rule]] for each in young}
+
+    for rule in PERIODS.keys() & policy.keys() if not corrupt else ():
+        assert periods(after.snapshots, rule) == periods(before.snapshots, rule)
+    if not corrupt:  # and it does delete: one snapshot older than every rule is enough
+        assert len([each for each in after.snapshots if each.time_us < now_us - max(policy.values())]) <= 1
+        if len(after.snapshots) < len(before.snapshots):
+            assert all(each.end_us >= planned.base.time_us for each in after.segments)
+
+    left = dict(store.objects)
+    prune(Archive(store), HISTORY, policy, time_us=now_us)
+    assert store.objects.keys() == left.keys()
+
+
+@seed(29)
+@settings(max_examples=100)
+@given(steps, policies, policies, st.integers(0, 20))
+def test_interrupted_prune_leaves_only_recorded_deletions(steps, first, second, deletions):
+    store, time_us, corrupt = build(steps)
+    before = load_history(store, HISTORY)
+    for policy, store.deletions_left in ((first, deletions), (second, 10**9)):
+        with suppress(StoreError):
+            prune(Archive(store), HISTORY, policy, time_us=time_us)
+        after = load_history(store, HISTORY)
+        for item in [*before.snapshots, *before.segments]:
+            assert item.name in store.objects or after.horizon.expires(item)
+        assert max(restorable(after, corrupt)) == max(restorable(before, corrupt))
+    assert not any(after.horizon.expires(item) for item in [*after.snapshots, *after.segments])
+
+
+def test_policy_spellings():
+    assert parse_policy(" ALL: 2d, Hourly:7D ,daily:30 d,monthly:1y,") == parse_policy(DEFAULT_POLICY)
+
+
+@pytest.mark.parametrize("text", ["", "2d", "all", "all:2", "all:-1d", "all:1d,all:2d", "daily:7m", "all:6M", "day:1d"])
+def test_invalid_policy(text):
+    with pytest.raises(ArchiveError, match="invalid retention rule"):
+        parse_policy(text)
