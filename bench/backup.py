@@ -1,0 +1,191 @@
+"""Measure continuous backup: the agent's memory and lag, its effect on put latency, and the time of a restore.
+
+    python -m bench.backup [--kind ours|real] [--scales 0.1 1]
+
+At scale 1, one member holds 1 GB in values of 4,000 bytes, half of them random, and then takes a million puts of 256
+bytes as fast as it can. The archive is an encrypted directory. The agent's memory is the sum of the resident memory of
+its processes, sampled every 20 ms through a snapshot, the peak load and two test restores.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import random
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import psutil
+import uvloop
+
+from bench.__main__ import PUT, generate, key_of, revision
+from quorate.client import Client
+from quorate.ops.backup.agent.lineage import read_tip
+from quorate.ops.backup.catalog import history_names
+from quorate.ops.backup.codec import generate_key
+from quorate.ops.backup.objects import now_us
+from quorate.ops.backup.records import Head
+from quorate.ops.backup.store import open_store
+from quorate.proto import rpc_pb2 as pb
+from tests.support.oracle import KIND_NAMES, Member, real_binary, running
+from tests.support.waiting import until
+
+QUORATE = str(Path(sys.executable).with_name("quorate"))
+ENVIRONMENT = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}  # the compiled build
+KEYS, VALUE_BYTES, CHANGES, CHANGE_BYTES = 250_000, 4000, 1_000_000, 256
+RATE, LATENCY_S, LATENCY_ROUNDS = 1000, 8, 5
+PATIENCE_S = 900
+
+
+class Measured:
+    """A process whose peak memory, with that of its children, is sampled."""
+
+    def __init__(self, *command: object) -> None:
+        self.process = subprocess.Popen(list(map(str, command)), env=ENVIRONMENT, stdout=subprocess.DEVNULL)
+        self.peak = 0
+        self.sampling = True
+        threading.Thread(target=self._sample, daemon=True).start()
+
+    def _sample(self) -> None:
+        with suppress(psutil.NoSuchProcess):
+            root = psutil.Process(self.process.pid)
+            children = Path(f"/proc/{root.pid}/task/{root.pid}/children")
+            while self.sampling and self.process.returncode is None:
+                with suppress(psutil.NoSuchProcess, OSError):
+                    tree = [root, *[psutil.Process(int(pid)) for pid in children.read_text().split()]]
+                    # Between fork and exec, a child reports the memory of its parent.
+                    sizes = {tuple(each.cmdline()): each.memory_info().rss for each in tree}
+                    self.peak = max(self.peak, sum(sizes.values()))
+                time.sleep(0.02)
+
+
+@contextmanager
+def agent(member: Member, archive: Path, *flags: str) -> Iterator[Measured]:
+    started_us = now_us()
+    measured = Measured(QUORATE, "backup", "run", archive, f"--endpoints={member.endpoint}", *flags)
+    try:
+        until(lambda: head(archive).snapshot and head(archive).time_us > started_us, PATIENCE_S)
+        yield measured
+    finally:
+        measured.process.terminate()
+        measured.process.wait()
+
+
+def head(archive: Path) -> Head:
+    store = open_store(str(archive))
+    return next((read_tip(store, name) for name in history_names(store)), Head())
+
+
+def put_many(member: Member, total: int, size: int, keys: int) -> float:
+    """Put values that compress to half their size, and return the rate."""
+    rng, before = random.Random(1), revision(member)
+
+    def request(connection: int, number: int) -> bytes:
+        key = key_of(connection, number % (keys // 10))
+        return pb.PutRequest(key=key, value=rng.randbytes(size // 2) + b"v" * (size // 2)).SerializeToString()
+
+    rate = generate(member, PUT, 10, 20, total, request).per_second
+    assert revision(member) == before + total
+    return rate
+
+
+async def put_p99_ms(member: Member) -> float:
+    """Start a put every millisecond, whether or not earlier ones have finished."""
+    latencies: list[float] = []
+    async with Client(member.endpoint) as client, asyncio.TaskGroup() as calls:
+
+        async def put(number: int) -> None:
+            begun_s = time.perf_counter()
+            await client.put(key_of(0, number % 1000), b"v" * CHANGE_BYTES)
+            latencies.append(time.perf_counter() - begun_s)
+
+        await client.status()
+        start_s = time.perf_counter()
+        for number in range(RATE * LATENCY_S):
+            await asyncio.sleep(start_s + number / RATE - time.perf_counter())
+            calls.create_task(put(number))
+    return 1000 * statistics.quantiles(latencies, n=100)[-1]
+
+
+def timed(*command: object) -> tuple[float, int]:
+    """Return the seconds and the peak memory of a command."""
+    begun_s, measured = time.perf_counter(), Measured(*command)
+    assert measured.process.wait() == 0, command
+    return time.perf_counter() - begun_s, measured.peak
+
+
+def measure(kind: str, scale: float, folder: Path) -> dict[str, str]:
+    archive, (secret, public) = folder / "archive", generate_key()
+    (folder / "key").write_text(secret)
+    recipient, keys, changes = f"--recipient={public}", int(KEYS * scale), int(CHANGES * scale)
+    with running(kind, flags=["--quota-backend-bytes=8000000000"]) as member:
+        put_many(member, keys, VALUE_BYTES, keys)
+        begun_s = time.perf_counter()
+        with agent(member, archive, recipient, f"--verify-interval={int(30 + 60 * scale)}s") as measured:
+            snapshot_s = time.perf_counter() - begun_s
+            until(lambda: head(archive).verified_us, PATIENCE_S)
+            rate = put_many(member, changes, CHANGE_BYTES, keys)
+            begun_s, last = time.perf_counter(), revision(member)
+            until(lambda: head(archive).revision == last, PATIENCE_S)
+            lag_s = time.perf_counter() - begun_s
+            until(lambda: head(archive).verified_revision == last, PATIENCE_S)
+        tip = head(archive)
+        assert "-first-" in tip.snapshot, "the restore would not replay all changes"
+        source = [QUORATE, "restore", archive, "--identity", folder / "key"]
+        restore_s, restore_peak = timed(*source, "--data-dir", folder / "data")
+        timed(*source, "--output", folder / "out.db")
+        upstream_s, _ = timed(
+            real_binary("etcdutl"), "snapshot", "restore", folder / "out.db", "--data-dir", folder / "up"
+        )
+        for name in ("data", "up"):
+            shutil.rmtree(folder / name)
+        os.sync()
+        without, with_agent = [], []
+        for _ in range(LATENCY_ROUNDS):
+            without.append(uvloop.run(put_p99_ms(member)))
+            with agent(member, archive, recipient) as running_agent:
+                running_agent.sampling = False
+                time.sleep(2)
+                with_agent.append(uvloop.run(put_p99_ms(member)))
+        rate_without = put_many(member, changes // 2, CHANGE_BYTES, keys)
+
+    def spread(values: list[float]) -> str:
+        return f"{statistics.median(values):.2f} ms ({min(values):.2f} to {max(values):.2f})"
+
+    return {
+        "database and changes": f"{tip.database_bytes / 1e6:.0f} MB, {changes:,}",
+        "first snapshot": f"{snapshot_s:.1f} s",
+        "peak puts per second: with agent, without": f"{rate:,.0f}, {rate_without:,.0f}",
+        "archive complete after the last put": f"{lag_s:.1f} s",
+        "agent's peak memory": f"{measured.peak / 1e6:.0f} MB",
+        "restore to a data directory": f"{restore_s:.1f} s, {restore_peak / 1e6:.0f} MB",
+        "upstream etcdutl on the finished snapshot": f"{upstream_s:.1f} s ({upstream_s / restore_s:.2f} of that)",
+        f"put p99 at {RATE}/s without agent": spread(without),
+        f"put p99 at {RATE}/s with agent": spread(with_agent),
+        "p99 ratio": f"{statistics.median(with_agent) / statistics.median(without):.2f}",
+    }
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--kind", choices=KIND_NAMES, default="ours")
+    parser.add_argument("--scales", type=float, nargs="+", default=[0.1, 1])
+    args = parser.parse_args()
+    for scale in args.scales:
+        with tempfile.TemporaryDirectory(prefix="quorate-bench-") as folder:
+            rows = measure(args.kind, scale, Path(folder))
+        print(f"{KIND_NAMES[args.kind]}, scale {scale}")
+        print("".join(f"  {name:44}{value}\n" for name, value in rows.items()), flush=True)
+
+
+if __name__ == "__main__":
+    main()
