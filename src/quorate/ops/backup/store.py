@@ -8,31 +8,33 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import stat
 import tempfile
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
+from functools import cached_property
 from typing import IO, Any, Final, NamedTuple
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import unquote
 
 from quorate.errors import reason_of
+from quorate.ops.backup.bucket import OPTIONS, cause_of, is_missing_object, parse_bucket
 from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
 
 CHUNK_BYTES: Final = 1 << 20
 PART_BYTES: Final = 5 << 20  # the smallest part of a multipart upload that S3 accepts
 PARTS_MAX: Final = 10_000
+SMALL_BYTES: Final = 256 << 10
+# How long a server may be silent. This includes the time to send the request, so larger uploads get more.
+RESPONSE_TIMEOUT_S: Final = 20
+UPLOAD_TIMEOUT_S: Final = 180
+RETRIES: Final = 5
+RETRY_FOR_S: Final = 8  # no retry starts later than this after the first attempt
 ABANDONED_S: Final = 86400  # the age at which the temporary file of an interrupted write is deleted
 _TEMPORARY: Final = ".quorate-tmp-"
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):/")
-# The options that a URL's query may set, with obstore's names. Credentials come only from the environment.
-_OPTIONS: Final = {
-    "s3": {"endpoint": "endpoint", "region": "region"},
-    "gs": {},
-    "az": {"endpoint": "endpoint", "account": "account_name"},
-}
-_ENDPOINT_VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 
 
 class Entry(NamedTuple):
@@ -58,7 +60,7 @@ class Store(ABC):
 
     @abstractmethod
     def entries(self, folder: str) -> Iterator[Entry]:
-        """Iterate over the objects in a folder, in any order."""
+        """Iterate over the objects that are directly in a folder, in any order."""
 
     @abstractmethod
     def folders(self) -> list[str]:
@@ -81,19 +83,23 @@ def open_store(url: str) -> Store:
     """Return the store for a URL or a path, without accessing it. Raises ArchiveError."""
     url = url.strip()
     found = _SCHEME.match(url)
-    if not url or "\0" in url:
+    if not url:
         raise ArchiveError("the archive's URL is empty; expected a directory, s3://, gs:// or az://")
+    if "\0" in unquote(url):
+        raise ArchiveError("invalid archive URL: it contains a NUL character")
+    if found is None and "://" in url:  # a URL in quotes must not become a local directory
+        raise ArchiveError("invalid archive URL: it must start with s3://, gs://, az:// or file://, without quotes")
     if found is None:
         return DirectoryStore(os.path.expanduser(url))
     scheme = found[1].lower()
-    if scheme in _OPTIONS:
+    if scheme in OPTIONS:
         return BucketStore(url)
     if scheme != "file":
         hint = "; for an S3-compatible server use s3://BUCKET/PREFIX?endpoint=URL" if scheme.startswith("http") else ""
         raise ArchiveError(f"unsupported URL scheme {scheme!r}: expected a directory, s3://, gs:// or az://{hint}")
     path = re.sub(r"^//(localhost)?(?=/)", "", url[len("file:") :])
     if path.startswith("//"):
-        raise ArchiveError(f"invalid URL {url!r}: a file URL needs an absolute path, as in file:///var/backups/etcd")
+        raise ArchiveError("invalid archive URL: a file URL needs an absolute path, as in file:///var/backups/etcd")
     return DirectoryStore(unquote(path))
 
 
@@ -143,7 +149,8 @@ class DirectoryStore(Store):
             for name in _names_in(path):
                 with suppress(FileNotFoundError):
                     found = os.stat(f"{path}/{name}")
-                    yield Entry(f"{folder}/{name}", found.st_size, found.st_mtime)
+                    if stat.S_ISREG(found.st_mode):
+                        yield Entry(f"{folder}/{name}", found.st_size, found.st_mtime)
 
     def folders(self) -> list[str]:
         with self._accessing("list", "") as path:
@@ -187,20 +194,33 @@ def _make_folder(path: str) -> None:
 
 
 class BucketStore(Store):
-    """A prefix in a bucket. obstore takes the credentials from the provider's usual variables, or from the machine."""
+    """A prefix in a bucket. obstore releases the GIL while it waits, and retries what is safe to retry."""
 
     def __init__(self, url: str) -> None:
-        location, config = _parse_bucket_url(url)
+        self._bucket = parse_bucket(url)
         self.url = url
-        client: Any = {"connect_timeout": "5s", "read_timeout": "20s", "timeout": "24h"}  # a download can take hours
-        client["allow_http"] = config.get("endpoint", "").startswith("http://") or None
-        backoff = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=1), "base": 2}
-        retry: Any = {"max_retries": 4, "retry_timeout": timedelta(seconds=15), "backoff": backoff}
         with self._accessing("open", ""):
-            from obstore.store import from_url
+            self._store = self._open(RESPONSE_TIMEOUT_S)
 
-            client = {name: value for name, value in client.items() if value is not None}
-            self._store = from_url(location, client_options=client, retry_config=retry, **config)
+    @cached_property
+    def _uploader(self) -> Any:
+        return self._open(UPLOAD_TIMEOUT_S)
+
+    def _open(self, timeout_s: float) -> Any:
+        from obstore.store import AzureStore, GCSStore, S3Store
+
+        bucket = self._bucket
+        kind: Any = {"s3": S3Store, "gs": GCSStore, "az": AzureStore}[bucket.scheme]
+        # The default limit for a whole request is 30 s, and a download can take hours.
+        timeouts = {"connect_timeout": "5s", "read_timeout": timedelta(seconds=timeout_s), "timeout": "24h"}
+        backoff = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=1), "base": 2}
+        return kind(
+            bucket.name,
+            prefix=bucket.prefix or None,
+            config=bucket.config,
+            client_options=timeouts | bucket.client_options,
+            retry_config={"max_retries": RETRIES, "retry_timeout": timedelta(seconds=RETRY_FOR_S), "backoff": backoff},
+        )
 
     @contextmanager
     def _accessing(self, action: str, name: str) -> Iterator[None]:
@@ -209,31 +229,48 @@ class BucketStore(Store):
         except (KeyboardInterrupt, SystemExit, GeneratorExit):
             raise
         except BaseException as error:  # obstore also raises built-in exceptions, and a Rust panic is no Exception
-            if isinstance(error, FileNotFoundError) and action == "read":
+            if action == "read" and is_missing_object(error):
                 raise MissingError(name) from None
             where = f"{name} in {self.url}" if name else self.url
-            raise StoreError(f"failed to {action} {where}: {_cause_of(error)}") from None
+            raise StoreError(f"failed to {action} {where}: {cause_of(error)}") from None
 
     def put(self, name: str, file: IO[bytes]) -> None:
-        size = file.seek(0, os.SEEK_END)
-        file.seek(0)
         with self._accessing("write", name):
+            size = file.seek(0, os.SEEK_END)
+            file.seek(0)
+            store = self._store if size <= SMALL_BYTES else self._uploader
             if size <= PART_BYTES:
-                self._store.put(name, file.read(), use_multipart=False)
+                store.put(name, file.read(), use_multipart=False)
             else:
-                parts = iter(lambda: file.read(CHUNK_BYTES), b"")
-                self._store.put(name, parts, chunk_size=max(PART_BYTES, size // PARTS_MAX + 1), max_concurrency=2)
+                chunks = iter(lambda: file.read(CHUNK_BYTES), b"")
+                store.put(name, chunks, chunk_size=max(PART_BYTES, size // PARTS_MAX + 1), max_concurrency=2)
 
     def read(self, name: str) -> Iterator[bytes]:
+        """Resume an interrupted download as long as it makes progress. obstore does so only within RETRY_FOR_S."""
         with self._accessing("read", name):
-            for chunk in self._store.get(name).stream(CHUNK_BYTES):
-                yield bytes(chunk)
+            response = self._store.get(name)
+            size, version, done = response.meta["size"], response.meta["e_tag"], 0
+            while True:
+                start = done
+                try:
+                    for chunk in response.stream(CHUNK_BYTES):
+                        done += len(chunk)
+                        yield bytes(chunk)
+                except Exception:
+                    if done == start or not version:
+                        raise
+                if done == size:
+                    return
+                if done == start:
+                    raise EOFError(f"the download ended after {done} of {size} bytes")
+                response = self._store.get(name, options={"range": (done, size), "if_match": version})
 
     def entries(self, folder: str) -> Iterator[Entry]:
         with self._accessing("list", folder):
             for page in self._store.list(folder, chunk_size=1000):
                 for each in page:
-                    yield Entry(each["path"], each["size"], each["last_modified"].timestamp())
+                    if each["path"].rpartition("/")[0] == folder:
+                        yield Entry(each["path"], each["size"], each["last_modified"].timestamp())
 
     def folders(self) -> list[str]:
         with self._accessing("list", ""):
@@ -241,42 +278,15 @@ class BucketStore(Store):
 
     def delete(self, names: Sequence[str]) -> None:
         with self._accessing("delete from", ""):
-            try:
-                self._store.delete(list(names))
-            except FileNotFoundError:  # only S3 ignores missing objects
+            if not self._delete(list(names)):  # only S3 ignores missing objects
                 for name in names:
-                    with suppress(FileNotFoundError):
-                        self._store.delete(name)
+                    self._delete(name)
 
-
-def _parse_bucket_url(url: str) -> tuple[str, dict[str, Any]]:
-    """Return the URL without its query, and obstore's settings. No error quotes the URL, which may hold a secret."""
-    try:
-        parts = urlsplit(url)
-    except ValueError as error:
-        raise ArchiveError(f"invalid archive URL: {error}") from None
-    if "@" in parts.netloc or ":" in parts.netloc or not parts.netloc:
-        raise ArchiveError(
-            f"invalid archive URL: expected {parts.scheme}://BUCKET/PREFIX; "
-            "pass credentials in environment variables, and a server's address as ?endpoint=URL"
-        )
-    known, config = _OPTIONS[parts.scheme], {}
-    for name, value in parse_qsl(parts.query, keep_blank_values=True):
-        if name not in known:
-            raise ArchiveError(f"unknown option {name!r} in the archive URL; known: {', '.join(known) or 'none'}")
-        config[known[name]] = value
-    if parts.scheme == "s3" and "endpoint" not in config:
-        config.update([("endpoint", os.environ[each]) for each in _ENDPOINT_VARIABLES if os.environ.get(each)][:1])
-    if "endpoint" in config and not re.fullmatch(r"https?://[^\s@/]+(/\S*)?", config["endpoint"]):
-        raise ArchiveError("invalid endpoint of the archive: expected http://HOST:PORT or https://HOST:PORT")
-    return f"{parts.scheme}://{parts.netloc}/{parts.path.strip('/')}", config
-
-
-def _cause_of(error: BaseException) -> str:
-    """Shorten an error of obstore, whose text has the server's XML and a dump of Rust values."""
-    text, _, details = str(error).partition("\n\nDebug source:")
-    if found := re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", text, re.DOTALL):
-        return f"{found[1]}: {' '.join(found[2].split())}"
-    causes = re.findall(r'(?:message|error): "([^"]{1,200})"|(InvalidCertificate\(\s*\w+)|(TimedOut)', details)
-    text = re.sub(r" in [\d.]+\w?s(, after .*? - | - )", ": ", " ".join(text.split())[:500])
-    return f"{text} ({' '.join(''.join(causes[-1]).split())})" if causes else text
+    def _delete(self, names: str | list[str]) -> bool:
+        try:
+            self._store.delete(names)
+        except FileNotFoundError as error:
+            if not is_missing_object(error):
+                raise
+            return False
+        return True

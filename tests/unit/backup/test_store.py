@@ -1,0 +1,157 @@
+"""Archive URLs, their settings and errors, and directories. tests/e2e/backup/test_stores.py runs the stores."""
+
+from __future__ import annotations
+
+import errno
+import io
+import os
+from pathlib import Path
+
+import pytest
+
+from quorate.ops.backup.bucket import cause_of, is_missing_object, parse_bucket
+from quorate.ops.backup.errors import ArchiveError, StoreError
+from quorate.ops.backup.store import ABANDONED_S, Entry, is_abandoned, open_store
+
+SECRET = "hunter2-hunter2"
+HERE, THERE = "http://127.0.0.1:1", "https://127.0.0.1:2"
+
+
+@pytest.fixture(autouse=True)
+def _no_cloud_settings(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in [name for name in os.environ if name.startswith(("AWS_", "AZURE_", "GOOGLE_"))]:
+        monkeypatch.delenv(name)
+
+
+@pytest.mark.parametrize(
+    ("url", "path"),
+    [
+        ("/var/a%20b/", "/var/a%20b"),
+        (" /var/a\n", "/var/a"),
+        ("file:///var/a%20b", "/var/a b"),
+        ("file://localhost/var/a", "/var/a"),
+        ("FILE:/var/a", "/var/a"),
+        ("~/a", os.path.expanduser("~/a")),
+    ],
+)
+def test_directory_url(url: str, path: str) -> None:
+    assert open_store(url).url == path
+
+
+@pytest.mark.parametrize(
+    ("url", "message"),
+    [
+        (" ", "is empty"),
+        ("file:///a%00", "NUL"),
+        ('"s3://bucket/etcd"', "without quotes"),
+        (f"file://user:{SECRET}@host/a", "absolute path"),
+        (f"https://user:{SECRET}@host/bucket", r"use s3://BUCKET/PREFIX\?endpoint=URL"),
+        ("ftp://host/a", "unsupported URL scheme 'ftp'"),
+    ],
+)
+def test_bad_url_is_not_taken_for_a_directory(url: str, message: str) -> None:
+    with pytest.raises(ArchiveError, match=message) as raised:
+        open_store(url)
+    assert SECRET not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("url", "message"),
+    [
+        ("s3://", "expected s3://BUCKET/PREFIX"),
+        ("s3:/bucket", "expected s3://BUCKET/PREFIX"),
+        ("s3://host:9000/bucket", r"as \?endpoint=URL"),
+        (f"s3://key:{SECRET}@bucket", "credentials in environment variables"),
+        (f"s3://key:{SECRET}/more@bucket", "credentials in environment variables"),
+        ("s3://bucket/a//b", "the prefix must not"),
+        ("s3://bucket/a/../b", "the prefix must not"),
+        (f"s3://bucket?secret_key={SECRET}", "unknown option 'secret_key'"),
+        (f"s3://bucket?{SECRET}", "unknown option in"),
+        (f"az://container?sig={SECRET}", "unknown option 'sig'"),
+        ("s3://bucket?region=a&region=b", "given twice"),
+        ("s3://bucket?region=", "it is empty"),
+        ("s3://bucket?endpoint=host:9000", "expected http://HOST:PORT"),
+        ("s3://bucket?endpoint=http://host:99999", "expected http://HOST:PORT"),
+        (f"s3://bucket?endpoint=http://user:{SECRET}@host", "without credentials"),
+        (f"az://container?endpoint=https://host/?sig={SECRET}", "without credentials"),
+    ],
+)
+def test_bad_bucket_url_is_explained_without_its_secret(url: str, message: str) -> None:
+    with pytest.raises(ArchiveError, match=message) as raised:
+        parse_bucket(url)
+    assert SECRET not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("variables", "message"),
+    [
+        ({"AWS_ENDPOINT_URL": ""}, "AWS_ENDPOINT_URL: it is empty"),
+        ({"AWS_ENDPOINT_URL": f"http://user:{SECRET}@host"}, "invalid endpoint in AWS_ENDPOINT_URL"),
+        ({"AWS_ENDPOINT_URL": HERE, "AWS_ALLOW_HTTP": "false"}, "AWS_ALLOW_HTTP forbids"),
+        ({"AWS_ACCESS_KEY_ID": ""}, "AWS_ACCESS_KEY_ID is empty"),
+        ({"AWS_SESSION_TOKEN": f"{SECRET}\nmore"}, "AWS_SESSION_TOKEN contains a line break"),
+        ({"AWS_CA_BUNDLE": "/no/such/file"}, "failed to read AWS_CA_BUNDLE"),
+        ({"AWS_CA_BUNDLE": os.devnull}, "has no certificate"),
+    ],
+)
+def test_bad_variable_is_named(monkeypatch: pytest.MonkeyPatch, variables: dict[str, str], message: str) -> None:
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    with pytest.raises(ArchiveError, match=message) as raised:
+        parse_bucket("s3://bucket")
+    assert SECRET not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("scheme", "variable", "key"), [("gs", "GOOGLE_BASE_URL", "base_url"), ("az", "AZURE_STORAGE_ENDPOINT", "endpoint")]
+)
+def test_only_an_http_endpoint_allows_plaintext(
+    monkeypatch: pytest.MonkeyPatch, scheme: str, variable: str, key: str
+) -> None:
+    assert not parse_bucket(f"{scheme}://bucket").client_options
+    monkeypatch.setenv(variable, HERE)
+    for query, endpoint in [("", HERE), (f"?endpoint={THERE}", THERE)]:
+        bucket = parse_bucket(f"{scheme}://bucket{query}")
+        assert (bucket.config, bucket.client_options) == ({key: endpoint}, {"allow_http": endpoint == HERE})
+
+
+def test_error_hides_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
+    key_file = '{"private_key": "abcdefgh"}'
+    monkeypatch.setenv("AZURE_CLIENT_SECRET", SECRET)
+    monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", key_file)
+    error = OSError(f"{SECRET} \x1b[2J\n{key_file} ?sv=1&sig=a%2Bb&sp=r")
+    assert cause_of(error) == "[AZURE_CLIENT_SECRET] ?[2J [GOOGLE_APPLICATION_CREDENTIALS] ?sv=1&sig=[hidden]&sp=r"
+
+
+def test_failed_lookup_of_the_machines_role_says_that_profiles_are_not_read() -> None:
+    text = f"Generic S3 error: Error performing PUT {HERE}/latest/api/token in 1.5s - HTTP error: error sending request"
+    assert cause_of(OSError(text)).endswith("AWS_PROFILE and ~/.aws are not read")
+
+
+@pytest.mark.parametrize(("code", "expected"), [("BlobNotFound", True), ("ContainerNotFound", False)])
+def test_missing_container_is_not_a_missing_object(code: str, expected: bool) -> None:
+    assert is_missing_object(FileNotFoundError(f"404 Not Found: <Error><Code>{code}</Code></Error>")) == expected
+
+
+def test_directory_is_private(tmp_path: Path) -> None:
+    open_store(str(tmp_path / "new")).put("a/b", io.BytesIO(b"value"))
+    assert [(tmp_path / name).stat().st_mode & 0o777 for name in ("new", "new/a", "new/a/b")] == [0o700, 0o700, 0o600]
+
+
+def test_failed_write_keeps_the_old_object(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(_: int) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    store = open_store(str(tmp_path))
+    store.put("a/b", io.BytesIO(b"old"))
+    monkeypatch.setattr(os, "fsync", full)
+    with pytest.raises(StoreError, match=r"failed to write .*a/b: [Nn]o space left"):
+        store.put("a/b", io.BytesIO(b"new"))
+    assert {path.name: path.read_bytes() for path in (tmp_path / "a").iterdir()} == {"b": b"old"}
+
+
+def test_only_old_temporary_files_are_abandoned(tmp_path: Path) -> None:
+    now = tmp_path.stat().st_mtime
+    assert is_abandoned(Entry("a/.quorate-tmp-x", 1, now - 2 * ABANDONED_S))
+    assert not is_abandoned(Entry("a/.quorate-tmp-x", 1, now))
+    assert not is_abandoned(Entry("a/notes", 1, now - 2 * ABANDONED_S))
