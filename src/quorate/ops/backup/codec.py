@@ -44,8 +44,12 @@ def parse_recipients(texts: Sequence[str]) -> list[str]:
             raise ArchiveError("a recipient must be a public key (age1...), but a secret key was given")
         age = _age()
         try:
-            found.add(str(age.x25519.Recipient.from_str(text)))
-        except (age.RecipientError, UnicodeError):
+            recipient = age.x25519.Recipient.from_str(text)
+            age.encrypt(b"", [recipient])
+            found.add(str(recipient))
+        except (KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException:  # pyrage parses a key that is all zeros, and then panics, which is no Exception
             raise ArchiveError(
                 f"invalid recipient {text[:80]!r}: expected an age public key (age1...); "
                 "`quorate backup keygen FILE` creates one"
@@ -93,31 +97,37 @@ def encrypt(source: IO[bytes], target: IO[bytes], recipients: Sequence[str]) -> 
         raise OSError(f"failed to encrypt: {error}") from None
     finally:
         sink.check()
+    target.flush()
 
 
 def decrypt(source: IO[bytes], target: IO[bytes], identities: Sequence[str]) -> bool:
-    """Decrypt the rest of a file, and return whether one of the identities could. Raises OSError."""
+    """Decrypt the rest of a file, and return whether one of the identities could. Raises OSError or ArchiveError."""
     age, sink = _age(), _Sink(target)
     try:
         age.decrypt_io(source, sink, [age.x25519.Identity.from_str(each) for each in identities])
     except age.DecryptError:
         return False
+    except OSError as error:
+        if error.errno is None:  # from pyrage, not from a file
+            raise ArchiveError(f"failed to decrypt an object, because it was modified or truncated: {error}") from None
+        raise
     finally:
         sink.check()
+    target.flush()
     return True
 
 
 class _Sink:
-    """Remembers a failed write. pyrage ignores errors in its last write, and reports the others without their cause."""
+    """Remembers a failed write. When pyrage encrypts, it ignores a failed last write, and hides the others' errno."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
-        self._error: OSError | None = None
+        self._error: BaseException | None = None
 
     def write(self, data: bytes) -> int:
         try:
             return self._file.write(data)
-        except OSError as error:
+        except BaseException as error:  # also MemoryError, because the file may be in memory
             self._error = error
             raise
 
