@@ -80,6 +80,14 @@ smoke smoke-compiled:
 $(NEWEST_PYTHON):
 	micromamba create -q -y -p $(RELEASES)/python-$(NEWEST) -c conda-forge python=$(NEWEST)
 
+# Install MinIO, an S3 server, with micromamba; the result is cached. Without it, the backup tests that use it skip.
+MINIO := $(RELEASES)/minio/bin/minio
+.PHONY: minio
+minio: $(MINIO)
+
+$(MINIO):
+	micromamba create -q -y -p $(RELEASES)/minio -c conda-forge minio-server
+
 # Record the responses of etcd 3.7.4's JSON gateway for the comparison tests.
 .PHONY: gateway-answers
 gateway-answers: .venv/.dev $(RELEASES)/etcd-3.7.4

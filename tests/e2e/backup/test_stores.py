@@ -1,0 +1,465 @@
+"""Directories and S3 buckets: what both guarantee, the commands on MinIO, and faults injected in front of moto."""
+
+from __future__ import annotations
+
+import io
+import json
+import random
+import shutil
+import ssl
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+import pytest
+import trustme
+from werkzeug.wrappers import Request, Response
+
+from quorate.client import BlockingClient
+from quorate.ops.backup import store as stores
+from quorate.ops.backup.agent.lineage import read_tip
+from quorate.ops.backup.catalog import history_names, load_histories
+from quorate.ops.backup.errors import MissingError, StoreError
+from quorate.ops.backup.store import CHUNK_BYTES, PART_BYTES, Store, open_store
+from tests.e2e.backup import s3
+from tests.e2e.backup.s3 import KEY_ID, S3, SECRET, FaultyS3, cut_off, limited, lose_response, refuse
+from tests.support.oracle import Member, environment, free_port, real_binary, run, running
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+QUORATE = (sys.executable, "-m", "quorate.cli.quorate.main")
+LARGE = random.Random(1).randbytes(2 * PART_BYTES + 1)
+
+Opener = Callable[[str], Store]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _dummy_credentials() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        s3.use_dummy_credentials(monkeypatch)
+        yield
+
+
+@pytest.fixture(scope="module")
+def minio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3]:
+    folder = tmp_path_factory.mktemp("minio")
+    with s3.running_minio(folder) as server:
+        yield server
+    shutil.rmtree(folder)
+
+
+@pytest.fixture
+def moto() -> Iterator[FaultyS3]:
+    with closing(FaultyS3()) as server:
+        yield server
+
+
+@pytest.fixture(params=["directory", "s3"])
+def store_at(request: pytest.FixtureRequest, tmp_path: Path) -> Opener:
+    """Opens a prefix of a new directory or bucket."""
+    if request.param == "directory":
+        return lambda prefix: open_store(f"{tmp_path}/{prefix}")
+    server = request.getfixturevalue("minio")
+    bucket = server.new_bucket()
+    return lambda prefix: open_store(server.url(bucket, prefix))
+
+
+def put(store: Store, name: str, data: bytes = b"value") -> None:
+    store.put(name, io.BytesIO(data))
+
+
+def content(store: Store, name: str) -> bytes:
+    return b"".join(store.read(name))
+
+
+def names(store: Store, folder: str) -> list[str]:
+    return sorted(entry.name for entry in store.entries(folder))
+
+
+def quorate(*words: str) -> str:
+    done = run(*QUORATE, *words)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@contextmanager
+def agent(member: Member, url: str, log_path: Path, *flags: str) -> Iterator[None]:
+    """Run an agent, which must last until it is stopped, and then exit cleanly."""
+    with log_path.open("wb") as log:
+        command = [*QUORATE, "backup", "run", url, f"--endpoints={member.endpoint}", *flags]
+        process = subprocess.Popen(command, stdout=log, stderr=log, env=environment())
+    try:
+        yield
+        assert process.poll() is None, log_path.read_text()
+        process.terminate()
+        assert process.wait(60) == 0, log_path.read_text()
+    finally:
+        process.kill()
+        process.wait()
+    assert SECRET not in log_path.read_text()
+
+
+def wait_until_archived(url: str, revision: int) -> None:
+    store = open_store(url)
+
+    def archived() -> bool:
+        tips = [read_tip(store, name) for name in history_names(store)]
+        return any(tip.snapshot and tip.revision >= revision for tip in tips)
+
+    until(archived, 60, f"revision {revision} was not archived")
+
+
+def write(member: Member, *keys: str) -> int:
+    """Put each key with itself as the value, and return the last revision."""
+    with BlockingClient(member.endpoint) as client:
+        return [client.put(key, key) for key in keys][-1].header.revision
+
+
+def keys_in(data_dir: Path, kind: str) -> list[str]:
+    with running(kind, str(data_dir)) as member, BlockingClient(member.endpoint) as client:
+        return [each.value.decode() for each in client.range("", prefix=True).kvs]
+
+
+# What every store guarantees.
+
+
+@pytest.mark.parametrize("size", [0, 1, PART_BYTES, PART_BYTES + 1, len(LARGE)])
+def test_put_replaces_an_object_with_the_whole_file(store_at: Opener, size: int) -> None:
+    store, file = store_at("etcd"), io.BytesIO(LARGE[:size])
+    put(store, "h/a")
+    file.seek(0, io.SEEK_END)
+    store.put("h/a", file)
+    assert store.exists("h/a")
+    assert content(store, "h/a") == LARGE[:size]
+    assert [(entry.name, entry.size) for entry in store.entries("h")] == [("h/a", size)]
+
+
+def test_unused_prefix_is_empty(store_at: Opener) -> None:
+    store = store_at("etcd")
+    assert (store.folders(), names(store, "h"), store.exists("h/a")) == ([], [], False)
+    with pytest.raises(MissingError, match="object h/a is missing"):
+        content(store, "h/a")
+    store.delete([])
+    store.delete(["h/a"])
+
+
+@pytest.mark.parametrize("prefix", ["", "a/b/", "my backups", "100%", "a%20b", "a+b=c&d#é"])
+def test_prefix_is_not_part_of_names(store_at: Opener, prefix: str) -> None:
+    store = store_at(prefix)
+    put(store, "h/changes/a")
+    assert (store.folders(), names(store, "h/changes")) == (["h"], ["h/changes/a"])
+    assert content(store_at(""), f"{prefix.strip('/')}/h/changes/a".lstrip("/")) == b"value"
+    store.delete(["h/changes/a"])
+    assert not store.exists("h/changes/a")
+
+
+def test_siblings_are_separate(store_at: Opener) -> None:
+    first, second = store_at("etcd"), store_at("etcd2")
+    for name in ("h/a", "h/nested/b", "h2/c", "top"):
+        put(first, name)
+    for name in ("h/a", "other/d"):
+        put(second, name, b"second")
+    assert (sorted(first.folders()), names(first, "h")) == (["h", "h2"], ["h/a"])
+    first.delete(["h/missing", "h/a", "other/d"])
+    assert (names(first, "h"), content(second, "h/a"), names(second, "other")) == ([], b"second", ["other/d"])
+
+
+def test_more_objects_than_one_request_can_list_or_delete(store_at: Opener) -> None:
+    store, many = store_at("etcd"), [f"h/{number:04}" for number in range(1002)]
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda name: put(store, name), many))
+    assert names(store, "h") == many
+    store.delete(many[1:])
+    assert names(store, "h") == many[:1]
+
+
+# MinIO.
+
+OPERATIONS: list[Callable[[Store], object]] = [
+    lambda store: put(store, "h/a"),
+    lambda store: put(store, "h/a", LARGE),
+    lambda store: content(store, "h/a"),
+    lambda store: store.exists("h/a"),
+    lambda store: names(store, "h"),
+    lambda store: store.folders(),
+    lambda store: store.delete(["h/a", "h/b"]),
+]
+
+
+def test_missing_bucket_is_not_a_missing_object(minio: S3) -> None:
+    for operation in OPERATIONS:
+        with pytest.raises(StoreError, match=r"s3://absent/etcd.*NoSuchBucket.*create the bucket"):
+            operation(open_store(minio.url("absent")))
+
+
+@pytest.mark.parametrize("variable", ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"])
+def test_wrong_credentials_are_named(minio: S3, monkeypatch: pytest.MonkeyPatch, variable: str) -> None:
+    url = minio.url(minio.new_bucket())
+    monkeypatch.setenv(variable, "wrong-credential")
+    for operation in OPERATIONS:
+        with pytest.raises(StoreError, match=f"check {variable}$") as raised:
+            operation(open_store(url))
+        assert "wrong-credential" not in str(raised.value)
+
+
+def test_credentials_may_end_with_a_newline(minio: S3, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", f"{KEY_ID}\n")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", f"{SECRET}\n")
+    assert open_store(minio.url(minio.new_bucket())).folders() == []
+
+
+_TRANSFER = """
+import sys, psutil, threading, time
+from quorate.ops.backup.store import open_store
+store, memory = open_store(sys.argv[1]), psutil.Process().memory_info
+peak = before = memory().rss
+def watch():
+    global peak
+    while True:
+        peak = max(peak, memory().rss)
+        time.sleep(0.01)
+threading.Thread(target=watch, daemon=True).start()
+with open(sys.argv[2], "rb") as file:
+    store.put("h/a", file)
+print(sum(map(len, store.read("h/a"))), peak - before)
+"""
+
+
+def test_large_object_is_not_held_in_memory(minio: S3, tmp_path: Path) -> None:
+    with (tmp_path / "sparse").open("wb") as file:
+        file.truncate(200 << 20)
+    done = run(sys.executable, "-c", _TRANSFER, minio.url(minio.new_bucket()), file.name)
+    assert done.returncode == 0, done.stderr
+    size, growth = map(int, done.stdout.split())
+    assert size == 200 << 20
+    assert growth < 60 << 20
+
+
+def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_path: Path) -> None:
+    bucket, key = minio.new_bucket(), tmp_path / "key"
+    url = minio.url(bucket, "my backups/etcd")
+    quorate("backup", "keygen", str(key))
+    public = next(word for word in key.read_text().split() if word.startswith("age1"))
+    flags = (f"--recipient={public}", "--snapshot-interval=1s")
+    written: list[str] = []
+
+    def both_have_two_snapshots() -> bool:
+        written.append(f"confidential-{len(written):04}")
+        wait_until_archived(url, write(member, written[-1]))
+        (history,) = load_histories(open_store(url))
+        writers = [each.writer for each in history.snapshots]
+        return [writers.count(each) >= 2 for each in set(writers)] == [True, True]
+
+    with (
+        running("ours") as member,
+        agent(member, url, tmp_path / "1", *flags),
+        agent(member, url, tmp_path / "2", *flags),
+    ):
+        until(both_have_two_snapshots, 60)
+    (listed,) = json.loads(quorate("backup", "list", url, "-w", "json"))["histories"]
+    assert (listed["recipients"], listed["gaps"], listed["problems"]) == ([public], [], [])
+    assert [window["last_revision"] for window in listed["windows"]] == [len(written) + 1]
+    before = minio.keys(bucket)
+    assert all(name.endswith((".zst.age", ".json")) for name in before)
+    assert not any(
+        b"confidential" in minio.client.get_object(Bucket=bucket, Key=name)["Body"].read() for name in before
+    )
+    quorate("backup", "verify", url, f"--identity={key}")
+    quorate("backup", "prune", url, "--keep=all:0s")
+    assert sum("/snapshots/" in name for name in minio.keys(bucket)) == 1
+    quorate("backup", "verify", url, f"--identity={key}")
+    quorate("restore", url, f"--identity={key}", f"--data-dir={tmp_path}/restored")
+    assert keys_in(tmp_path / "restored", "ours") == written
+
+
+@pytest.mark.oracle
+def test_full_backup_restores_with_age_zstd_and_upstream_etcdutl(tmp_path: Path) -> None:
+    if not all(map(shutil.which, ("age", "age-keygen", "zstd"))):
+        pytest.skip("age or zstd is not installed")
+    key, url = f"{tmp_path}/key", f"{tmp_path}/archive"
+    run("age-keygen", "-o", key).check_returncode()
+    with running("ours") as member:
+        revision = write(member, "a", "b")
+        with agent(member, url, tmp_path / "log", f"--recipient={run('age-keygen', '-y', key).stdout}"):
+            wait_until_archived(url, revision)
+    (stored,) = Path(url).glob("*/snapshots/*.db.zst.age")
+    run("sh", "-c", 'age -d -i "$0" "$1" | zstd -d > "$2"', key, str(stored), f"{tmp_path}/db").check_returncode()
+    done = run(real_binary("etcdutl"), "snapshot", "restore", f"{tmp_path}/db", f"--data-dir={tmp_path}/restored")
+    assert done.returncode == 0, done.stderr
+    assert keys_in(tmp_path / "restored", "real") == ["a", "b"]
+
+
+# Settings.
+
+
+@pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])
+def test_variables_apply_unless_the_url_has_options(
+    moto: FaultyS3, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    bucket = moto.new_bucket()
+    monkeypatch.setenv(variable, moto.endpoint)
+    monkeypatch.setenv("AWS_REGION", "eu-west-1")
+    monkeypatch.setenv("AWS_ALLOW_HTTP", "true")
+    put(open_store(f"s3://{bucket}/etcd"), "h/a")
+    assert "/eu-west-1/s3/" in moto.requests[-1].headers["Authorization"]
+    monkeypatch.setenv(variable, f"http://127.0.0.1:{free_port()}")
+    monkeypatch.setenv("AWS_ALLOW_HTTP", "false")
+    assert content(open_store(f"{moto.url(bucket)}&region=eu-north-1"), "h/a") == b"value"
+    assert "/eu-north-1/s3/" in moto.requests[-1].headers["Authorization"]
+
+
+@pytest.mark.parametrize("variable", ["AWS_CA_BUNDLE", "SSL_CERT_FILE"])
+def test_private_ca_is_trusted_only_if_it_is_given(monkeypatch: pytest.MonkeyPatch, variable: str) -> None:
+    ca, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    ca.issue_cert("127.0.0.1").configure_cert(context)
+    monkeypatch.setattr(stores, "RETRIES", 0)
+    with closing(FaultyS3(context)) as server, ca.cert_pem.tempfile() as path:
+        with pytest.raises(StoreError, match=f"signed by an unknown CA; .*{variable}"):
+            open_store(server.url("absent")).folders()
+        assert not server.requests
+        monkeypatch.setenv(variable, path)
+        with pytest.raises(StoreError, match="NoSuchBucket"):
+            open_store(server.url("absent")).folders()
+
+
+# Faults. moto is a thread of this process, so these tests also need obstore to release the GIL.
+
+
+@pytest.mark.parametrize("fault", [refuse(500, "InternalError"), refuse(503, "SlowDown")], ids=["500", "503"])
+def test_server_errors_are_retried(moto: FaultyS3, fault: s3.Fault) -> None:
+    store = open_store(moto.url(moto.new_bucket()))
+    for operation in OPERATIONS:
+        moto.fault = limited(fault, 1)
+        operation(store)
+    assert not store.exists("h/a")
+
+
+@pytest.mark.parametrize("data", [b"value", LARGE], ids=["small", "multipart"])
+def test_put_is_repeated_if_its_response_is_lost(moto: FaultyS3, data: bytes) -> None:
+    store = open_store(moto.url(moto.new_bucket()))
+    moto.fault = limited(lose_response, 1, lambda request: request.method == "PUT")
+    put(store, "h/a", data)
+    assert content(store, "h/a") == data
+
+
+def test_failed_multipart_upload_is_aborted(moto: FaultyS3) -> None:
+    bucket = moto.new_bucket()
+    moto.fault = limited(refuse(403, "AccessDenied"), 1, lambda request: request.args.get("partNumber") == "2")
+    with pytest.raises(StoreError, match=r"failed to write h/a in .*: AccessDenied"):
+        put(open_store(moto.url(bucket)), "h/a", LARGE)
+    assert (moto.keys(bucket), moto.client.list_multipart_uploads(Bucket=bucket).get("Uploads", [])) == ([], [])
+
+
+def test_refused_deletion_of_one_object_is_reported(moto: FaultyS3) -> None:
+    error = "<Error><Key>etcd/h/a</Key><Code>AccessDenied</Code><Message>Access Denied</Message></Error>"
+    moto.fault = lambda *_: Response(f"<DeleteResult>{error}</DeleteResult>")
+    with pytest.raises(StoreError, match=r"h/a.*Access Denied"):
+        open_store(moto.url("bucket")).delete(["h/a", "h/b"])
+
+
+def test_interrupted_download_resumes_while_it_makes_progress(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stores, "RETRIES", 0)  # as late in a long download, when obstore no longer retries
+    store = open_store(moto.url(moto.new_bucket()))
+    put(store, "h/a", LARGE)
+    moto.fault = cut_off(3 * CHUNK_BYTES)
+    assert content(store, "h/a") == LARGE
+    moto.fault = cut_off(100)
+    with pytest.raises(StoreError, match=r"failed to read h/a in .*: the response was cut off"):
+        content(store, "h/a")
+
+
+def test_resumed_download_does_not_mix_two_versions(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stores, "RETRIES", 0)
+    store = open_store(moto.url(moto.new_bucket()))
+    put(store, "h/a", LARGE)
+    moto.fault = limited(cut_off(3 * CHUNK_BYTES), 1)
+    chunks = store.read("h/a")
+    next(chunks)
+    put(store, "h/a", LARGE[::-1])
+    with pytest.raises(StoreError, match="PreconditionFailed"):
+        list(chunks)
+
+
+def test_hanging_store_times_out(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stores, "RETRIES", 0)
+    monkeypatch.setattr(stores, "RESPONSE_TIMEOUT_S", 0.2)
+    store, released = open_store(moto.url("bucket")), threading.Event()
+    moto.fault = lambda *_: Response(status=500 if released.wait(60) else 400)
+    try:
+        with pytest.raises(StoreError, match=r"failed to write h/a in .*: timed out"):
+            put(store, "h/a")
+    finally:
+        released.set()
+
+
+def test_large_upload_may_take_longer_than_a_response(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stores, "RETRIES", 0)
+    monkeypatch.setattr(stores, "RESPONSE_TIMEOUT_S", 0.001)
+    bucket = moto.new_bucket()
+    put(open_store(moto.url(bucket)), "h/a", LARGE)
+    assert moto.keys(bucket) == ["etcd/h/a"]
+
+
+@pytest.mark.parametrize(
+    ("fault", "message"),
+    [
+        (None, "Connection refused"),
+        (refuse(403, "AccessDenied", f"<Token-0>{SECRET}</Token-0>"), "AccessDenied: Injected"),
+        (
+            lambda *_: Response(f"no such user:\n{SECRET}", 401),
+            "401 Unauthorized: no such user: [AWS_SECRET_ACCESS_KEY]",
+        ),
+        (lambda _, forward: forward(), "NoSuchBucket: The specified bucket does not exist; create the bucket first"),
+    ],
+    ids=["unreachable", "denied", "proxy", "no bucket"],
+)
+def test_agent_does_not_start_with_an_unusable_store(moto: FaultyS3, fault: s3.Fault | None, message: str) -> None:
+    moto.fault = fault
+    url = (moto if fault else S3(f"http://127.0.0.1:{free_port()}")).url("absent")
+    done = run(*QUORATE, "backup", "run", url, f"--endpoints=127.0.0.1:{free_port()}")
+    (line,) = done.stderr.splitlines()
+    assert done.returncode == 1
+    assert line.startswith(f"Error: failed to list {url}: ")
+    assert line.endswith(message)
+
+
+def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path: Path) -> None:
+    url, log, metrics = moto.url(moto.new_bucket()), tmp_path / "log", f"127.0.0.1:{free_port()}"
+    hanging, released = threading.Event(), threading.Event()
+
+    def hang(request: Request, forward: Any) -> Response:
+        hanging.set()
+        released.wait(60)
+        return lose_response(request, forward)
+
+    with running("ours") as member, agent(member, url, log, f"--listen-metrics={metrics}"):
+        wait_until_archived(url, write(member, "a"))
+        for count, fault in enumerate([refuse(503, "SlowDown"), lose_response], 1):
+            moto.fault = fault
+            revision = write(member, f"b{count}")
+            until(lambda count=count: log.read_text().count("failed to upload") == count, 60, log.read_text)
+            moto.fault = None
+            wait_until_archived(url, revision)
+            until(lambda count=count: log.read_text().count("able to upload again") == count, 60, log.read_text)
+        moto.fault = limited(hang, 1, lambda request: request.method == "PUT")
+        assert hanging.wait(60)
+        revision = write(member, "c")
+        with urlopen(f"http://{metrics}/metrics", timeout=60) as response:  # the event loop is not blocked
+            assert response.status == 200
+        released.set()
+        wait_until_archived(url, revision)
+    assert "SlowDown" in log.read_text()
+    (listed,) = json.loads(quorate("backup", "list", url, "-w", "json"))["histories"]
+    assert ([window["last_revision"] for window in listed["windows"]], listed["gaps"]) == ([revision], [])
+    assert json.loads(quorate("restore", url, f"--output={tmp_path}/db", "-w", "json"))["keys"] == 4
+    quorate("backup", "verify", url)
+    moto.fault = limited(cut_off(10), 1000, lambda request: "/snapshots/" in request.path)
+    done = run(*QUORATE, "backup", "verify", url)
+    assert (done.returncode, "cut off" in done.stderr, "corrupt" in done.stdout + done.stderr) == (1, True, False)
