@@ -18,6 +18,7 @@ from quorate.ops.backup import codec
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import Segment, Snapshot, now_us, parse_name, show_time
+from quorate.ops.backup.target import LAG_US
 from quorate.ops.backup.verify import verify
 from tests.e2e.backup.harness import (
     QUORATE,
@@ -248,6 +249,24 @@ def test_agent_notices_damage_and_takes_a_new_snapshot(tmp_path, encrypted):
         archive = open_archive(tmp_path / "archive", tmp_path / "key" if encrypted else None)
         restore(archive, tmp_path / "out.db")
         assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
+
+
+def test_time_at_which_no_agent_was_watching_is_refused(tmp_path):
+    path, output = tmp_path / "archive", tmp_path / "out.db"
+    with (
+        running("ours") as member,
+        BlockingClient(member.endpoint) as client,
+        backing_up(path, member.endpoint) as agent,
+    ):
+        agent.stop()
+        revision = client.put("a", "1").header.revision
+        unobserved_us = agent.history().head.time_us + LAG_US + 1
+        until(lambda: now_us() > unobserved_us)
+        agent.start().settle()
+    error = fails("restore", path, "--output", output, "--to", show_time(unobserved_us, "microseconds"))
+    assert "no agent was watching" in error
+    assert f"the nearest restorable point is --revision {revision - 1} " in error
+    assert "1 key" in succeeds("restore", path, "--output", output, "--revision", revision)
 
 
 def test_agent_outlasts_a_store_that_fails(tmp_path):

@@ -20,7 +20,7 @@ from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, liv
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
 from quorate.ops.backup.objects import Segment, Snapshot, parse_name, show_time
-from quorate.ops.backup.target import Point, unrestorable
+from quorate.ops.backup.target import LAG_US, Point, unrestorable
 from quorate.storage import schema
 
 BATCH_RECORDS: Final = 4096
@@ -103,11 +103,12 @@ class State:
 
     def _apply(self, segment: Segment, content: SegmentContent) -> None:
         self._named |= {content.previous, content.snapshot}
-        if content.unobserved_us and content.unobserved_us[0] < self.point.limit_us < content.unobserved_us[1]:
+        if content.unobserved_us and content.unobserved_us[0] + LAG_US < self.point.limit_us < content.unobserved_us[1]:
             start, end = map(show_time, content.unobserved_us)
-            self.warnings.append(
-                f"no agent was watching from {start} to {end}, so the changes in that period have no times "
-                "and are left out; use --revision to restore a point in it"
+            raise ArchiveError(
+                f"cannot restore the state at {show_time(self.point.limit_us)}: no agent was watching from {start} to "
+                f"{end}, so the changes in that period have no times; the nearest restorable point is "
+                f"--revision {self.point.revision} ({start}), and each later revision can be restored too"
             )
         for frame in content.frames:
             if frame.kind != frames.EVENTS:

@@ -14,7 +14,7 @@ from quorate.ops.backup.objects import SECOND_US, Segment, Snapshot, history_num
 
 FOREVER_US: Final = 1 << 62
 NAMING_SEGMENTS: Final = 8  # how many segments to read for the name of a missing object
-LAG_US: Final = 2 * SECOND_US  # a time this soon after the end of the archive means its newest state
+LAG_US: Final = 2 * SECOND_US  # a time this soon after an agent last saw the cluster means the state that it saw
 
 
 @dataclass(frozen=True)

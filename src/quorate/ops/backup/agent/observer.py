@@ -132,8 +132,10 @@ class Observer:
                 if not isinstance(answer, BaseException):
                     time_us, revision = self._lookups.pop(lease)
                     if answer.grantedTTL > 0:
-                        payload = pack_numbers([lease, answer.grantedTTL])
-                        self._held.append(Frame(frames.GRANTED, time_us, revision, payload))
+                        frame = Frame(frames.GRANTED, time_us, revision, pack_numbers([lease, answer.grantedTTL]))
+                        self._writer.add(frame)  # at once, because earlier revisions may need the TTL too
+                        if revision > self._writer.revision:
+                            self._held.append(frame)
             if any(isinstance(answer, BaseException) for answer in answers):
                 await asyncio.sleep(RETRY_S)
             if not self._lookups:

@@ -24,7 +24,7 @@ from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
-from quorate.ops.backup.objects import CHECKSUM_DIGITS, ENCRYPTED, now_us, segment_name
+from quorate.ops.backup.objects import CHECKSUM_DIGITS, ENCRYPTED, SECOND_US, now_us, segment_name
 from quorate.ops.backup.records import FORMAT, Head, Horizon, encode_record, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
@@ -75,7 +75,7 @@ class _Batch:
     frames: list[Frame] = field(default_factory=list)
     unobserved_us: list[int] = field(default_factory=list)
     after_gap: bool = False
-    packed: tuple[str, IO[bytes], IO[bytes]] | None = None  # the name, the zstd data, and the bytes to store
+    packed: tuple[str, bytes, bytes] | None = None  # the name, the zstd data, and the bytes to store
 
 
 class Writer:
@@ -135,20 +135,22 @@ class Writer:
         """Whether a gap was noted that the head does not show yet."""
         return any(batch.after_gap for batch in self._sealed)
 
-    def note_unobserved(self) -> None:
-        """Record that the next changes were made at unknown times since the cluster was last observed."""
-        since_us = min([self.seen_us, *self._open.unobserved_us])
-        self._open.unobserved_us = [since_us, now_us()]
+    def note_unobserved(self, since_us: int) -> None:
+        """Record that the next changes were made at unknown times since then."""
+        self._open.unobserved_us = [min([since_us, *self._open.unobserved_us]), now_us()]
 
     async def add_revisions(self, revisions: Revisions) -> None:
         """Add changes, and then wait while too much is not uploaded yet."""
         self._last = revisions
         self._open.last = revisions.last
-        self.add(Frame(EVENTS, now_us(), revisions.last, revisions.data))
+        time_us = now_us()
+        self.add(Frame(EVENTS, time_us, revisions.last, revisions.data))
         while self._open.size >= SEGMENT_BYTES:
             self.due.set()
             self._has_space.clear()
             await self._has_space.wait()
+            if now_us() > time_us + SECOND_US:
+                self.note_unobserved(time_us)
 
     def add(self, frame: Frame) -> None:
         """Add a frame to the next segment."""
@@ -190,10 +192,9 @@ class Writer:
             else:
                 batch.packed = batch.packed or await in_thread(self._pack, batch, head.segment, head.snapshot)
                 name, plain, stored = batch.packed
-                await in_thread(self.store.put, name, stored)
-                await self.keep_copy(self.copy, name, plain)
-                plain.close()
-                stored.close()
+                # Each attempt has its own file objects, because the thread of a canceled one may still be reading.
+                await in_thread(self.store.put, name, io.BytesIO(stored))
+                await self.keep_copy(self.copy, name, io.BytesIO(plain))
                 head.segment = name
                 head.change_bytes += batch.size
             head.revision, head.witness = batch.last, batch.witness
@@ -205,7 +206,7 @@ class Writer:
             await in_thread(self.store.put, head_name(self.history, head.writer), io.BytesIO(encode_record(head)))
             self.written = head
 
-    def _pack(self, batch: _Batch, previous: str, snapshot: str) -> tuple[str, IO[bytes], IO[bytes]]:
+    def _pack(self, batch: _Batch, previous: str, snapshot: str) -> tuple[str, bytes, bytes]:
         """Compress and encrypt a segment, in memory, so that a full disk does not stop the uploads."""
         times_us = [frame.time_us for frame in batch.frames]
         header = {"format": FORMAT, "previous": previous, "snapshot": snapshot, "unobserved_us": batch.unobserved_us}
@@ -216,7 +217,8 @@ class Writer:
                 file.write(frame.payload)
         stored, tail, suffix = self.prepare(plain, io.BytesIO())
         name = segment_name(self.history, (batch.first, batch.last), (min(times_us), max(times_us)), tail)
-        return name + suffix, plain, stored
+        stored.seek(0)
+        return name + suffix, plain.getvalue(), stored.read()
 
     def prepare(self, plain: IO[bytes], spare: IO[bytes]) -> tuple[IO[bytes], str, str]:
         """Encrypt zstd data into `spare` if there are recipients. This blocks.
