@@ -24,6 +24,13 @@ x-settings: &settings
   ETCD_PEER_KEY_FILE: /etc/etcd/ssl/peer-key.pem
   ETCD_PEER_TRUSTED_CA_FILE: /etc/etcd/ssl/peer-ca.pem
   ETCD_PEER_CLIENT_CERT_AUTH: "true"
+  # To turn on continuous backup, uncomment these lines. The credentials come from your shell or from the file .env.
+  # A directory works too, if all members mount it and user 10001 can write to it.
+  #ETCD_BACKUP_URL: s3://BUCKET/etcd
+  #AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID}
+  #AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY}
+  # To encrypt the backups, set the public key from `quorate backup keygen`.
+  #ETCD_BACKUP_RECIPIENT: age1...
   # For etcdctl in the container.
   ETCDCTL_ENDPOINTS: https://127.0.0.1:2379
   ETCDCTL_CACERT: /etc/etcd/ssl/ca.pem

@@ -14,6 +14,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+import yaml
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
@@ -210,3 +211,14 @@ def test_bad_wishes_end_with_a_message(tmp_path: Path, words: list[str]) -> None
     assert done.stderr.startswith("Error: ")
     assert words[0].partition("=")[2] in done.stderr
     assert "Traceback" not in done.stderr
+
+
+def test_backups_are_turned_on_by_uncommenting() -> None:
+    def uncommented(path: str) -> dict:
+        return yaml.safe_load(re.sub(r"(?m)^( +)#(?=\w|  -)", r"\1", (DEPLOY / path).read_text()))
+
+    in_pod = [each["name"] for each in uncommented("kubernetes/etcd.yaml")["spec"]["containers"][0]["env"]]
+    in_compose = [each["environment"] for each in uncommented("compose/compose.yaml")["services"].values()]
+    for names in (in_pod, *in_compose):
+        assert {variable_of("backup-url"), variable_of("backup-recipient"), "AWS_SECRET_ACCESS_KEY"} <= set(names)
+        assert {name for name in names if name.startswith("ETCD_")} <= set(map(variable_of, FLAGS))

@@ -115,7 +115,7 @@ def main() -> None:
     """Read the settings from stdin, and back up until the member stops."""
     # An init system may signal all processes of the service at once. The agent must outlive the member's last write.
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: None)
+        signal.signal(number, signal.SIG_IGN)  # the process of a test restore inherits this
     with suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
         score.write(str(OOM_SCORE_ADJUSTMENT))
     stdin = socket.socket(fileno=0)

@@ -1,0 +1,408 @@
+"""`etcd --backup-url`: settings, supervision of the agent, takeover, and --backup-restore-if-empty."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from unittest.mock import AsyncMock, MagicMock, Mock
+
+import pyrage
+import pytest
+
+from quorate.cli.etcd.backup import STAGING
+from quorate.cli.etcd.configfile import read_config_file
+from quorate.cli.etcd.flags import FLAGS, definitions
+from quorate.cli.etcd.settings import resolve
+from quorate.cli.etcd.values import SettingError, Values, effective_gates
+from quorate.cli.framework.flags import GoFlagSet, take_environment
+from quorate.client import BlockingClient, TlsOptions
+from quorate.client.errors import EtcdError
+from quorate.interfaces import NullLog
+from quorate.ops.backup.agent import standby
+from quorate.ops.backup.catalog import history_names
+from quorate.ops.backup.policy import DEFAULT_POLICY
+from quorate.ops.backup.records import Head
+from quorate.ops.backup.store import open_store
+from quorate.runtime.child import Child
+from quorate.runtime.settings import MemberSettings
+from tests.e2e.cluster.harness import Cluster
+from tests.e2e.deploy.files import certs
+from tests.support.oracle import Member, free_port, our_path, run
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+SECRET = pyrage.x25519.Identity.generate()
+KEYS = sorted(str(each.to_public()) for each in (SECRET, pyrage.x25519.Identity.generate()))
+URL = "--backup-url=/nonexistent/archive"
+RESTORE = "--backup-restore-if-empty"
+FAST_ELECTIONS = ["--heartbeat-interval=50", "--election-timeout=500"]
+
+
+def quorate(*words: object) -> str:
+    done = run(sys.executable, "-m", "quorate", *map(str, words))
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def log_of(member: Member) -> str:
+    return Path(member.log_path).read_text()
+
+
+def agent_of(member: Member) -> int:
+    return int(until(lambda: re.findall(r'started the backup agent","pid":(\d+)', log_of(member)))[-1])
+
+
+def is_running(pid: int) -> bool:
+    return run("ps", "-o", "stat=", "-p", str(pid)).stdout.strip()[:1] not in ("", "Z")
+
+
+def histories(archive: Path) -> list[str]:
+    return [name[:4] for name in history_names(open_store(str(archive)))]
+
+
+def files_in(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def put(member: Member, key: str, lease_ttl_s: int = 0) -> int:
+    """Put a key, retrying during an election, and return the revision."""
+
+    def attempt() -> int:
+        with suppress(EtcdError), BlockingClient(member.endpoint, timeout_s=2) as client:
+            lease = client.lease_grant(lease_ttl_s).ID if lease_ttl_s else 0
+            return client.put(key, "value", lease=lease).header.revision
+        return 0
+
+    return until(attempt, why=member.log_tail)
+
+
+def content(member: Member) -> tuple[list, dict[int, int]]:
+    with BlockingClient(member.endpoint, timeout_s=20) as client:
+        leases = {lease: client.lease_time_to_live(lease).grantedTTL for lease in client.leases()}
+        return list(client.range(b"", prefix=True).kvs), leases
+
+
+def wait_archived(member: Member, revision: int) -> None:
+    """Wait until the member's own agent has uploaded a revision, and a snapshot to restore it from."""
+
+    def is_archived() -> bool:
+        names = ("active", "last_snapshot_timestamp_seconds", "revision")
+        active, snapshot_s, archived = (member.metric(f"quorate_backup_{name}") for name in names)
+        return bool(active and snapshot_s and archived >= revision)
+
+    until(is_archived, 60, member.log_tail)
+
+
+def wait_only_uploader(member: Member, members: list[Member]) -> None:
+    wait_archived(member, put(member, f"uploader/{free_port()}", 600))
+    others = [each for each in members if each is not member]
+    until(lambda: not any(each.metric("quorate_backup_active") for each in others), 60, others[0].log_tail)
+
+
+def refusal(member: Member) -> str:
+    """Start a member that must refuse to start, and return what it logged."""
+    Path(member.log_path).write_text("")
+    member.start(wait=False)
+    assert member.process is not None
+    assert member.process.wait(60) == 1, member.log_tail()
+    assert "Traceback" not in log_of(member)
+    return log_of(member)
+
+
+@pytest.fixture
+def member() -> Iterator[Member]:
+    with closing(Member("ours")) as made:
+        yield made
+
+
+# Settings
+
+
+def settings_of(*words: str) -> MemberSettings:
+    flags = GoFlagSet(definitions())
+    flags.parse(words)
+    list(take_environment(flags, [name for name in FLAGS if name.startswith("backup-")], "ETCD_"))
+    return resolved(Values(flags.values, set(flags.values), from_file=False))
+
+
+def resolved(values: Values) -> MemberSettings:
+    return resolve(values, effective_gates(values), NullLog())
+
+
+def test_no_recipient_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert settings_of(URL, *[f"--backup-recipient={key}" for key in KEYS]).backup_recipients == KEYS
+    for value in (",".join(KEYS), json.dumps(KEYS)):
+        (tmp_path / "etcd.yaml").write_text(f"backup-url: /archive\nbackup-recipient: {value}\n")
+        assert resolved(Values(*read_config_file(f"{tmp_path}/etcd.yaml"), from_file=True)).backup_recipients == KEYS
+    monkeypatch.setenv("ETCD_BACKUP_RECIPIENT", ", ".join(KEYS))
+    assert settings_of(URL).backup_recipients == KEYS
+
+
+def test_the_default_policy_is_the_agents() -> None:
+    assert settings_of(URL).backup_keep == DEFAULT_POLICY
+
+
+@pytest.mark.parametrize(
+    ("words", "problem"),
+    [
+        ([URL, "--backup-recipient="], "--backup-recipient: invalid recipient ''"),
+        ([URL, "--backup-recipient=", f"--backup-recipient={KEYS[0]}"], "invalid recipient ''"),
+        ([URL, "--backup-keep=daily:3"], "--backup-keep: invalid retention rule"),
+        ([URL, "--backup-work-dir=/nonexistent"], "--backup-work-dir: failed to write"),
+        (["--backup-url=ftp://host/etcd"], "--backup-url: unsupported URL scheme"),
+        ([f"--backup-recipient={KEYS[0]}"], "--backup-recipient requires --backup-url"),
+        ([f"--backup-keep={DEFAULT_POLICY}"], "--backup-keep requires --backup-url"),
+        ([RESTORE], "--backup-restore-if-empty requires --backup-url"),
+        ([URL, "--backup-identity=key"], "used only by --backup-restore-if-empty"),
+        ([URL, RESTORE, "--initial-cluster=a=http://a:1,b=http://b:1"], "--initial-cluster has 2 members"),
+        ([URL, RESTORE, "--initial-cluster-state=existing"], "--initial-cluster-state is existing"),
+        ([URL, RESTORE, "--discovery-srv=example.invalid"], "uses discovery"),
+    ],
+)
+def test_invalid_settings_are_refused(words: list[str], problem: str) -> None:
+    with pytest.raises(SettingError, match=re.escape(problem)):
+        settings_of(*words)
+
+
+def test_misplaced_secrets_are_not_logged(member: Member) -> None:
+    member.flags = ["--backup-url", "s3://name:hunter2@bucket/etcd", f"--backup-identity={SECRET}"]
+    member.env = {"ETCD_BACKUP_RECIPIENT": str(SECRET)}
+    log = refusal(member)
+    assert "a secret key was given" in log
+    assert "hunter2" not in log
+    assert str(SECRET) not in log
+
+
+# Supervision
+
+
+def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    member.flags = [f"--backup-url={tmp_path}/file/archive"]
+    member.start()
+    until(lambda: member.metric("quorate_backup_errors_total"), why=member.log_tail)
+    assert "failed to start backing up" in log_of(member)
+    (tmp_path / "file").unlink()
+    wait_archived(member, put(member, "a"))
+    agent = agent_of(member)
+    member.kill()
+    until(lambda: not is_running(agent), why="the agent outlives its member")
+
+    # This agent floods its stdout, never reads its stdin, and never exits.
+    (tmp_path / "sitecustomize.py").write_text(
+        "import os, sys\n"
+        "while 'quorate.ops.backup.agent.sidecar' in sys.orig_argv:\n"
+        """    os.write(1, b'{"status": 1}\\n[]\\n\\xff\\n' + b'[' * 20000 + b'\\n')\n"""
+    )
+    member.env = {"PYTHONPATH": f"{tmp_path}:{our_path()}"}
+    member.start()
+    until(lambda: log_of(member).count("output of the backup process") > 10, why=member.log_tail)
+    put(member, "b")
+    assert member.metric("quorate_backup_active") == 0
+    agent = agent_of(member)
+    assert member.stop() == -signal.SIGTERM
+    assert "closed etcd server" in member.log_tail()
+    until(lambda: not is_running(agent), why="the agent outlives its member")
+
+
+def test_tls_and_authentication_need_no_settings(member: Member, tmp_path: Path) -> None:
+    """The server's certificate is not valid for clients or for the loopback address."""
+    certs(tmp_path, "m1")
+    key, cert, archive = tmp_path / "key.pem", tmp_path / "cert.pem", tmp_path / "archive"
+    made = run(
+        *f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=etcd.invalid -keyout {key} -out {cert}".split(),
+        *["-addext", "extendedKeyUsage=serverAuth", "-addext", "subjectAltName=DNS:etcd.invalid"],
+    )
+    assert made.returncode == 0, made.stderr
+    url = f"https://127.0.0.1:{free_port()}"
+    member.flags = [f"--backup-url={archive}", f"--listen-client-urls={url}", f"--listen-metrics-urls={member.url}"]
+    member.flags += [f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={tmp_path}/m1/ca.pem"]
+    member.flags += ["--client-cert-auth", "--bcrypt-cost=4"]
+    wait_archived(member.start(), 1)
+    tls = TlsOptions("", f"{tmp_path}/m1/client.pem", f"{tmp_path}/m1/client-key.pem", skip_verify=True)
+    with BlockingClient(url, tls=tls) as client:
+        client.user_add("root", "secret")
+        client.role_add("root")
+        client.user_grant_role("root", "root")
+        client.auth_enable()
+        with pytest.raises(EtcdError):
+            client.get("a")
+    with BlockingClient(url, tls=tls, user="root", password="secret") as client:
+        revision = client.put("a", "b", lease=client.lease_grant(600).ID).header.revision
+    wait_archived(member, revision)
+    until(lambda: "verified the archive" in log_of(member).partition('"reason":"auth"')[2], why=member.log_tail)
+    assert member.metric("quorate_backup_errors_total") == 0, member.log_tail()
+    if sys.platform == "linux":
+        assert member.process is not None
+        names = unix_socket_names(member.process.pid, agent_of(member))
+        assert set(names) == {""}, "other processes could connect to a socket that has a name"
+    restored = json.loads(quorate("restore", archive, f"--output={tmp_path}/db", "-w", "json"))
+    assert (restored["revision"], restored["leases"], restored["warnings"]) == (revision, 1, [])
+
+
+def unix_socket_names(*pids: int) -> list[str]:
+    links = set()
+    for path in [path for pid in pids for path in Path(f"/proc/{pid}/fd").iterdir()]:
+        with suppress(FileNotFoundError):
+            links.add(os.readlink(path))
+    rows = [line.split() for line in Path("/proc/net/unix").read_text().splitlines()]
+    return ["".join(row[7:]) for row in rows if f"socket:[{row[6]}]" in links]
+
+
+# Three members
+
+
+def test_takeover_and_restore_of_three_members(tmp_path: Path) -> None:
+    archive = tmp_path / "archive"
+    with closing(Cluster(["ours"] * 3, [f"--backup-url={archive}", *FAST_ELECTIONS])) as cluster:
+        members = cluster.start().members
+        first = cluster.leader()
+        wait_only_uploader(first, members)
+
+        first.kill()
+        leader = cluster.leader()
+        wait_only_uploader(leader, cluster.running())
+
+        first.start()
+        cluster.retry(leader, "move-leader", cluster.id_of(first))
+        wait_only_uploader(first, members)
+
+        agent = agent_of(first)
+        os.kill(agent, signal.SIGKILL)
+        until(lambda: agent_of(first) != agent, why=first.log_tail)
+        assert first.metric("quorate_backup_last_upload_timestamp_seconds") > 0
+        wait_only_uploader(first, members)
+
+        agent = agent_of(first)
+        os.kill(agent, signal.SIGSTOP)
+        try:
+            revision = put(first, "while stopped", 700)
+            followers = [each for each in members if each is not first]
+            (follower, *_) = until(lambda: [each for each in followers if each.metric("quorate_backup_active")], 60)
+            wait_archived(follower, revision)
+            wait_archived(follower, put(first, "from a follower", 800))
+            assert first.metric("quorate_backup_active") == 0
+        finally:
+            os.kill(agent, signal.SIGCONT)
+        wait_only_uploader(first, members)
+
+        expected = content(first)
+        for each in members:
+            os.kill(agent_of(each), signal.SIGKILL)
+            each.kill()
+            shutil.rmtree(each.data_dir)
+            assert "Traceback" not in log_of(each)
+        quorate("backup", "verify", archive)
+        for each in members:
+            flags = [f"--data-dir={each.data_dir}", f"--name={each.name}", f"--initial-cluster={each.initial_cluster}"]
+            quorate("restore", archive, *flags)
+        leader = cluster.start().leader()
+        assert content(leader) == expected
+        wait_only_uploader(leader, members)
+        assert histories(archive) == ["0001", "0002"]
+
+
+# A lost disk
+
+
+def test_a_member_restores_itself_after_each_disk_loss(member: Member, tmp_path: Path) -> None:
+    archive, wal, identity = tmp_path / "archive", tmp_path / "wal", tmp_path / "identity"
+    identity.write_text(f"{SECRET}\n")
+    backup = [f"--backup-url={archive}", f"--backup-recipient={KEYS[0]},{KEYS[1]}", f"--wal-dir={wal}"]
+    member.flags = [*backup, RESTORE, f"--backup-identity={identity}", *FAST_ELECTIONS]
+    archive.mkdir()
+    wait_archived(member.start(), 1)
+    for loss in range(3):
+        revision = put(member, f"key {loss}", 600)
+        expected = content(member)
+        os.kill(agent_of(member), signal.SIGTERM)  # as systemd does
+        member.stop()
+        if loss == 1:  # leave what an interrupted restore leaves
+            Path(member.data_dir, STAGING, "data").mkdir(parents=True)
+            Path(member.data_dir, "member").rename(f"{member.data_dir}/{STAGING}/data/member.tmp")
+        else:
+            shutil.rmtree(member.data_dir)
+            shutil.rmtree(wal)
+        assert content(member.start()) == expected
+        assert os.listdir(member.data_dir) == ["member"]
+        wait_archived(member, revision + 1)
+    assert histories(archive) == ["0001", "0002", "0003", "0004"]
+    member.stop()
+    identity.unlink()
+    assert content(member.start()) == expected
+    assert log_of(member).count("restored the member from the archive") == 3
+
+
+def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tmp_path: Path) -> None:
+    archive = tmp_path / "archive"
+    backup = [f"--backup-url={archive}", f"--backup-recipient={SECRET.to_public()}"]
+    identity = f"--backup-identity={tmp_path}/identity"
+    (tmp_path / "identity").write_text(f"{SECRET}\n")
+    member.flags = [*backup, RESTORE, identity]
+    assert "does not exist; mount its volume" in refusal(member)
+    member.flags = [f"--backup-url=s3://bucket/etcd?endpoint=http://127.0.0.1:{free_port()}&region=local", RESTORE]
+    member.env = {"AWS_ACCESS_KEY_ID": "dummy", "AWS_SECRET_ACCESS_KEY": "dummy"}
+    assert "failed to list s3://bucket/etcd" in refusal(member)
+
+    with closing(Member("ours", flags=backup)) as original:
+        wait_archived(original.start(), put(original, "a"))
+        member.flags = [*backup, RESTORE, identity]
+        assert "a running cluster is writing to the archive" in refusal(member)
+        original.stop()
+        before = files_in(archive)
+
+        # Without the flag, the member starts with its old cluster ID, and must leave the archive alone.
+        shutil.rmtree(original.data_dir)
+        original.start()
+        until(lambda: "is not this cluster's" in log_of(original), why=original.log_tail)
+        assert original.metric("quorate_backup_active") == 0
+        original.stop()
+        assert files_in(archive) == before
+
+    member.flags = [*backup, RESTORE]
+    assert "is encrypted; set --backup-identity" in refusal(member)
+    member.flags.append(identity)
+    for snapshot in archive.glob("*/snapshots/*"):
+        snapshot.write_bytes(snapshot.read_bytes()[:-1])
+    assert "checksum mismatch" in refusal(member)
+    assert os.listdir(member.data_dir) == []
+
+    member.flags = []
+    assert b"quorate_backup" not in member.start().get("/metrics")
+
+
+# Parts that are tested without a member
+
+
+def test_a_failed_spawn_is_retried_with_backoff() -> None:
+    class Unstartable(Child):
+        def spawn(self):
+            raise OSError("out of memory")
+
+    loop = Mock(monotonic_ns=lambda: 0)
+    Unstartable("child", NullLog(), loop).start()
+    for _ in range(8):
+        loop.later.call_args.args[1]()
+    assert [call.args[0] / 1e9 for call in loop.later.call_args_list] == [0.25, 0.5, 1, 2, 4, 8, 16, 30, 30]
+
+
+def test_of_two_followers_that_upload_only_one_stands_by(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def polls_until_relief(own: str, other: str) -> int:
+        heads = Mock(side_effect=[[Head(other, time_us=number, snapshot="any")] for number in range(10)])
+        monkeypatch.setattr(standby, "read_heads", heads)
+        await standby.Standby(MagicMock(), Mock(), NullLog()).wait_for_relief(Mock(head=Head(own)))
+        return heads.call_count
+
+    monkeypatch.setattr(standby, "TICK_S", 0)
+    monkeypatch.setattr(standby, "_role", AsyncMock(return_value=(False, True, 1)))
+    # The agent that stands by changes its head once more, with its last upload.
+    assert asyncio.run(polls_until_relief("b", "a")) + 1 < asyncio.run(polls_until_relief("a", "b"))
