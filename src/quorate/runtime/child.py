@@ -32,7 +32,7 @@ def spawn(module: str, config: Mapping[str, object], **options: Any) -> tuple[su
         stdin.setblocking(False)
         stdin.sendall(json.dumps(config).encode() + b"\n")
         # -P keeps the working directory out of sys.path, so that files in it cannot shadow modules.
-        process = subprocess.Popen([sys.executable, "-P", "-m", module], stdin=child_end, **options)
+        process = subprocess.Popen([sys.executable, "-P", "-m", module], stdin=child_end.fileno(), **options)
         failed.pop_all()
     return process, stdin
 
