@@ -10,6 +10,7 @@ from quorate._typing import Any, import_module
 from quorate.cli.etcdctl.commands import QUORATE_COMMANDS
 from quorate.cli.framework.command import COMPLETION, Command
 from quorate.cli.quorate.backup.commands import BACKUP, RESTORE
+from quorate.cli.quorate.backup.undo_command import UNDO
 from quorate.cli.quorate.flags import GLOBAL_FLAGS
 
 
@@ -76,7 +77,7 @@ ROOT = Command(
     flags=GLOBAL_FLAGS,
     sections={
         "Inspect a cluster:": ("doctor", "top", "du", "history", "console"),
-        "Back up and restore:": ("backup", "restore"),
+        "Back up and restore:": ("backup", "restore", "undo"),
         "Set up and test a cluster:": ("certs", "benchmark"),
         "Run Quorate's etcd programs:": ("server", "ctl", "utl"),
         "Other commands:": ("version", "completion", "help"),
@@ -85,6 +86,7 @@ ROOT = Command(
         *QUORATE_COMMANDS,
         BACKUP,
         RESTORE,
+        UNDO,
         Passthrough("certs", "Create or renew TLS certificates for a cluster", "quorate certs", "certs.command"),
         Passthrough("benchmark", "Measure throughput and latency", "quorate benchmark", "benchmark.subcommand"),
         Passthrough("server", "Start a member (etcd)", "etcd", "etcd", "quorate.server_declaration"),

@@ -1,4 +1,4 @@
-"""`quorate history`: list the revisions of a key, or show the diff between two of them."""
+"""`quorate history`: list the revisions of a key or of a prefix, or show the diff between two revisions of a key."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ from quorate.cli.etcdctl.printers import lease_id
 from quorate.cli.etcdctl.timespec import show_time
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import CYAN, GREEN, RED, columns, paint
+from quorate.cli.quorate.hints import show_key, undo_command
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError
+from quorate.ops.keys.changes import Changes, changes_under
 from quorate.ops.keys.history import DELETE, History, Revision, history
 from quorate.ops.keys.rendering import difference
 from quorate.ops.keys.times import times_of
@@ -25,7 +27,11 @@ from quorate.ops.keys.times import times_of
 
 def run(context: Context) -> None:
     """Show the revisions of a key, or the difference between two."""
-    context.expect(1, "history command needs exactly one argument, the key")
+    has_prefix = "prefix" in context.changed
+    if has_prefix and (context.args or "diff" in context.changed):
+        raise bad_args("--prefix cannot be combined with a key or with --diff")
+    if not has_prefix:
+        context.expect(1, "history command needs exactly one argument, the key, or else --prefix PREFIX")
     limit, since = context.number("limit"), context.number("since")
     if limit < 1 or since < 0:
         raise bad_args("--limit must be at least 1, and --since must not be negative")
@@ -34,9 +40,13 @@ def run(context: Context) -> None:
     wants_json = simple_or_json(context)
     if span and wants_json:
         raise bad_args("--diff cannot be combined with -w json; without --diff, the JSON output contains every value")
-    key = encode(context.args[0])
+    key = encode(context.text("prefix") if has_prefix else context.args[0])
 
     async def fetch(client: Client) -> str:
+        if has_prefix:
+            changed = await changes_under(client, key, limit=limit, since=since)
+            times = await times_of(client, [change.revision for change in changed.changes])
+            return _changes_json(key, changed, times) if wants_json else _changes_text(context, changed, times)
         if span:
             return await _difference(client, key, *span)
         found = await history(client, key, limit=limit, since=since)
@@ -113,3 +123,48 @@ def as_json(key: bytes, found: History, times: Sequence[float | None]) -> str:
         entries.append(about)
     whole = {"key": base64.b64encode(key).decode(), "revision": found.revision, "history": entries}
     return json.dumps({**whole, "more": found.more, "searched_since": found.searched}) + "\n"
+
+
+def _changes_text(context: Context, found: Changes, times: Sequence[float | None]) -> str:
+    """Format one line per revision, and the command that undoes the likely mistake."""
+    end = ""
+    if found.more:
+        end = "older changes exist; raise --limit to see more\n"
+    elif found.compacted:
+        end = (
+            f"the history up to revision {found.first - 1} is compacted; `quorate undo --from` reads it from a backup\n"
+        )
+    elif found.first > 2:
+        end = f"searched back to revision {found.first}; use --since to search further back\n"
+    if not found.changes:
+        return f"no changes found under this prefix\n{end}"
+    rows = [("REVISION", "WRITTEN", "PUTS", "DELETES", "FIRST KEY")]
+    for change, time_s in zip(found.changes, times, strict=True):
+        written = "-" if time_s is None else show_time(time_s)
+        rows.append((str(change.revision), written, str(change.puts), str(change.deletes), show_key(change.key)))
+    suspect = _likely_mistake(found)
+    scope = ("prefix", context.text("prefix")) if context.text("prefix") else ("all-keys", None)
+    command = undo_command(context, [scope, ("revision", str(suspect - 1))])
+    hint = f"To undo a change and all later ones, give the revision before it. For revision {suspect}:"
+    return f"{columns(rows, '><>><')}{end}\n{hint}\n  {command}\n"
+
+
+def _likely_mistake(found: Changes) -> int:
+    """Return the revision that changed the most keys. If it is one of a series of deletions, return the first."""
+    suspect = max(found.changes, key=lambda change: (change.puts + change.deletes, change.deletes))
+    for older in found.changes:
+        if older.revision < suspect.revision:
+            if suspect.puts or older.puts:
+                break
+            suspect = older
+    return suspect.revision
+
+
+def _changes_json(prefix: bytes, found: Changes, times: Sequence[float | None]) -> str:
+    entries = []
+    for change, time_s in zip(found.changes, times, strict=True):
+        about = {"revision": change.revision, "puts": change.puts, "deletes": change.deletes}
+        written = {} if time_s is None else {"written": round(time_s, 1)}
+        entries.append({**about, **written, "key": base64.b64encode(change.key).decode()})
+    whole = {"prefix": base64.b64encode(prefix).decode(), "revision": found.revision, "changes": entries}
+    return json.dumps({**whole, "more": found.more, "searched_since": found.first, "compacted": found.compacted}) + "\n"

@@ -1,6 +1,6 @@
 """Inspect the keyspace, as a client of Quorate or upstream etcd.
 
 Reading order: `space` (usage by prefix), `writes` (current write rates by prefix), `history` (the revisions of a key),
-`times` (revisions to and from wall-clock times), `rendering` (values for display) with `linediff`, then `kubernetes`
-and `kubectl` (decoding of Kubernetes objects).
+`changes` (the revisions under a prefix), `times` (revisions to and from wall-clock times), `rendering` (values for
+display) with `linediff`, then `kubernetes` and `kubectl` (decoding of Kubernetes objects).
 """

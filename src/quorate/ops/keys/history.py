@@ -106,3 +106,19 @@ async def _last_deletion(client: Client, key: bytes, since: int, until: int) -> 
                 return revision + 1
         last = asked[-1] - 1
     return 0
+
+
+async def oldest_revision(client: Client, key: bytes, wanted: int, current: int) -> int:
+    """Return the first revision from `wanted` to `current` that is not compacted. The user must be able to read `key`.
+
+    Raises EtcdError.
+    """
+    low, high, middle = wanted, current, wanted
+    while low < high:
+        try:
+            await client.range(key, revision=middle, count_only=True)
+            high = middle
+        except CompactedError:
+            low = middle + 1
+        middle = (low + high) // 2
+    return low

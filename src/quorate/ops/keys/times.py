@@ -46,8 +46,12 @@ class TimedRevision:
     by: str  # the source: a member, or the key of a Kubernetes lease
 
 
-async def revision_at(client: Client, time_s: float) -> TimedRevision:
-    """Return the last revision written by a Unix time. Raises UnknownTimeError or EtcdError."""
+async def revision_at(client: Client, time_s: float, *, never_later: bool = False) -> TimedRevision:
+    """Return the last revision written by a Unix time. Raises UnknownTimeError or EtcdError.
+
+    A Kubernetes lease cannot tell which writes between two renewals came before the time. They are all included, or
+    with `never_later` none of them.
+    """
     noted = await _noted_revision(client, time_s)
     if noted is not None:
         return noted
@@ -56,7 +60,7 @@ async def revision_at(client: Client, time_s: float) -> TimedRevision:
         raise UnknownTimeError(
             "no revision is recorded for that time, because etcd stores no timestamps; use --rev instead"
         )
-    return await clock.revision_at(time_s)
+    return await clock.revision_at(time_s, never_later)
 
 
 async def times_of(client: Client, revisions: Sequence[int]) -> list[float | None]:
@@ -196,7 +200,7 @@ class _Clock:
             return None
         return TimedRevision(pair.mod_revision, time_s, self._pair.key.decode())
 
-    async def revision_at(self, time_s: float) -> TimedRevision:
+    async def revision_at(self, time_s: float, never_later: bool) -> TimedRevision:
         """Return the last revision that `time_of` dates at or before a time. That date is the time of a renewal."""
         # The renewal is at or before `high`; up to `low`, all are early enough or unknown.
         low, high = 0, self._revision
@@ -217,7 +221,7 @@ class _Clock:
             raise UnknownTimeError(
                 "no member recorded a revision and no Kubernetes lease was renewed at that time; use --rev instead"
             )
-        return replace(found, revision=low) if next_s - found.at <= RENEWAL_S else found
+        return replace(found, revision=low) if next_s - found.at <= RENEWAL_S and not never_later else found
 
 
 def _renewed(pair: KeyValue) -> float | None:

@@ -1,0 +1,175 @@
+"""Compares the earlier state of a scope with the current one, and lists the writes that undo the difference.
+
+A key gets its earlier lease back. If that lease has ended, the key is left as it is: without a lease it would never
+expire, and it may be the lock or the registration of a client that is gone. On request it gets a new lease instead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from quorate.client.aio import Client
+from quorate.client.errors import PermissionDeniedError
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.undo.scope import Progress, Scan, Scope
+from quorate.ops.backup.undo.sorter import Sorter
+from quorate.ops.backup.undo.source import OldKey
+from quorate.proto.kv_pb2 import KeyValue
+
+RECREATE: Final = "recreate"
+RESET: Final = "reset"
+DELETE: Final = "delete"
+ACTIONS: Final = (RECREATE, RESET, DELETE)
+
+NAMED_KEYS: Final = 100
+LEASES_CACHED: Final = 100_000
+PENDING_KEYS, PENDING_BYTES = 200, 4 << 20  # of keys that wait until their leases are looked up together
+_FIRST, _PUTS, _DELETES, _LAST = range(4)
+
+
+@dataclass
+class Keys:
+    """A number of keys, and the first NAMED_KEYS of them."""
+
+    count: int = 0
+    named: list[bytes] = field(default_factory=list)
+
+    def add(self, key: bytes) -> None:
+        """Count a key."""
+        self.count += 1
+        if len(self.named) < NAMED_KEYS:
+            self.named.append(key)
+
+
+class Step(NamedTuple):
+    """One write. It takes effect only if the key's mod revision is still `seen`, which is 0 for an absent key."""
+
+    key: bytes
+    action: str
+    seen: int
+    value: bytes = b""
+    lease: int = 0
+    needs_lease: bool = False  # its lease has ended, and it gets a new one
+
+    @property
+    def size(self) -> int:
+        """Roughly its bytes in a transaction."""
+        return 2 * len(self.key) + len(self.value) + 48
+
+
+class Plan:
+    """The steps of an undo. If `lease_ttl_s` is set, keys whose lease has ended get a new lease with that TTL."""
+
+    def __init__(self, scope: Scope, scratch: Scratch, lease_ttl_s: int = 0) -> None:
+        self.scope = scope
+        self.lease_ttl_s = lease_ttl_s
+        self.cluster_id = 0
+        self.revision = 0  # the current revision when the plan was made
+        self.actions = {action: Keys() for action in ACTIONS}
+        self.lease_ended = Keys()  # in `actions` only with `lease_ttl_s`
+        self.made_permanent = Keys()  # they have a lease now, and had none
+        self.unchanged = 0
+        self.size = 0
+        self._steps: Sorter[tuple[int, int, tuple[bytes, str, int, bytes, int, bool]]] = Sorter(scratch)
+        self._alive: dict[int, bool] = {}
+        self._pending: list[tuple[OldKey, KeyValue | None]] = []
+        self._pending_bytes = 0
+
+    @property
+    def count(self) -> int:
+        """The number of steps."""
+        return sum(keys.count for keys in self.actions.values())
+
+    def steps(self) -> Iterator[Step]:
+        """Iterate over the steps in the order in which they must be written."""
+        return (Step(*row[2]) for row in self._steps)
+
+    def close(self) -> None:
+        """Delete the temporary file."""
+        self._steps.close()
+
+    async def fill(self, client: Client, earlier: Sorter[OldKey], progress: Progress) -> None:
+        """Compare the earlier keys with the cluster's. Raises EtcdError and ArchiveError."""
+        header = (await client.range(self.scope.probe, count_only=True)).header
+        self.cluster_id, self.revision = header.cluster_id, header.revision
+        olds = iter(earlier)
+        old = next(olds, None)
+        async for page in Scan(client, self.scope, self.revision, follow=True).pages("Comparing", progress):
+            for pair in page:
+                key = pair.key
+                while old is not None and old[0] < key:
+                    await self._compare(client, old, None)
+                    old = next(olds, None)
+                if old is not None and old[0] == key:
+                    await self._compare(client, old, pair)
+                    old = next(olds, None)
+                else:
+                    self._add(Step(key, DELETE, pair.mod_revision), 0)
+        while old is not None:
+            await self._compare(client, old, None)
+            old = next(olds, None)
+        await self._check_leases(client)
+
+    async def _compare(self, client: Client, old: OldKey, now: KeyValue | None) -> None:
+        key, value, lease, _ = old
+        if now is not None and now.lease == lease and now.value == value:
+            self.unchanged += 1
+        elif lease:
+            # A copy, because `now` would keep its whole page in memory.
+            self._pending.append((old, now and KeyValue.FromString(now.SerializeToString())))
+            self._pending_bytes += len(value) + (now.ByteSize() if now else 0)
+            if len(self._pending) >= PENDING_KEYS or self._pending_bytes >= PENDING_BYTES:
+                await self._check_leases(client)
+        else:
+            if now is not None and now.lease:
+                self.made_permanent.add(key)
+            self._put(old, now)
+
+    async def _check_leases(self, client: Client) -> None:
+        if len(self._alive) > LEASES_CACHED:
+            self._alive.clear()
+        unknown = list({old[2] for old, _ in self._pending} - self._alive.keys())
+        self._alive.update(
+            zip(unknown, await asyncio.gather(*[_is_alive(client, each) for each in unknown]), strict=True)
+        )
+        for old, now in self._pending:
+            key, value, lease, _ = old
+            if self._alive[lease]:
+                self._put(old, now)
+            elif now is not None and now.lease and now.value == value:  # written again with a newer lease
+                self.unchanged += 1
+            else:
+                self.lease_ended.add(key)
+                if self.lease_ttl_s:
+                    self._put(old, now, needs_lease=True)
+        self._pending, self._pending_bytes = [], 0
+
+    def _put(self, old: OldKey, now: KeyValue | None, needs_lease: bool = False) -> None:
+        key, value, lease, created = old
+        action, seen = (RECREATE, 0) if now is None else (RESET, now.mod_revision)
+        self._add(Step(key, action, seen, value, lease, needs_lease), created)
+
+    def _add(self, step: Step, created: int) -> None:
+        """Add a step. The order matters if the plan needs several transactions.
+
+        Keys are written in the order of their creation, or Kubernetes would collect objects whose owner is not back
+        yet. Deletions follow, so that a full database stops the undo before it has removed anything. A deleted
+        namespace comes last, because controllers cannot create objects in it until then. A namespace that still exists
+        comes first, because it may be terminating.
+        """
+        phase = _DELETES if step.action == DELETE else _PUTS
+        if self.scope.is_namespace(step.key):
+            phase = _FIRST if step.action == RESET else _LAST
+        self.actions[step.action].add(step.key)
+        self.size += step.size
+        self._steps.add((phase, created, step[:]), step.size)
+
+
+async def _is_alive(client: Client, lease: int) -> bool:
+    try:
+        return (await client.lease_time_to_live(lease)).TTL >= 0
+    except PermissionDeniedError:  # it has keys that the user may not read
+        return True

@@ -1,0 +1,164 @@
+"""Reads the earlier state of a scope: from the cluster if its history reaches back far enough, or from an archive."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from quorate.client.aio import Client
+from quorate.client.errors import CompactedError, PermissionDeniedError
+from quorate.mvcc.record import key_of, key_value_fields
+from quorate.ops.backup.agent.lineage import divergence, position_of
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import History, load_histories
+from quorate.ops.backup.errors import ArchiveError, DamagedError
+from quorate.ops.backup.objects import SECOND_US, show_time
+from quorate.ops.backup.replay import state_at
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.target import LAG_US, Point, Target, choose_history, locate
+from quorate.ops.backup.undo.scope import Progress, Scan, Scope
+from quorate.ops.backup.undo.sorter import Sorter
+from quorate.ops.keys.history import oldest_revision
+from quorate.ops.keys.times import UnknownTimeError, revision_at
+
+SEGMENTS_CHECKED: Final = 3
+
+OldKey = tuple[bytes, bytes, int, int]
+"""A key, its value, its lease and its create revision."""
+
+
+class UndoError(ArchiveError):
+    """An undo is not possible. The text is written for the operator."""
+
+
+@dataclass
+class Origin:
+    """Where the earlier state comes from."""
+
+    revision: int = 0
+    time_us: int = 0  # when that revision was seen; 0 if unknown
+    history: str = ""  # the archive's history; empty if the keys were read from the cluster
+    foreign: bool = False  # the history is not known to be this cluster's, so its revisions mean nothing here
+    warnings: list[str] = field(default_factory=list)
+
+
+class Source:
+    """Finds and reads the state of a scope at a target. Methods raise ArchiveError and EtcdError."""
+
+    def __init__(self, client: Client, scope: Scope, target: Target, archive: Archive | None) -> None:
+        self.origin = Origin(target.revision)
+        self._client = client
+        self._scope = scope
+        self._target = target
+        self._archive = archive
+        self._usable: list[History] = []
+        self._others: list[History] = []
+
+    async def read(self, scratch: Scratch, progress: Progress) -> Sorter[OldKey]:
+        """Return the keys, and complete `origin`."""
+        archive, point = self._archive, None
+        if archive is not None:
+            await self._choose(load_histories(archive.store))
+        if self._target.time_us is not None:
+            if archive is None:
+                await self._ask_time(self._target.time_us)
+            else:
+                point = self._locate(archive)
+                self._check_observed(archive, point)
+        if not self.origin.foreign:
+            with suppress(CompactedError):
+                return await self._from_cluster(Sorter(scratch), progress)
+        if archive is None:
+            current = (await self._client.range(self._scope.probe, count_only=True)).header.revision
+            oldest = await oldest_revision(self._client, self._scope.probe, self.origin.revision, current)
+            raise UndoError(
+                f"revision {self.origin.revision} is compacted; the oldest revision that the cluster still has is "
+                f"{oldest}. To go further back, give a backup archive with --from URL"
+            )
+        return self._from_archive(Sorter(scratch), archive, point or self._locate(archive))
+
+    async def _choose(self, histories: list[History]) -> None:
+        """Keep the history that the target names, or else the histories of this cluster."""
+        if self._target.history:
+            self._usable = [choose_history(histories, self._target)]
+            self.origin.foreign = bool(why := await self._divergence(self._usable[0]))
+            if why:
+                self.origin.warnings.append(f"using the history {self._usable[0].name}, although {why}")
+            return
+        reasons = [await self._divergence(history) for history in histories]
+        for history, why in zip(histories, reasons, strict=True):
+            (self._others if why else self._usable).append(history)
+        if not self._usable:
+            name = histories[-1].name
+            raise UndoError(
+                f"refusing to use the archive's history {name}: {reasons[-1]}. Check --endpoints and --from. "
+                f"To copy its keys into this cluster anyway, add --history={name}"
+            )
+
+    async def _divergence(self, history: History) -> str:
+        try:
+            return await divergence(self._client, await position_of(self._client), history.name, history.head)
+        except PermissionDeniedError:
+            await self._client.range(self._scope.probe, count_only=True)  # a failed login is reported as such
+            return "only a user with the root role can check that it is this cluster's"
+
+    async def _ask_time(self, time_us: int) -> None:
+        try:
+            found = await revision_at(self._client, time_us / SECOND_US, never_later=True)
+        except UnknownTimeError as error:
+            raise UndoError(
+                f"cannot find the revision at {show_time(time_us)}: {str(error).partition(';')[0]}. Give a backup "
+                "archive with --from URL, or use --revision (`quorate history --prefix` lists the revisions)"
+            ) from None
+        self.origin.revision, self.origin.time_us = found.revision, int(found.at * SECOND_US)
+
+    def _locate(self, archive: Archive) -> Point:
+        try:
+            point = locate(archive, self._usable, self._target)
+        except ArchiveError as error:
+            if not self._others:
+                raise
+            names = ", ".join(history.name for history in self._others)
+            raise UndoError(
+                f"{error}. To use the history of another cluster, name it with --history: {names}"
+            ) from None
+        self.origin.revision = point.revision
+        return point
+
+    def _check_observed(self, archive: Archive, point: Point) -> None:
+        """Refuse a time in a period without an agent, because the point's revision may then be much older."""
+        later = [each for each in point.history.segments if each.end_us > point.limit_us]
+        for _, content in archive.segments(later[:SEGMENTS_CHECKED]):
+            period = None if isinstance(content, DamagedError) else content.unobserved_us
+            if period and period[0] + LAG_US < point.limit_us < period[1]:
+                start, end = map(show_time, period)
+                raise UndoError(
+                    f"cannot find the revision at {show_time(point.limit_us)}: no agent was watching from {start} to "
+                    f"{end}. Use --revision; the last one before that period is {point.revision}"
+                )
+
+    async def _from_cluster(self, keys: Sorter[OldKey], progress: Progress) -> Sorter[OldKey]:
+        revision = self.origin.revision
+        try:
+            current = (await self._client.range(self._scope.probe, count_only=True)).header.revision
+            if revision > current:
+                raise UndoError(f"revision {revision} is in the future: the cluster is at revision {current}")
+            async for page in Scan(self._client, self._scope, revision).pages(f"Reading revision {revision}", progress):
+                for pair in page:
+                    key, value = pair.key, pair.value
+                    keys.add((key, value, pair.lease, pair.create_revision), len(key) + len(value))
+        except BaseException:
+            keys.close()
+            raise
+        return keys
+
+    def _from_archive(self, keys: Sorter[OldKey], archive: Archive, point: Point) -> Sorter[OldKey]:
+        with state_at(archive, point) as state:
+            for record in state.key_values():
+                if key_of(record) in self._scope:
+                    key, created, _, _, value, lease = key_value_fields(record)
+                    keys.add((key, value, lease, created), len(record))
+            self.origin.history, self.origin.time_us = point.history.name, state.time_us
+            self.origin.warnings += map(str, state.damaged.values())
+        return keys

@@ -1,0 +1,112 @@
+"""List the revisions that changed keys under a prefix. This works with any etcd.
+
+Only a watch reports the deletions in a range. Upstream etcd reads everything written since the watch's first revision,
+so by default only the last SEARCHED_REVISIONS are searched.
+
+A progress notification shows that the watch has caught up. Old servers may send it ahead of pending events. On those,
+the watch covers all keys instead, and so ends with an event at the current revision.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import deque
+from dataclasses import dataclass, field
+
+from quorate.client.aio import Client
+from quorate.client.errors import CompactedError, DeadlineError, PermissionDeniedError
+from quorate.client.watch import WatchBatch, Watcher
+from quorate.ops.keys.history import REVISIONS_MAX, SEARCHED_REVISIONS, oldest_revision
+from quorate.proto.kv_pb2 import Event
+
+POLL_S = 0.1
+SILENCE_S = 120.0
+_RELIABLE_PROGRESS = {(3, 4): 31, (3, 5): 13}  # the first patch release of each version; later versions all have it
+
+
+@dataclass
+class Change:
+    """What one revision did under the prefix. `key` is the first key that it changed."""
+
+    revision: int
+    key: bytes
+    puts: int = 0
+    deletes: int = 0
+
+
+@dataclass
+class Changes:
+    """The changes in the revisions `first` to `revision`, newest first."""
+
+    revision: int  # the cluster's current revision
+    first: int
+    compacted: bool  # the revisions before `first` are compacted
+    changes: deque[Change] = field(default_factory=deque)
+    more: bool = False  # older changes were left out because of the limit
+
+
+async def changes_under(client: Client, prefix: bytes, *, limit: int = REVISIONS_MAX, since: int = 0) -> Changes:
+    """Return the last `limit` changes from the revision `since` on (0: a default). Raises EtcdError.
+
+    The oldest revision that the cluster has is left out: a compaction may have removed its deletions, and the state
+    before it is gone.
+    """
+    probe = prefix or b"\0"
+    watched = prefix if await _has_reliable_progress(client) else b""
+    while True:
+        current = (await client.range(probe, count_only=True)).header.revision
+        before = min(max(since - 1 if since else current - SEARCHED_REVISIONS, 1), current)
+        oldest = await oldest_revision(client, probe, before, current)
+        found = Changes(current, oldest + 1, oldest > before)
+        if oldest == current:
+            return found
+        try:
+            async with client.watch(watched, prefix=True, start_revision=found.first) as watcher:
+                reached = 0
+                while reached < current:
+                    batch = await _next(watcher, ask_progress=bool(watched))
+                    _count(found, batch.events, prefix, limit)
+                    reached = batch.events[-1].kv.mod_revision if batch.events else batch.revision
+        except CompactedError:
+            continue
+        return found
+
+
+async def _has_reliable_progress(client: Client) -> bool:
+    try:
+        version = re.match(r"(\d+)\.(\d+)\.(\d+)", (await client.status()).version)
+    except PermissionDeniedError:  # only recent versions restrict the status
+        return True
+    return version is None or int(version[3]) >= _RELIABLE_PROGRESS.get((int(version[1]), int(version[2])), 0)
+
+
+async def _next(watcher: Watcher, ask_progress: bool) -> WatchBatch:
+    """Wait for a batch. A member ignores a progress request until the watch has caught up, so it is repeated."""
+    waiting = asyncio.ensure_future(anext(watcher))
+    try:
+        for _ in range(int(SILENCE_S / POLL_S)):
+            if (await asyncio.wait([waiting], timeout=POLL_S))[0]:
+                return waiting.result()
+            if ask_progress:
+                await watcher.request_progress()
+    finally:
+        waiting.cancel()
+    raise DeadlineError(f"the watch received nothing for {SILENCE_S:.0f} s; try a later revision with --since", False)
+
+
+def _count(found: Changes, events: list[Event], prefix: bytes, limit: int) -> None:
+    changes = found.changes
+    for event in events:
+        pair = event.kv
+        if pair.mod_revision > found.revision or not pair.key.startswith(prefix):
+            continue
+        if not changes or changes[0].revision != pair.mod_revision:
+            changes.appendleft(Change(pair.mod_revision, pair.key))
+            if len(changes) > limit:
+                changes.pop()
+                found.more = True
+        if event.type == Event.DELETE:
+            changes[0].deletes += 1
+        else:
+            changes[0].puts += 1

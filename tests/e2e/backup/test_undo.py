@@ -1,0 +1,358 @@
+"""`quorate undo`, on Quorate and on upstream etcd."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import os
+import pty
+import random
+import shlex
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from quorate import errors
+from quorate.client import BlockingClient, Client, EtcdError, ops
+from quorate.ops.backup.objects import now_us
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.target import LAG_US, Target
+from quorate.ops.backup.undo import sorter
+from quorate.ops.backup.undo.apply import Applier
+from quorate.ops.backup.undo.plan import Plan
+from quorate.ops.backup.undo.scope import Scope
+from quorate.ops.backup.undo.source import Source
+from tests.e2e.backup.harness import QUORATE, backing_up, fails, keygen, quorate, succeeds
+from tests.e2e.cli.commands import run
+from tests.support.oracle import Member, environment, free_port, running
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.oracle]
+
+KINDS = ["ours", "real"]
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def member(request: pytest.FixtureRequest) -> Iterator[Member]:
+    with running(request.param) as member:
+        yield member
+
+
+@pytest.fixture
+def client(member: Member) -> Iterator[BlockingClient]:
+    with BlockingClient(member.endpoint, timeout_s=30) as client:
+        client.delete("", prefix=True)
+        yield client
+
+
+def undo(member: Member, *words: object) -> tuple[object, ...]:
+    return "undo", f"--endpoints={member.endpoint}", "--command-timeout=30s", *words
+
+
+def content(client, prefix: bytes | str = "") -> dict[bytes, tuple[bytes, int]]:
+    return {pair.key: (pair.value, pair.lease) for pair in client.range(prefix, prefix=True).kvs}
+
+
+def fill(client, keys: list[str], value: str = "old", batch: int = 100) -> int:
+    for at in range(0, len(keys), batch):
+        response = client.txn([], [ops.put(key, value) for key in keys[at : at + batch]])
+    return response.header.revision
+
+
+def now() -> str:
+    return datetime.now(UTC).isoformat()
+
+
+def paste(stdout: str) -> str:
+    """Run the command on the last line of the output in a shell."""
+    script = f'quorate() {{ {shlex.join(QUORATE)} "$@"; }}; {stdout.splitlines()[-1]} --yes'
+    return subprocess.run(["bash", "-c", script], env=environment(), check=True, capture_output=True, text=True).stdout
+
+
+@contextmanager
+def prompting(*words: object):
+    """Run a command until it asks. Yield a function that answers, and returns the status and the output."""
+    keyboard, terminal = pty.openpty()
+    pipe, command = subprocess.PIPE, [*QUORATE, *map(str, words)]
+    with subprocess.Popen(command, stdin=terminal, stdout=pipe, stderr=pipe, env=environment()) as process:
+
+        def answer(text: bytes) -> tuple[int, str]:
+            os.write(keyboard, text)
+            output = b"".join(process.communicate(timeout=60)).decode()
+            return process.returncode, output
+
+        try:
+            asked = b""
+            while not asked.endswith(b"[y/N] "):
+                asked += (chunk := os.read(process.stderr.fileno(), 4096))
+                assert chunk, asked
+            yield answer
+        finally:
+            process.kill()
+            os.close(keyboard)
+            os.close(terminal)
+
+
+def test_undo_and_its_revert(member: Member, client) -> None:
+    prefix = "/a,b '$(x)\x1b[2J/"
+    revision = fill(client, [f"{prefix}{name}" for name in ("deleted", "changed", "rewritten", "same")])
+    before = content(client, prefix)
+    client.delete(f"{prefix}deleted")
+    fill(client, [f"{prefix}changed", f"{prefix}created", "/a", "/z"], "new")
+    last = fill(client, [f"{prefix}rewritten"])
+    after = content(client)
+    command = undo(member, "--prefix", prefix, f"--revision={revision}")
+
+    plan = json.loads(succeeds(*command, "--dry-run", "-w", "json"))["plan"]
+    named = [base64.b64decode(*plan[action]["keys"]).decode() for action in ("recreate", "reset", "delete")]
+    assert named == [f"{prefix}{name}" for name in ("deleted", "changed", "created")]
+    assert plan["unchanged"] == 2
+    assert "add --yes" in run(*QUORATE, *command, stdin="y\n")[2]
+    with prompting(*command) as answer:
+        assert answer(b"\n")[0] == 1
+    assert client.range("/a").header.revision == last
+
+    output = succeeds(*command, "--yes")
+    assert "Recreated 1 key, reset 1 and deleted 1." in output
+    assert "\x1b" not in output
+    assert content(client) == {**before, b"/a": (b"new", 0), b"/z": (b"new", 0)}
+    assert "Nothing to do: 4 keys unchanged" in succeeds(*command)
+    paste(output)
+    assert content(client) == after
+
+
+def test_changes_and_a_compaction_during_the_prompt(member: Member, client) -> None:
+    lease = client.lease_grant(600).ID
+    client.put("/p/leased", "old", lease=lease)
+    revision = fill(client, [f"/p/{number:03}" for number in range(300)])
+    expected = content(client)
+    client.delete("/p/", prefix=True)
+    fill(client, ["/p/001", "/p/created"], "mistake")
+    with prompting(*undo(member, "--prefix=/p/", f"--revision={revision}")) as answer:
+        client.lease_revoke(lease)
+        client.compact(fill(client, ["/p/001", "/p/200", "/p/created"], "meanwhile"), physical=True)
+        status, output = answer(b"y\n")
+    assert status == 1
+    assert "Skipped 3 keys that changed after the plan was made:\n  /p/001\n  /p/200\n  /p/created\n" in output
+    assert "Skipped 1 key whose lease ended after the plan was made:\n  /p/leased\n" in output
+    del expected[b"/p/leased"]
+    assert content(client) == expected | dict.fromkeys([b"/p/001", b"/p/200", b"/p/created"], (b"meanwhile", 0))
+
+
+def test_leases(member: Member, client) -> None:
+    alive, ended = client.lease_grant(600).ID, client.lease_grant(600).ID
+    client.put("alive", "old", lease=alive)
+    client.put("ended", "old", lease=ended)
+    command = undo(member, "--all-keys", f"--revision={fill(client, ['permanent'])}", "--yes")
+    client.put("alive", "old")
+    client.put("permanent", "old", lease=alive)
+    client.lease_revoke(ended)
+
+    output = succeeds(*command)
+    assert "Leave out 1 key whose lease has ended (--lease-ttl puts such keys back):\n  ended\n" in output
+    assert "will no longer expire:\n  permanent\n" in output
+    assert content(client) == {b"alive": (b"old", alive), b"permanent": (b"old", 0)}
+    succeeds(*command, "--lease-ttl=5m")
+    assert client.lease_time_to_live(client.get("ended").lease).grantedTTL == 300
+    assert "Nothing to do" in succeeds(*command, "--lease-ttl=5m")
+
+
+def test_a_namespace_selects_exactly_its_keys(member: Member, client) -> None:
+    inside = ["pods/shop/a", "example.com/widgets/shop/a", "services/specs/shop/a", "namespaces/shop", "z/shop/a"]
+    outside = ["pods/shop2/a", "pods/other/shop", "namespaces/shop2", "clusterroles/shop", "health", "pods"]
+    outside += ["example.com/shop/a", "example.com/gadgets/shop", "services/specs/other/shop"]
+    for name in [*inside, *outside]:
+        revision = client.put(f"/registry/{name}", "old").header.revision
+    client.delete("/registry/", prefix=True)
+    fill(client, ["/registry/secrets/shop/later", "/registry/secrets/other/later"])
+    succeeds(*undo(member, "--namespace=shop", "--prefix=/registry/pods/shop/", f"--revision={revision}", "--yes"))
+    assert set(content(client)) == {f"/registry/{name}".encode() for name in [*inside, "secrets/other/later"]}
+    scope = Scope(namespaces=(b"shop",))
+    assert [name for name in [*inside, *outside] if f"/registry/{name}".encode() in scope] == inside
+
+
+def test_from_the_archive(member: Member, client, tmp_path: Path) -> None:
+    fill(client, ["/p/in-snapshot", "/other"])
+    source = (f"--from={tmp_path}/archive", f"--identity={tmp_path}/key")
+    with backing_up(tmp_path / "archive", member.endpoint, f"--recipient={keygen(tmp_path / 'key')}") as agent:
+        revision = fill(client, ["/p/in-segment"])
+        before = content(client, "/p/")
+        agent.wait(lambda history: history.head.revision == revision)
+        moment = now()
+        client.delete("", prefix=True)
+        last = fill(client, ["/p/created"])
+        agent.wait(lambda history: history.head.revision == last)
+    command = undo(member, "--prefix=/p/", "--yes")
+    found = json.loads(succeeds(*command, f"--to={moment}", *source, "--dry-run", "-w", "json"))
+    assert (found["revision"], found["source"]) == (revision, "cluster")
+
+    client.compact(last)
+    error = fails(*command, f"--revision={revision}")
+    assert f"is compacted; the oldest revision that the cluster still has is {last}." in error
+    assert f"the cluster is at revision {last}" in fails(*command, f"--revision={last + 1}")
+    found = json.loads(succeeds(*command, f"--to={moment}", *source, "-w", "json"))
+    assert (found["revision"], found["source"]) == (revision, "archive")
+    assert content(client) == before
+
+
+def test_a_time_at_which_no_agent_was_watching_is_refused(tmp_path: Path) -> None:
+    with running("real") as member, BlockingClient(member.endpoint) as client:
+        with backing_up(tmp_path / "archive", member.endpoint) as agent:
+            pass
+        fill(client, ["/p/wanted"])
+        until(lambda: now_us() > agent.history().head.time_us + LAG_US)
+        moment = now()
+        with backing_up(agent.archive, member.endpoint):
+            error = fails(*undo(member, "--prefix=/p/", f"--to={moment}", f"--from={agent.archive}", "--yes"))
+        assert "no agent was watching" in error
+        assert client.get("/p/wanted")
+
+
+def test_the_archive_of_another_cluster_must_be_named(tmp_path: Path) -> None:
+    with running("real") as first, BlockingClient(first.endpoint) as client:
+        revision = fill(client, ["/p/archived"])
+        with backing_up(tmp_path / "archive", first.endpoint):
+            flags = ("--prefix=/p/", f"--revision={revision}", f"--from={tmp_path}/archive", "--yes")
+        first.stop()
+        first.data_dir += "-empty"  # the same cluster ID, with another history
+        with running("real") as second:
+            for other, why in ((first.start(), "another one with the same ID"), (second, "it belongs to cluster")):
+                with BlockingClient(other.endpoint) as target:
+                    fill(target, ["/p/own"])
+                    assert why in fails(*undo(other, *flags))
+                    assert set(content(target)) == {b"/p/own"}
+                    output = succeeds(*undo(other, *flags, "--history=1"))
+                    assert set(content(target)) == {b"/p/archived"}
+                    assert "--from" not in output
+
+
+def test_a_time_never_means_a_later_revision(member: Member, client) -> None:
+    def renew() -> int:
+        lease = json.dumps({"kind": "Lease", "spec": {"renewTime": now()}})
+        return client.put("/registry/leases/node", lease).header.revision
+
+    fill(client, ["/p/a"])
+    revision = renew()
+    if member.kind == "ours":
+        until(lambda: client.revision_at(time.time()).revision == revision)
+    moment = now()
+    client.delete("/p/a")
+    renew()
+    succeeds(*undo(member, "--prefix=/p/", f"--to={moment}", "--yes"))
+    assert client.get("/p/a").value == b"old"
+    assert "cannot find the revision at" in fails(*undo(member, "--prefix=/p/", "--to=2001-01-01T00:00:00Z"))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_small_limits_and_an_interrupt(kind: str) -> None:
+    flags = ["--max-txn-ops=3", "--max-request-bytes=2000"]
+    with running(kind, flags=flags) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+        fill(client, [f"/p/large/{number}" for number in range(5)], "x" * 1200, batch=1)
+        revision = fill(client, [f"/p/{number}" for number in range(600)], batch=3)
+        before = content(client)
+        client.delete("/p/", prefix=True)
+        command = undo(member, "--prefix=/p/", f"--revision={revision}", "--yes")
+        with (
+            client.watch("/p/", prefix=True) as watcher,
+            subprocess.Popen([*QUORATE, *command], env=environment(), stdout=subprocess.PIPE, text=True) as process,
+        ):
+            watcher.next(60)
+            member.process.send_signal(signal.SIGSTOP)
+            process.send_signal(signal.SIGINT)
+            try:
+                output = process.communicate(timeout=60)[0]
+            finally:
+                member.process.send_signal(signal.SIGCONT)
+        assert process.returncode == 130
+        assert f"quorate undo --prefix=/p/ --revision={revision + 1} " in output
+        assert 0 < len(content(client)) < len(before)
+        succeeds(*command)
+        assert content(client) == before
+
+        revision = client.put("/q/" + "k" * 1200, "fits into a put only").header.revision
+        client.delete("/q/", prefix=True)
+        done = quorate(*undo(member, "--prefix=/q/", f"--revision={revision}", "--yes"))
+        assert (done.returncode, "Skipped 1 key too large" in done.stdout) == (1, True)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_permissions_and_a_full_database(kind: str) -> None:
+    flags = ["--quota-backend-bytes=1000000", "--bcrypt-cost=4"]
+    with running(kind, flags=flags) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+        revision = fill(client, ["/read/a", "/write/a", "/write/b"])
+        client.delete("/", prefix=True)
+        for name in ("root", "app"):
+            client.user_add(name, "secret")
+            client.role_add(name)
+            client.user_grant_role(name, name)
+        client.role_grant("app", "read", "/read/", prefix=True)
+        client.role_grant("app", "readwrite", "/write/", prefix=True)
+        client.auth_enable()
+        command = undo(member, f"--revision={revision}", "--user=app:secret", "--yes")
+        for prefix in ("/read/", "/other/"):
+            assert "permission denied; undo needs a user" in fails(*command, f"--prefix={prefix}")
+        output = succeeds(*command, "--prefix=/write/a")
+        assert "--user=app" in output
+        assert "secret" not in output
+        with BlockingClient(member.endpoint, user="root", password="secret") as root:
+            with pytest.raises(EtcdError, match="space exceeded"):
+                root.put("large", "x" * 1_100_000)
+            until(root.alarms)
+        assert "NOSPACE alarm" in fails(*command, "--prefix=/write/")
+
+
+def test_spilling_a_compaction_while_comparing_and_a_lost_response(member: Member, client, monkeypatch) -> None:
+    monkeypatch.setattr(sorter, "RUN_BYTES", 20_000)
+    monkeypatch.setattr(sorter, "CHUNK_BYTES", 2_000)
+    dice, keys = random.Random(1), [f"/p/{number % 7}/{number}" for number in range(1500)]
+    revision = fill(client, dice.sample(keys, 1000))
+    before = content(client)
+    client.delete("/p/3", prefix=True)
+    fill(client, dice.sample(keys, 500), "new")
+    txn, lost = Client.txn, []
+
+    async def lose_first_response(self, *arguments, **options):
+        response = await txn(self, *arguments, **options)
+        if not lost:
+            lost.append(response)
+            raise EtcdError(errors.UNAVAILABLE, "connection lost", maybe_applied=True)
+        return response
+
+    def compact(*_: object) -> None:
+        client.compact(client.put("/elsewhere").header.revision)
+
+    async def work(plan: Plan, applier: Applier) -> None:
+        async with Client(member.endpoint, timeout_s=30) as own:
+            with closing(await Source(own, plan.scope, Target(revision), None).read(Scratch(), print)) as earlier:
+                await plan.fill(own, earlier, compact)
+            monkeypatch.setattr(Client, "txn", lose_first_response)
+            await applier.run(own, print)
+
+    with closing(Plan(Scope((b"/p/",)), Scratch())) as plan:
+        asyncio.run(work(plan, applier := Applier(plan)))
+    assert content(client, "/p/") == before
+    assert lost[0].succeeded
+    assert applier.written == {action: found.count for action, found in plan.actions.items()}
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("--prefix= --revision=1", "--prefix is empty"),
+        ("--namespace= --revision=1", "invalid --namespace"),
+        ("--revision=1", "needs either --prefix"),
+        ("--prefix=a", "needs --revision N or --to TIME"),
+        ("--prefix=a --to=2999-01-01T00:00:00Z", "is in the future"),
+        ("--prefix=a --revision=1 --from=", "--from is empty"),
+        ("--prefix=a --revision=1 --history=1", "only together with --from"),
+    ],
+)
+def test_bad_arguments(line: str, error: str) -> None:
+    assert error in fails("undo", f"--endpoints=127.0.0.1:{free_port()}", "--yes", *line.split())
