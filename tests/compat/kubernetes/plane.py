@@ -99,6 +99,13 @@ class Plane:
                 f"--cert-dir={self.folder}",
             )
 
+    def restart_controllers(self) -> None:
+        """Restart kube-controller-manager, while the API server keeps running."""
+        process = self._running.pop()
+        process.kill()
+        process.wait()
+        self._run("kube-controller-manager", *process.args[1:])
+
     def stop(self, sig: int = signal.SIGTERM) -> None:
         """End all, the API server last."""
         while self._running:
