@@ -41,7 +41,7 @@ def test_help_has_examples_and_fits_80_columns(command: Command, capsys: Capture
     text = capsys.readouterr().out
     assert f"Usage:\n  quorate {command.name}" in text
     assert "Examples:" in text
-    assert ("--endpoints" in text) == (command in QUORATE_COMMANDS)
+    assert ("--endpoints" in text) == (command in QUORATE_COMMANDS or command.name in ("backup", "restore", "undo"))
     assert widest(text) < 80
     assert Quorate(ROOT).run(["help", command.name]) == 0
     assert capsys.readouterr().out == text
@@ -104,14 +104,14 @@ def test_a_wrong_flag_gets_a_short_error(capsys: Capture) -> None:
 
 
 def test_a_group_needs_only_a_declaration(capsys: Capture) -> None:
-    group = Command("backup", "Manage backups", commands=[Command("list", "List backups", "builtin:version")])
+    group = Command("widget", "Manage widgets", commands=[Command("list", "List widgets", "builtin:version")])
     program = Quorate(ROOT.replace(commands=[*ROOT.commands, group]))
-    assert program.run(["backup", "-w", "json", "list"]) == 0
+    assert program.run(["widget", "-w", "json", "list"]) == 0
     assert json.loads(capsys.readouterr().out)["quorate"] == VERSION
-    assert program.run(["backup"]) == 0
-    assert "quorate backup COMMAND [flags]\n\nCommands:\n  list  List backups\n" in capsys.readouterr().out
-    assert program.run(["backup", "lsit"]) == 1
-    assert 'unknown command "lsit" for "quorate backup"\n\nDid you mean this?\n\tlist\n' in capsys.readouterr().err
+    assert program.run(["widget"]) == 0
+    assert "quorate widget COMMAND [flags]\n\nCommands:\n  list  List widgets\n" in capsys.readouterr().out
+    assert program.run(["widget", "lsit"]) == 1
+    assert 'unknown command "lsit" for "quorate widget"\n\nDid you mean this?\n\tlist\n' in capsys.readouterr().err
 
 
 def test_version() -> None:
