@@ -17,6 +17,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
 
 from quorate.http.collect import FAMILIES  # noqa: E402
+from quorate.ops.backup.status import METRICS  # noqa: E402
 from quorate.ops.doctor.runbooks import RUNBOOKS  # noqa: E402
 from quorate.ops.doctor.runbooks.model import CONVENTIONS, Step  # noqa: E402
 from quorate.ops.doctor.runbooks.text import wrap  # noqa: E402
@@ -45,8 +46,9 @@ def numbered(steps: Sequence[Step]) -> str:
 
 
 def metrics() -> list[str]:
-    own = sorted(name for name in FAMILIES if name.startswith("quorate_"))
-    rows = [f"| `{name}` | {' | '.join(FAMILIES[name])} |" for name in own]
+    families = {**FAMILIES, **{name: (kind, text) for _, name, kind, text in METRICS}}
+    own = sorted(name for name in families if name.startswith("quorate_"))
+    rows = [f"| `{name}` | {' | '.join(families[name])} |" for name in own]
     return ["\n".join(["| Metric | Type | Meaning |", "|---|---|---|", *rows])]
 
 

@@ -174,3 +174,65 @@ groups:
             Do not disarm the alarm before you have fixed its cause. For NOSPACE, see
             `quorate doctor --explain no-space`. For CORRUPT, do not remove any member, and see
             `quorate doctor --explain corrupt`.
+  # Continuous backup. These rules match any job with the quorate_backup_* metrics: members with --backup-url, or
+  # `quorate backup run --listen-metrics`. Give that agent its own job, with "quorate-backup" and without "etcd" in its
+  # name, so that the rules above do not count it as a member. Every member reports the archive's state, and an agent
+  # that has died keeps its last values, so the newest report of a job counts.
+  - name: etcd-backup
+    rules:
+      - alert: etcdBackupUploadStale
+        expr: time() - (max by (job) (max_over_time(quorate_backup_last_upload_timestamp_seconds[1h])) > 0) > 300
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The last backup upload is more than 5 minutes old.
+          description: "The last upload of {{ $labels.job }} was {{ $value | humanizeDuration }} ago."
+          runbook: >-
+            Newer writes are not backed up. Check that the agent is running, and read its log. See
+            `quorate doctor --explain backup`.
+      - alert: etcdBackupNotRunning
+        expr: |
+          max by (job) (quorate_backup_last_upload_timestamp_seconds) == 0
+            or
+          max by (job) (up{job=~".*quorate-backup.*"}) == 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: A backup agent is down, or has not uploaded anything.
+          description: "The backup agent of {{ $labels.job }} does not respond to scrapes, or reports no upload."
+          runbook: >-
+            Start the agent, or read in its log why it cannot reach the store or take a snapshot. See
+            `quorate doctor --explain backup`.
+      - alert: etcdBackupVerificationFailed
+        expr: |
+          max by (job) (quorate_backup_verification_failed and time() - quorate_backup_last_upload_timestamp_seconds < 300) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The latest test restore of the backup failed.
+          description: "The archive of {{ $labels.job }} may not restore."
+          runbook: >-
+            Run `quorate backup verify URL`, which names the objects that are missing or corrupt. See
+            `quorate doctor --explain backup`.
+      - alert: etcdBackupVerificationOverdue
+        expr: |
+          max by (job) (quorate_backup_last_upload_timestamp_seconds)
+            - max by (job) (quorate_backup_last_verification_timestamp_seconds) > 6 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: No test restore of the backup has succeeded for 6 hours, or none ever has.
+          description: "{{ $labels.job }} has uploaded backups that are not verified."
+          runbook: >-
+            Read the agent's log, and check the free space in its work directory. If `--verify-interval` is longer than
+            6 hours, change this rule. See `quorate doctor --explain backup`.
+      - alert: etcdBackupGap
+        expr: sum by (job) (increase(quorate_backup_gaps_total[1h])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup has a new gap.
+          description: "In the last hour, revisions were compacted before the agent of {{ $labels.job }} had read them."
+          runbook: >-
+            The revisions in the gap cannot be restored; `quorate backup list URL` shows them. The agent continues with
+            a new snapshot. See `quorate doctor --explain backup`.

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from quorate.ops.backup.status import METRICS
 from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
 from tests.e2e.cluster.harness import Cluster, cluster
@@ -57,6 +58,8 @@ MIXIN = [
 
 # Only there once the thing has happened.
 LATER = ("etcd_debugging_server_alarms", "etcd_network_peer_received_failures_total")
+# Only there with --backup-url. `missing` lists the matchers after a name.
+BACKUP = tuple(f"{name}[" for _, name, _, _ in METRICS)
 
 
 def dashboard() -> list[str]:
@@ -93,8 +96,8 @@ def test_every_expression_of_dashboard_and_alerts_finds_its_series(ours: Cluster
     expressions = dashboard() + alerts()
     assert len(expressions) > 40
     for expression in expressions:
-        lacks = [one for one in missing(expression, scraped) if not one.startswith(LATER) and one != "alarm_type"]
-        assert lacks == [], expression
+        lacks = [one for one in missing(expression, scraped) if not one.startswith(LATER + BACKUP)]
+        assert set(lacks) <= {"alarm_type"}, expression
 
 
 def test_what_etcd_s_own_dashboard_and_alerts_ask_for_is_there(ours: Cluster) -> None:

@@ -14,6 +14,7 @@ import yaml
 from quorate.cli.framework.program import ExitError
 from quorate.cli.quorate.doctor import TOPICS, as_text, explain
 from quorate.http.collect import FAMILIES
+from quorate.ops.backup.status import METRICS
 from quorate.ops.doctor.checks import CHECKS, check_id, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from tests.e2e.ops.test_doctor import FAULTS, healthy
@@ -98,4 +99,5 @@ def test_monitoring_page_is_current_and_names_existing_metrics() -> None:
     done = run(sys.executable, str(Path(ROOT, "tools/gen_monitoring_doc.py")), "--check")
     assert (done.returncode, done.stderr) == (0, "")
     page = Path(ROOT, "docs/monitoring.md").read_text()
-    assert set(re.findall(r"`((?:etcd|grpc_server|process|quorate)_\w+)`", page)) <= set(FAMILIES)
+    known = {*FAMILIES, *[name for _, name, _, _ in METRICS]}
+    assert set(re.findall(r"`((?:etcd|grpc_server|process|quorate)_\w+)`", page)) <= known

@@ -11,6 +11,7 @@ import tarfile
 from collections.abc import Iterator
 from dataclasses import asdict, replace
 from difflib import get_close_matches
+from typing import TYPE_CHECKING
 
 from google.protobuf import json_format
 
@@ -20,11 +21,16 @@ from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import BOLD, RED, YELLOW, clean, is_ansi_terminal, paint
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import path_error
+from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.doctor import finding as found
+from quorate.ops.doctor.backup import list_archive
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
 from quorate.ops.probe.cluster import ClusterState, fetch_state
+
+if TYPE_CHECKING:
+    from quorate.ops.backup.store import Store
 
 EXIT_ERRORS = 2  # exit status for errors, or if no endpoint responds
 MAX_WIDTH = 100  # of wrapped text
@@ -47,18 +53,33 @@ def run(context: Context) -> None:
     if check := context.text("explain"):
         context.print(explain(check, wants_json))
         return
+    store = store_of(context)
     access = access_of(context)
     try:
         state = asyncio.run(fetch_state(access))
     except EtcdError as error:
         text = f"failed to get the member list from {','.join(access.endpoints)}: {error}{_hint(error)}"
         raise ExitError(EXIT_ERRORS, text) from None
+    if store is not None:
+        state.archive = list_archive(store)
     findings = run_checks(state)
     if context.text("bundle"):
         pack(context.text("bundle"), replace(state, hot_key=b"(key name omitted)"))
     context.print(as_json(state, findings) if wants_json else as_text(state, findings))
     if findings:
         raise ExitError(EXIT_ERRORS if findings[0].severity == found.ERROR else ERROR)
+
+
+def store_of(context: Context) -> Store | None:
+    """Return the store for --backup-url, if the flag is given, without accessing it. Raises ExitError."""
+    if "backup-url" not in context.changed and not context.text("backup-url"):
+        return None
+    from quorate.ops.backup.store import open_store
+
+    try:
+        return open_store(context.text("backup-url"))
+    except ArchiveError as error:
+        raise bad_args(f"invalid --backup-url: {clean(str(error))}") from None
 
 
 def _hint(error: EtcdError) -> str:

@@ -7,12 +7,13 @@ read.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import combinations
 
 from quorate.base.units import human_bytes
 from quorate.errors import NOT_SUPPORTED_FOR_LEARNER
 from quorate.ops.doctor import thresholds
+from quorate.ops.doctor.backup import backup, own_history, reported_progress
 from quorate.ops.doctor.divergence import DECIDE, TWO_CLUSTERS, corrupt, divergence_check
 from quorate.ops.doctor.finding import ERROR, WARNING, Finding, Found
 from quorate.ops.doctor.security import (
@@ -37,11 +38,11 @@ def check_id(check: Callable[[ClusterState], Found]) -> str:
     return check.__name__.replace("_", "-")
 
 
-def run_checks(state: ClusterState) -> list[Finding]:
-    """Run all checks and return their findings, errors first."""
+def run_checks(state: ClusterState, only: Sequence[Callable[[ClusterState], Found]] = ()) -> list[Finding]:
+    """Run all checks, or `only` some, and return their findings, errors first."""
     found = [
         Finding(check_id(check), *each, runbook=f"quorate doctor --explain {check_id(check)}")
-        for check in CHECKS
+        for check in only or CHECKS
         for each in check(state)
     ]
     return sorted(found, key=lambda finding: finding.severity != ERROR)
@@ -411,10 +412,12 @@ def hot_key(state: ClusterState) -> Found:
 
 
 def backups(state: ClusterState) -> Found:
-    """No member has served a snapshot for a long time."""
+    """No member has served a snapshot for a long time. A continuous backup is left to the `backup` check."""
     reported = [metrics for _, metrics in _metrics(state)]
     if (
         not state.listed()
+        or own_history(state)
+        or reported_progress(state)
         or len(reported) < len(state.members)
         or any(metrics.value(f"{SNAPSHOTS}_count") for metrics in reported)
     ):
@@ -524,7 +527,7 @@ def clocks(state: ClusterState) -> Found:
 CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     members_down, members_unknown, no_leader, no_agreement, stuck, leaders_differ, clusters_differ, member_lists_differ,
     peers_apart, leader_changes, lagging, even_voters, unstarted, learners, versions_differ, old_version,
-    downgrade_open, corrupt, no_space, quota, filling, fragmented, history, many_leases, hot_key, backups, slow_sync,
-    slow_commit, slow_peers, slow_applies, waiting, descriptors, slow_watchers, member_certificate, client_certificate,
-    authority_certificate, open_to_all, open_peers, peer_urls, clocks,
+    downgrade_open, corrupt, no_space, quota, filling, fragmented, history, many_leases, hot_key, backups, backup,
+    slow_sync, slow_commit, slow_peers, slow_applies, waiting, descriptors, slow_watchers, member_certificate,
+    client_certificate, authority_certificate, open_to_all, open_peers, peer_urls, clocks,
 )  # fmt: skip

@@ -24,6 +24,12 @@ LEASES = 10_000
 HOT_WRITES_S = 100
 BACKUP_DAYS = 7
 
+# Continuous backup. The alert rules in deploy/prometheus have the same values.
+UPLOAD_AGE_S = 300  # an agent uploads every second; the rest allows for a takeover and for clock skew
+FIRST_SNAPSHOT_S = 900
+VERIFICATION_AGE_S = 6 * 3600
+RECENT_GAP_S = 24 * 3600
+
 # Performance
 MIN_OBSERVATIONS = 100  # fewer samples do not give a meaningful p99
 SYNC_S, COMMIT_S, PEER_S = 0.1, 0.25, 0.25

@@ -9,6 +9,7 @@ from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from typing import Any
 
 from quorate.base.units import human_bytes
 from quorate.client import methods
@@ -55,6 +56,16 @@ class MemberState:
     growth: Growth | None = None
 
 
+@dataclass(frozen=True)
+class ArchiveListing:
+    """What a backup archive holds. If it could not be listed, `error` says why."""
+
+    url: str
+    listed_s: float  # Unix time at which the listing began
+    histories: list[dict[str, Any]]  # as in `ops.backup.summary`
+    error: str = ""
+
+
 @dataclass
 class ClusterState:
     """The state of a cluster at one moment."""
@@ -71,6 +82,7 @@ class ClusterState:
     auth_enabled: bool | None = None  # None if unknown
     client_certificate: Validity | None = None
     authorities: dict[str, Validity] = field(default_factory=dict)  # the CAs that signed the certificates, by name
+    archive: ArchiveListing | None = None  # set by a caller that knows the archive's URL
     unknown: list[str] = field(default_factory=list)  # what could not be checked, each with the reason
     now: datetime = field(default_factory=lambda: datetime.now(UTC))
 

@@ -62,6 +62,10 @@ class Metrics:
         """Return a metric's sum over all labels, or 0 if it is absent."""
         return sum(value for _, value in self._samples.get(name, []))
 
+    def has(self, name: str) -> bool:
+        """Return whether a metric is present."""
+        return name in self._samples
+
     def is_from(self, member_id: int) -> bool:
         """Return whether the metrics can be from this member. One address may lead to several members."""
         member_ids = self.member_ids()

@@ -189,6 +189,43 @@ RUNBOOKS = {
               $ etcdctl snapshot save backup.db
               $ quorate utl verify backup.db
             - Schedule this daily, and store the files on another machine.
+            - Or back up continuously: start the members with `--backup-url`, or run `quorate backup run URL`. If such
+              an agent is already running, pass its URL to doctor, and see `quorate doctor --explain backup`.
+              $ quorate doctor --backup-url=URL
+        """,
+    ),
+    "backup": runbook(
+        "Continuous backup is failing",
+        meaning=f"""
+            The last upload is more than {limit.UPLOAD_AGE_S // 60} minutes old, there is no snapshot after
+            {limit.FIRST_SNAPSHOT_S // 60} minutes, or the agent's test restore failed or has not succeeded for
+            {limit.VERIFICATION_AGE_S // 3600} hours. Doctor reads this from the metrics of members that have
+            `--backup-url`. With `quorate doctor --backup-url=URL` it reads the archive instead, and also reports gaps
+            of the last {limit.RECENT_GAP_S // 3600} hours, and an archive that is unreadable or belongs to another
+            cluster. This is a warning. A cluster without continuous backup does not get it.
+        """,
+        impact="The cluster keeps serving, but a restore may lose recent writes or fail.",
+        confirm="""
+            - List what can be restored. URL is the archive's directory or bucket.
+              $ quorate backup list URL
+            - Read the agent's errors. A member's agent writes to the member's log, and the leader's agent uploads.
+              $ journalctl -u etcd | grep backup/agent
+        """,
+        fix="""
+            - Until the backup works again, take snapshots by hand.
+              $ etcdctl snapshot save backup.db
+            - If uploads have stopped, start the agent, or fix the error that it logs, such as expired credentials, a
+              full disk or an unreachable store. The agent retries by itself. If it logs no error, compare the clocks of
+              the agent's machine and this one.
+            - If a test restore failed or objects are missing, find out which points are affected. Add `--identity FILE`
+              for an encrypted archive. Check that no lifecycle rule or cleanup job deletes the archive's objects.
+              $ quorate backup verify URL
+            - If a test restore is overdue, check the free space in the agent's work directory, and `--verify-interval`.
+            - A gap cannot be filled, but the points before and after it can be restored. To prevent gaps, set
+              `--auto-compaction-retention` to more than the longest outage of the agent or the store.
+            - If the archive belongs to another cluster, correct the URL. To add this cluster to that archive, start the
+              agent once with `--new-history`.
+              $ quorate backup run URL --new-history
         """,
     ),
 }

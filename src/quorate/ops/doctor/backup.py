@@ -1,0 +1,180 @@
+"""The `backup` check: whether continuous backup is uploading, and whether its archive restores.
+
+The facts come from the archive if it was listed, and otherwise from the members' metrics. A cluster for which neither
+shows a continuous backup has no finding.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from datetime import datetime
+from typing import TYPE_CHECKING, Any
+
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.status import METRICS
+from quorate.ops.doctor import thresholds
+from quorate.ops.doctor.finding import WARNING, Found
+from quorate.ops.doctor.split_brain import STARTED
+from quorate.ops.probe.cluster import ArchiveListing, ClusterState
+from quorate.ops.probe.metrics import Metrics
+
+if TYPE_CHECKING:
+    from quorate.ops.backup.store import Store
+
+_METRIC = {field: name for field, name, _, _ in METRICS}
+READ_LOG = "Read the backup agent's log: that of `quorate backup run`, or the leader's if members have --backup-url."
+VERIFY = "Run `quorate backup verify URL`, which names the objects that are missing or corrupt."
+
+
+@dataclass(frozen=True)
+class Progress:
+    """How far the backup has got. Times are Unix times on the agent's clock, 0 for never."""
+
+    now_s: float
+    upload_s: float
+    window_start_s: float
+    verification_s: float
+    verification_error: str
+    active: bool = True
+    running_s: float = float("inf")  # the longest that an agent can have been running
+    revision: int = 0
+
+
+def list_archive(store: Store) -> ArchiveListing:
+    """List an archive. This blocks, for many seconds if the archive is a large bucket."""
+    from quorate.ops.backup.summary import summarize
+
+    begun_s = time.time()
+    try:
+        return ArchiveListing(store.url, begun_s, summarize(store)["histories"])
+    except ArchiveError as error:
+        return ArchiveListing(store.url, begun_s, [], str(error))
+
+
+def own_history(state: ClusterState) -> dict[str, Any] | None:
+    """Return the archive's newest history of this cluster, if there is one."""
+    histories = state.archive.histories if state.archive else []
+    return next((each for each in reversed(histories) if each["cluster_id"] == _cluster_id(state)), None)
+
+
+def reported_progress(state: ClusterState) -> Progress | None:
+    """Return what the members' metrics report, or None if no member runs an agent.
+
+    The report with the newest upload counts, because the metrics of an agent that has died keep their last values.
+    """
+    reports = [
+        (each.metrics, each.clock_s)
+        for each in state.answering()
+        if each.metrics and each.metrics.has(_METRIC["upload_s"])
+    ]
+    if not reports:
+        return None
+
+    def value(metrics: Metrics, field: str) -> float:
+        return metrics.value(_METRIC[field])
+
+    newest = max([metrics for metrics, _ in reports], key=lambda each: (value(each, "upload_s"), value(each, "active")))
+    # The times are from the clock of the agent that uploads. If that is not known, assume the clock furthest behind.
+    active_clocks = [clock_s for metrics, clock_s in reports if value(metrics, "active")]
+    return Progress(
+        now_s=state.now.timestamp() + min(active_clocks or [each.clock_s for each in state.answering()]),
+        upload_s=value(newest, "upload_s"),
+        window_start_s=value(newest, "window_start_s"),
+        verification_s=value(newest, "verification_s"),
+        verification_error="the agent's log has the reason" if value(newest, "verification_failed") else "",
+        active=bool(active_clocks),
+        running_s=max(state.now.timestamp() + clock_s - metrics.value(STARTED) for metrics, clock_s in reports),
+        revision=int(value(newest, "revision")),
+    )
+
+
+def backup(state: ClusterState) -> Found:
+    """A continuous backup that has stopped, has gaps, or is not verified."""
+    archive, history, progress = state.archive, own_history(state), reported_progress(state)
+    if archive and history:
+        progress = _archived_progress(state, archive, history)
+        yield from _gaps(history, progress.now_s)
+        for problem in history["problems"]:
+            yield WARNING, f"in the backup archive, {problem}", VERIFY
+    elif archive and archive.error:
+        advice = "Check --backup-url and the store's credentials, and that a backup agent has been started."
+        yield WARNING, f"cannot read the backup archive: {archive.error}", advice
+    elif archive:
+        others = ", ".join(sorted({each["cluster_id"] for each in archive.histories}))
+        text = f"the archive {archive.url} has no backup of this cluster ({_cluster_id(state)}), only of {others}"
+        yield WARNING, text, f"Check --backup-url and --endpoints. {READ_LOG}"
+    if progress:
+        yield from _uploads(progress)
+        yield from _verification(progress)
+
+
+def _archived_progress(state: ClusterState, archive: ArchiveListing, history: dict[str, Any]) -> Progress:
+    """The agent's clock is not known. It probably runs beside a member or here, so assume the clock furthest behind."""
+    members = state.answering()
+    uptimes = [state.now.timestamp() + m.clock_s - m.metrics.value(STARTED) for m in members if m.metrics]
+    return Progress(
+        now_s=archive.listed_s + min([0.0, *[each.clock_s for each in members]]),
+        upload_s=_seconds(history["last_upload"]),
+        window_start_s=_seconds(history["windows"][0]["start"]) if history["windows"] else 0.0,
+        verification_s=_seconds(history["last_verification"]),
+        verification_error=history["verification_error"],
+        running_s=max(uptimes, default=float("inf")),
+    )
+
+
+def _uploads(progress: Progress) -> Found:
+    age_s = progress.now_s - progress.upload_s
+    if progress.running_s <= thresholds.UPLOAD_AGE_S:
+        return
+    if progress.upload_s:
+        if age_s > thresholds.UPLOAD_AGE_S:
+            yield (
+                WARNING,
+                f"the last backup upload was {_duration(age_s)} ago; later writes are not backed up",
+                READ_LOG,
+            )
+    elif not progress.active:
+        yield WARNING, "members have --backup-url, but no backup agent has started uploading", READ_LOG
+    elif progress.running_s > thresholds.FIRST_SNAPSHOT_S:
+        text = "the backup archive has no snapshot yet, so nothing can be restored"
+        yield WARNING, text, f"If the agent has just started, check again when its snapshot is done. {READ_LOG}"
+
+
+def _verification(progress: Progress) -> Found:
+    # Measure up to the last upload, so that an agent that has stopped is reported only once.
+    unverified_s = progress.upload_s - (progress.verification_s or progress.window_start_s)
+    if progress.verification_error:
+        yield WARNING, f"the latest test restore of the backup failed: {progress.verification_error}", VERIFY
+    elif unverified_s > thresholds.VERIFICATION_AGE_S and progress.running_s > thresholds.FIRST_SNAPSHOT_S:
+        yield WARNING, f"no test restore of the backup has succeeded for {_duration(unverified_s)}", READ_LOG
+
+
+def _gaps(history: dict[str, Any], now_s: float) -> Found:
+    """Report the newest recent gap of each kind. Gaps that the retention policy made are intended."""
+    for reason, advice in (
+        ("compacted", "Keep the agent running, and keep more history (--auto-compaction-retention)."),
+        ("missing", f"{VERIFY} Check that nothing else, such as a lifecycle rule, deletes objects."),
+    ):
+        gaps = [
+            each
+            for each in history["gaps"]
+            if each["reason"] == reason and now_s - (_seconds(each["end"]) or now_s) < thresholds.RECENT_GAP_S
+        ]
+        if gaps:
+            text = "revisions {first_revision} to {last_revision} cannot be restored: {explanation}".format(**gaps[-1])
+            more = f" (the newest of {len(gaps)} such gaps)" if len(gaps) > 1 else ""
+            yield WARNING, f"the backup has a gap; {text}{more}", advice
+
+
+def _cluster_id(state: ClusterState) -> str:
+    return next((f"{each.status.header.cluster_id:x}" for each in state.answering()), "")
+
+
+def _seconds(text: str | None) -> float:
+    return datetime.fromisoformat(text).timestamp() if text else 0.0
+
+
+def _duration(seconds: float) -> str:
+    size, unit = next((each for each in ((86400, "days"), (3600, "hours")) if seconds >= 2 * each[0]), (60, "minutes"))
+    return f"{seconds / size:.0f} {unit}"

@@ -1,0 +1,81 @@
+"""Backup archives for the tests of doctor and the console: made-up listings, and one that an agent writes."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from quorate.ops.backup.objects import history_name, segment_name, snapshot_name
+from quorate.ops.backup.policy import DEFAULT_POLICY
+from quorate.ops.backup.records import Head, Horizon, encode_record, head_name, horizon_name
+from quorate.ops.backup.store import open_store
+from quorate.ops.doctor.backup import list_archive
+from tests.support.oracle import environment
+from tests.support.waiting import until
+
+HOUR, DAY = 3600, 86400
+QUORATE = [sys.executable, "-m", "quorate"]
+WRITER = "a" * 12
+
+
+class FakeHistory:
+    """A history whose snapshots and segments have valid names, but no content. Ages are seconds before `now_s`."""
+
+    def __init__(self, folder: Path, cluster_id: int, now_s: float, number: int = 1) -> None:
+        self._folder, self._now_s = folder, now_s
+        self.name = history_name(number, cluster_id)
+        self.head = Head(writer=WRITER, keep=DEFAULT_POLICY)
+        self.snapshots: list[str] = []
+        self.write(horizon_name(self.name), encode_record(Horizon()))
+
+    def _time_us(self, age_s: float) -> int:
+        return int((self._now_s - age_s) * 1e6)
+
+    def write(self, name: str, content: bytes = b"x" * 5000) -> None:
+        (self._folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (self._folder / name).write_bytes(content)
+
+    def window(self, start_s: float, end_s: float | None = None, reason: str = "age") -> FakeHistory:
+        """Add a snapshot after a gap, and changes up to the age `end_s`, if that is given."""
+        head, tail = self.head, f"{WRITER}-{'0' * 16}"
+        head.revision, head.time_us = head.revision + 100, self._time_us(start_s)
+        head.snapshot = snapshot_name(self.name, head.revision, head.time_us, reason, tail)
+        self.snapshots.append(head.snapshot)
+        self.write(head.snapshot)
+        if end_s is not None:
+            revisions, times = (head.revision + 1, head.revision + 100), (head.time_us, self._time_us(end_s))
+            self.write(segment_name(self.name, revisions, times, tail))
+            head.revision, head.time_us = revisions[1], times[1]
+        return self
+
+    def retained_year(self) -> FakeHistory:
+        """Add what the default retention policy keeps of a year."""
+        for age_s in [*range(360 * DAY, 30 * DAY, -30 * DAY), *range(30 * DAY, 7 * DAY, -DAY)]:
+            self.window(age_s)
+        for age_s in range(7 * DAY, 2 * DAY, -HOUR):
+            self.window(age_s)
+        self.window(2 * DAY, 1)
+        self.write(horizon_name(self.name), encode_record(Horizon(self.snapshots[-1], self.snapshots[:-1])))
+        return self
+
+    def finish(self, verified_s: float | None = 600, **fields: Any) -> FakeHistory:
+        """Write the head."""
+        vars(self.head).update(fields, verified_us=0 if verified_s is None else self._time_us(verified_s))
+        self.write(head_name(self.name, WRITER), encode_record(self.head))
+        return self
+
+
+@contextmanager
+def agent(endpoint: str, folder: Path) -> Iterator[None]:
+    """Run an agent, and wait until it has verified its first snapshot."""
+    command = [*QUORATE, f"--endpoints={endpoint}", "backup", "run", str(folder)]
+    with subprocess.Popen(command, env=environment()) as process:
+        try:
+            until(lambda: any(each["last_verification"] for each in list_archive(open_store(str(folder))).histories))
+            yield
+        finally:
+            process.terminate()

@@ -1,0 +1,149 @@
+"""Doctor's `backup` check, from the members' metrics and from an archive."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorate.ops.backup.records import horizon_name
+from quorate.ops.backup.status import AgentStatus, metrics_text
+from quorate.ops.backup.store import open_store
+from quorate.ops.doctor.backup import list_archive
+from quorate.ops.doctor.checks import run_checks
+from quorate.ops.probe.cluster import ClusterState
+from quorate.ops.probe.metrics import Metrics
+from tests.e2e.ops.archives import DAY, HOUR, QUORATE, FakeHistory, agent
+from tests.e2e.ops.test_doctor import NOW, healthy
+from tests.support.oracle import Member, run
+
+T = NOW.timestamp()
+GOOD = AgentStatus(active=True, upload_s=T - 1, window_start_s=T - DAY, verification_s=T - 600)
+
+
+def reporting(*agents: AgentStatus, uptime_s: float = 30 * DAY, clock_s: float = 0) -> ClusterState:
+    """Return a healthy cluster whose first members have these agents."""
+    state = healthy()
+    for at, member in enumerate(state.members):
+        text = metrics_text(agents[at]) if at < len(agents) else ""
+        member.metrics = Metrics(f"{text}process_start_time_seconds {T + clock_s - uptime_s}\n")
+        member.clock_s = clock_s
+    return state
+
+
+def problems(state: ClusterState) -> list[str]:
+    found = run_checks(state)
+    assert {(each.check, each.severity) for each in found} <= {("backup", "warning")}
+    return [each.text for each in found]
+
+
+def archived(folder: Path, **options: Any) -> list[str]:
+    state = reporting(**options)
+    state.archive = replace(list_archive(open_store(str(folder))), listed_s=T)
+    return problems(state)
+
+
+def test_no_warning_without_continuous_backup() -> None:
+    assert problems(reporting(uptime_s=DAY)) == []
+
+
+def test_working_backup_also_satisfies_the_snapshot_check() -> None:
+    assert [each.check for each in run_checks(reporting())] == ["backups"]
+    assert problems(reporting(GOOD)) == []
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"),
+    [
+        (replace(GOOD, upload_s=T - 600), "the last backup upload was 10 minutes ago"),
+        (replace(GOOD, upload_s=T - 3 * DAY, verification_s=T - 3 * DAY), "the last backup upload was 3 days ago"),
+        (AgentStatus(), "no backup agent has started uploading"),
+        (AgentStatus(active=True), "no snapshot yet"),
+        (replace(GOOD, verification_failed=True), "test restore of the backup failed"),
+        (replace(GOOD, verification_s=T - 7 * HOUR), "has succeeded for 7 hours"),
+        (replace(GOOD, verification_s=0), "has succeeded for 24 hours"),
+    ],
+)
+def test_fault_in_metrics_is_reported_once(status: AgentStatus, expected: str) -> None:
+    (text,) = problems(reporting(status, replace(status, active=False)))
+    assert expected in text
+
+
+def test_last_values_of_a_dead_agent_are_ignored() -> None:
+    dead = replace(GOOD, upload_s=T - DAY, verification_failed=True)
+    assert problems(reporting(dead, GOOD, AgentStatus())) == []
+
+
+def test_agent_that_has_just_started_gets_time() -> None:
+    assert problems(reporting(AgentStatus(), uptime_s=10)) == []
+    assert problems(reporting(replace(GOOD, upload_s=T - DAY), uptime_s=10)) == []
+    assert problems(reporting(AgentStatus(active=True), uptime_s=600)) == []
+    assert problems(reporting(replace(GOOD, window_start_s=T - 60, verification_s=0))) == []
+
+
+def test_upload_age_is_measured_on_the_members_clock(tmp_path: Path) -> None:
+    assert problems(reporting(replace(GOOD, upload_s=T - HOUR), clock_s=-HOUR)) == []
+    assert "60 minutes ago" in problems(reporting(GOOD, clock_s=HOUR))[0]
+    FakeHistory(tmp_path, 7, T).window(DAY, HOUR).finish()
+    assert archived(tmp_path, clock_s=-HOUR) == []
+    assert "60 minutes ago" in archived(tmp_path)[0]
+
+
+def test_retention_and_earlier_histories_are_no_problem(tmp_path: Path) -> None:
+    FakeHistory(tmp_path, 7, T).window(400 * DAY, 390 * DAY).finish(verify_error="old")
+    FakeHistory(tmp_path, 7, T, 2).retained_year().finish()
+    FakeHistory(tmp_path, 8, T, 3).finish()
+    assert archived(tmp_path) == []
+
+
+@pytest.mark.parametrize(("reason", "cause"), [("gap", "compacted them"), ("age", "objects are missing")])
+def test_only_recent_gaps_are_reported(tmp_path: Path, reason: str, cause: str) -> None:
+    history = FakeHistory(tmp_path, 7, T).window(5 * DAY, 4 * DAY).window(3 * DAY, 60, reason).finish()
+    assert archived(tmp_path) == []
+    history.window(30, 1, reason).finish()
+    (text,) = archived(tmp_path)
+    assert text.startswith("the backup has a gap; revisions 401 to 499 cannot be restored")
+    assert cause in text
+
+
+def test_archive_without_a_snapshot(tmp_path: Path) -> None:
+    FakeHistory(tmp_path, 7, T).finish(None)
+    assert archived(tmp_path, uptime_s=600) == []
+    assert "no snapshot yet" in archived(tmp_path)[0]
+
+
+def test_corrupt_record_and_failed_verification(tmp_path: Path) -> None:
+    history = FakeHistory(tmp_path, 7, T).window(DAY, 1).finish(verify_error="hash mismatch")
+    history.write(horizon_name(history.name), b"{")
+    corrupt, failed = archived(tmp_path)
+    assert "retention.json is corrupt" in corrupt
+    assert failed.endswith("failed: hash mismatch")
+
+
+def test_missing_archive_and_archive_of_another_cluster(tmp_path: Path) -> None:
+    assert archived(tmp_path / "absent", uptime_s=DAY)[0].endswith("absent: no such directory")
+    FakeHistory(tmp_path, 0xAB, T).window(DAY, 1).finish()
+    assert archived(tmp_path, uptime_s=DAY)[0].endswith("no backup of this cluster (7), only of ab")
+
+
+@pytest.mark.process
+@pytest.mark.long
+def test_command_reads_the_archive_of_an_agent(member: Member, tmp_path: Path) -> None:
+    def findings(url: Path) -> list[str]:
+        done = run(*QUORATE, f"--endpoints={member.endpoint}", "doctor", f"--backup-url={url}", "-w", "json")
+        return [each["text"] for each in json.loads(done.stdout)["findings"] if each["check"] == "backup"]
+
+    with agent(member.endpoint, tmp_path):
+        assert findings(tmp_path) == []
+    assert findings(tmp_path / "typo")[0].startswith("cannot read the backup archive")
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("command", ["doctor", "console"])
+def test_invalid_url_is_a_usage_error(command: str) -> None:
+    done = run(*QUORATE, "--endpoints=127.0.0.1:1", command, "--backup-url=ftp://x")
+    assert done.returncode == 128
+    assert "invalid --backup-url: unsupported URL scheme 'ftp'" in done.stderr
