@@ -6,7 +6,7 @@ Reading order:
 - `app` has the routes and maps exceptions to responses; `security` has the sessions and the origin checks.
 - `api` has the JSON handlers; `urls` encodes keys for them.
 - `browse` lists and searches keys, `change` writes, deletes and undoes, and `past` detects a restored cluster.
-- `health`, `live`, `space` and `users` supply the Overview and Members, Live, Space and Users pages.
+- `health`, `live`, `space`, `users` and `backups` supply the pages; `health` serves Overview and Members.
 - `display` renders values and diffs, using `redact` to mask secrets and `escaping` to escape unsafe Unicode.
 - `static/` is the front end, starting at `main.js`. It has no build step.
 """

@@ -22,6 +22,7 @@ from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedEr
 from quorate.client.ranges import span
 from quorate.console import browse, change
 from quorate.console import users as accounts
+from quorate.console.backups import Backups
 from quorate.console.browse import EVERYTHING, Entry, Ranges
 from quorate.console.change import ConflictError
 from quorate.console.display import difference, is_text, metadata, render_value, shown
@@ -284,6 +285,13 @@ async def member_metrics(request: Request) -> Response:
 
 async def users(request: Request) -> Response:
     return JSONResponse(await accounts.list_all(client_of(request)))
+
+
+async def backups(request: Request) -> Response:
+    """Return what can be restored from the continuous backup."""
+    source: Backups = request.app.state.backups
+    session: Session = request.state.session
+    return JSONResponse(await source.as_json(session.client, session.health, "again" in query(request)))
 
 
 async def delete_preview(request: Request) -> Response:

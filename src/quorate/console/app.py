@@ -18,6 +18,7 @@ from starlette.staticfiles import StaticFiles
 
 from quorate.client import EtcdError, PermissionDeniedError
 from quorate.console import api, display, users
+from quorate.console.backups import Backups
 from quorate.console.change import ConflictError
 from quorate.console.live import Feeds
 from quorate.console.security import Guard, Sessions, Unauthenticated, cookie_name
@@ -73,6 +74,7 @@ READS: dict[str, Endpoint] = {
     "findings": api.findings,
     "pulse": api.member_metrics,
     "users": api.users,
+    "backups": api.backups,
     "doomed": api.delete_preview,
     "deletions": api.deletions,
 }
@@ -86,12 +88,18 @@ WRITES: dict[str, Endpoint] = {
 
 
 def make_app(
-    sessions: Sessions, unauthenticated: Unauthenticated, listen_host: str, write: bool, command: str
+    sessions: Sessions,
+    unauthenticated: Unauthenticated,
+    listen_host: str,
+    write: bool,
+    command: str,
+    backup_url: str = "",
 ) -> Starlette:
     """Create the application.
 
     `write` allows changes to the cluster. `command` is the prefix of the commands that users copy. A connection is
-    removed from `unauthenticated` when it makes an authenticated request.
+    removed from `unauthenticated` when it makes an authenticated request. `backup_url` is the archive that the
+    Backups page shows; no request can name another.
     """
 
     @asynccontextmanager
@@ -123,6 +131,7 @@ def make_app(
     )
     app.state.sessions, app.state.unauthenticated = sessions, unauthenticated
     app.state.write, app.state.command = write, command
+    app.state.backups = Backups(backup_url)
     return app
 
 

@@ -56,18 +56,23 @@ class Health:
         if tasks:
             await asyncio.wait(tasks)
 
-    async def findings(self, again: bool) -> dict[str, Any]:
-        """Return the findings for JSON. Raises EtcdError.
+    async def state(self, again: bool = False, fresh_s: float | None = None) -> ClusterState:
+        """Return the cluster's state, which is cached for `fresh_s` or FRESH_S. Raises EtcdError.
 
         `again` bypasses the cache and also runs the expensive probes, such as comparing the members' hashes.
         """
         self.wake()
         task, seen = self._check_task, self._outline()
-        stale = again or seen != self._checked_outline or time.monotonic() - self._checked_s > FRESH_S
+        expired = time.monotonic() - self._checked_s > (FRESH_S if fresh_s is None else fresh_s)
+        stale = again or expired or seen != self._checked_outline
         if task is None or (task.done() and (stale or task.cancelled() or task.exception() is not None)):
             task = self._check_task = asyncio.get_running_loop().create_task(fetch_state(self._access, compare=again))
             self._checked_s, self._checked_outline = time.monotonic(), seen
-        state = await asyncio.shield(task)
+        return await asyncio.shield(task)
+
+    async def findings(self, again: bool) -> dict[str, Any]:
+        """Return the findings for JSON. Raises EtcdError."""
+        state = await self.state(again)
         for member in state.members:
             member.growth = self._recorder.growth(member.endpoint)
         found = [asdict(finding) for finding in run_checks(state)]

@@ -61,6 +61,8 @@ class Site:
     """The certificate for HTTPS, used with `key_file`."""
 
     key_file: str = ""
+    backup_url: str = ""
+    """The archive that the Backups page shows."""
 
     @property
     def address(self) -> str:
@@ -104,7 +106,7 @@ def serve(access: Access, site: Site, announce: Callable[[str], None]) -> None:
     async def run() -> None:
         sessions = Sessions(access, announce_token)
         config = uvicorn.Config(
-            make_app(sessions, site.listener.unauthenticated, site.host, site.write, site.command),
+            make_app(sessions, site.listener.unauthenticated, site.host, site.write, site.command, site.backup_url),
             backlog=BACKLOG,
             log_config=None,
             log_level="error",

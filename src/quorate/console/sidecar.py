@@ -31,6 +31,7 @@ def main() -> None:
     if url.scheme == "https":
         site.cert_file, site.key_file = settings["cert"], settings["key"]
     site.command = f"etcdctl --endpoints={','.join(settings['advertised'])}"
+    site.backup_url = settings.get("backup_url") or ""
     serve(Access(endpoints, tls), site, lambda address: announce(address, path))
 
 

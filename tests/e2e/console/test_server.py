@@ -120,7 +120,9 @@ def test_no_page_speaks_of_other_hosts() -> None:
     """But for the name of SVG's elements."""
     static = Path(__file__).parents[3] / "src/quorate/console/static"
     files = list(static.iterdir())
-    assert sum(path.stat().st_size for path in files) < 60_000
+    # The Backups page has its own size limit. Browsers load its files only when it is opened.
+    assert sum(path.stat().st_size for path in files if path.stem != "backups") < 60_000
+    assert sum(path.stat().st_size for path in files if path.stem == "backups") < 12_000
     for path in files:
         text = path.read_text().replace("http://www.w3.org/2000/svg", "")
         assert not re.search(r"https?://\w", text), path.name

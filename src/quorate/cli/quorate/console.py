@@ -15,6 +15,7 @@ from pathlib import Path
 from quorate.cli.etcdctl.access import access_of
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
+from quorate.cli.quorate.doctor import store_of
 from quorate.console.serve import Site, listen, serve
 from quorate.errors import reason_of
 
@@ -27,6 +28,7 @@ def run(context: Context) -> None:
     host, colon, port = context.text("listen").rpartition(":")
     if not colon or not port.isdigit() or int(port) > 65535:
         raise bad_args(f"invalid --listen {context.text('listen')!r}: expected host:port (port 0 picks a free port)")
+    store = store_of(context)
     access = access_of(context)
     as_json = context.text("write-out") == "json"
     host = host.strip("[]")
@@ -49,7 +51,8 @@ def run(context: Context) -> None:
                 opens, page = False, show(address)
             context.print(f"{json.dumps({'address': address}) if as_json else address}\n")
 
-    serve(access, Site(listener, host, context.on("write"), command_of(context)), announce)
+    site = Site(listener, host, context.on("write"), command_of(context), backup_url=store.url if store else "")
+    serve(access, site, announce)
 
 
 def show(address: str) -> str:

@@ -9,11 +9,12 @@ const PAGES = {
 	live: ["Live", "M8 7.9v.2M5.2 5.2a4 4 0 0 0 0 5.6M10.8 5.2a4 4 0 0 1 0 5.6M3 3a7 7 0 0 0 0 10M13 3a7 7 0 0 1 0 10"],
 	members: ["Members", "M8 2 14 12H2ZM8 2v0M14 12v0M2 12v0"],
 	users: ["Users", "M8 8a2.7 2.7 0 1 0 0-5.4A2.7 2.7 0 0 0 8 8ZM2.8 13.6a5.3 5.3 0 0 1 10.4 0"],
+	backups: ["Backups", "M2.5 8a5.5 5.5 0 1 0 2-4.2L2.5 6V3M8 5v3l2 1.5"],
 };
 
 const SHORTCUTS = [
 	["/", "Search"],
-	["1 – 6", "Go to a page"],
+	["1 – 7", "Go to a page"],
 	["↑ ↓", "Move in the tree"],
 	["→ ←", "Expand or collapse a prefix"],
 	["c", "Copy command"],
@@ -160,7 +161,7 @@ function commandButton(command) {
 	const copy = async () => {
 		const words = command();
 		// Upstream's etcdctl lacks these commands.
-		const program = /^(doctor|du|history|top)\b/.test(words) ? "quorate" : "etcdctl";
+		const program = /^(backup|doctor|du|history|top)\b/.test(words) ? "quorate" : "etcdctl";
 		const code = h("code", `${session.command.replace("etcdctl", program)} ${words}`);
 		// If copying is denied, the text can still be selected.
 		const copied = await navigator.clipboard?.writeText(code.textContent).then(() => "Copied ", () => "");

@@ -71,7 +71,7 @@ function summary({ members, margin, leader }) {
 }
 
 // A failed request has no `check` or `advice`.
-function finding({ check, severity, text, advice }) {
+export function finding({ check, severity, text, advice }) {
 	const withCode = (message) => sentence(message).split("`").map((part, at) => (at % 2 ? h("code", part) : part));
 	return h(
 		`li.${severity}`,

@@ -1,0 +1,192 @@
+"""The Backups page and its data."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shlex
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import pairwise
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from quorate.client import EtcdError
+from quorate.console import backups
+from quorate.console.backups import Backups
+from quorate.console.health import Health
+from quorate.ops.probe.access import Access
+from quorate.ops.probe.cluster import ArchiveListing
+from quorate.testing import EmbeddedMember
+from tests.compat.http.scrape import scrape, value
+from tests.e2e.console.browser import Browser
+from tests.e2e.console.serving import console
+from tests.e2e.console.test_sidecar import address_of
+from tests.e2e.ops.archives import DAY, HOUR, QUORATE, FakeHistory, agent
+from tests.e2e.ops.test_doctor_backup import GOOD, reporting
+from tests.support.oracle import run, running
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.long]
+
+TEXT = "document.querySelector('main').innerText"
+COMMANDS = "[...document.querySelectorAll('.point pre')].map(each => each.textContent)"
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with Browser() as browser:
+        yield browser
+
+
+@contextmanager
+def opened(browser: Browser, endpoint: str, *flags: str) -> Iterator[None]:
+    """Start a console and open its Backups page, which must log no error."""
+    with console(endpoint, *flags) as served:
+        browser.open(served.next_address())
+        browser.until(f"location.port === '{served.port}' && document.querySelector('page-overview')")
+        loaded = browser.run("performance.getEntriesByType('resource').map(each => each.name)")
+        assert not [name for name in loaded if "backups" in name]
+        browser.problems.clear()
+        browser.click("Backups")
+        browser.until("document.querySelector('page-backups :is(section, .empty, .findings)')")
+        yield
+        assert browser.problems == []
+
+
+def cluster_id(etcd: EmbeddedMember) -> int:
+    with etcd.client() as client:
+        return client.status().header.cluster_id
+
+
+def click_on(browser: Browser, selector: str) -> None:
+    """Click the middle of an element of the timeline."""
+    browser.run(f"""(part => part.dispatchEvent(new MouseEvent('click', {{
+        bubbles: true, clientX: part.getBoundingClientRect().x + part.getBoundingClientRect().width / 2
+    }})))(document.querySelector({selector!r}))""")
+
+
+def test_copied_command_restores(browser: Browser, etcd: EmbeddedMember, tmp_path: Path) -> None:
+    folder = tmp_path / "it's <b>100% $HOME & more"
+    with agent(etcd.endpoint, folder), opened(browser, etcd.endpoint, f"--backup-url={folder}"):
+        assert str(folder) in browser.run(TEXT)
+        browser.run("document.querySelector('details button').click()")  # the very start of the window
+        restore, undo = map(shlex.split, browser.run(COMMANDS))
+    assert restore[:4] == ["quorate", "restore", str(folder), "--to"]
+    assert undo[:8] == ["quorate", "undo", "--prefix", "PREFIX", "--from", str(folder), "--to", restore[4]]
+    assert undo[8:] == [f"--endpoints={etcd.endpoint}"]
+    done = run(*QUORATE, f"--endpoints={etcd.endpoint}", *restore[1:-1], str(tmp_path / "restored.db"))
+    assert done.returncode == 0, done.stderr
+
+
+def test_timeline_with_gaps_and_histories(browser: Browser, etcd: EmbeddedMember, tmp_path: Path) -> None:
+    now_s = time.time()
+    FakeHistory(tmp_path, 1, now_s).retained_year().finish(verify_error="<i>bad</i>")
+    own = FakeHistory(tmp_path, cluster_id(etcd), now_s, 2).window(DAY, HOUR).window(600, 1, "gap").finish()
+    with opened(browser, etcd.endpoint, f"--backup-url={tmp_path}"):
+        text = browser.run(TEXT)
+        assert f"History {own.name} this cluster" in text
+        assert "revisions 201 to 299 cannot be restored" in text
+        assert "<i>bad</i>" in text
+        assert browser.run("document.querySelectorAll('rect.gap').length") == 1  # retention makes none
+        click_on(browser, "rect.gap")
+        chosen = shlex.split(browser.run(COMMANDS)[0])
+        windows = json.loads(run(*QUORATE, "backup", "list", str(tmp_path), "-w", "json").stdout)
+        assert chosen[4:7] == [windows["histories"][1]["windows"][1]["start"], "--history", own.name]
+        browser.run("document.querySelector('input').value = '2001-01-01T00:00'")
+        browser.run("document.querySelector('input').dispatchEvent(new Event('change'))")
+        assert "That time cannot be restored" in browser.run(TEXT)
+        assert shlex.split(browser.run(COMMANDS)[0])[4] == windows["histories"][1]["windows"][0]["start"]
+        browser.size(360, 700)
+        assert browser.run("(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))")
+        labels = browser.run(
+            "[...document.querySelectorAll('section + section text')].map(t => t.getBoundingClientRect().toJSON())"
+        )
+        assert len(labels) == 8
+        assert all(older["right"] < newer["left"] for newer, older in pairwise(labels))
+
+
+def test_member_with_a_backup_url(browser: Browser, tmp_path: Path) -> None:
+    """A separate console has only the member's metrics. The member's own console has the archive."""
+    with running("ours", flags=[f"--backup-url={tmp_path}", "--listen-console-url=http://127.0.0.1:0"]) as member:
+        until(lambda: value(scrape(member.url), "quorate_backup_last_upload_timestamp_seconds"))
+        with opened(browser, member.endpoint):
+            assert "only the newest window" in browser.run(TEXT)
+            assert browser.run(COMMANDS)[0].startswith("quorate restore URL --to 20")
+        browser.open(address_of(member))
+        browser.until("document.querySelector('page-overview')")
+        browser.click("Backups")
+        assert shlex.split(browser.until(f"{COMMANDS}[0]"))[2] == str(tmp_path)
+
+
+def test_page_says_how_to_enable_backups(browser: Browser, etcd: EmbeddedMember) -> None:
+    with opened(browser, etcd.endpoint):
+        assert "quorate backup run URL" in browser.run(TEXT)
+
+
+def test_only_root_sees_backups_and_no_request_names_the_archive(etcd: EmbeddedMember, tmp_path: Path) -> None:
+    FakeHistory(tmp_path / "other", 1, time.time()).window(DAY, 1).finish()
+    with etcd.client() as client:
+        client.user_add("root", "r")
+        client.user_grant_role("root", "root")
+        client.user_add("ada", "a")
+        client.auth_enable()
+    with console(etcd.endpoint, f"--backup-url={tmp_path}/absent") as served:
+        assert served.send("GET", "/api/backups")[0] == 403
+        assert served.post("sign-in", user="root", password="r")[0] == 200
+        found = until(lambda: (each := served.get(f"backups?url={tmp_path}/other"))["done"] and each)
+        assert (found["url"], found["histories"]) == (f"{tmp_path}/absent", [])
+        assert found["findings"][0]["text"].endswith("no such directory")
+        assert served.post("sign-in", user="ada", password="a")[0] == 200
+        assert served.send("GET", "/api/backups")[0] == 403
+
+
+def test_slow_listing_runs_once_and_outlives_the_cluster(
+    etcd: EmbeddedMember, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    release, listings = threading.Event(), []
+
+    def slow(store: Any) -> ArchiveListing:
+        listings.append(store.url)
+        release.wait()
+        return ArchiveListing(store.url, time.time(), [])
+
+    monkeypatch.setattr(backups, "list_archive", slow)
+    monkeypatch.setattr(backups, "WAIT_S", 0.01)
+
+    async def work() -> None:
+        access, source = Access([etcd.endpoint], timeout_s=1), Backups(str(tmp_path))
+        health = Health(access)
+        async with access.client() as client, access.client() as unchecked:
+            for again in (False, True):
+                assert await source.as_json(client, health, again) == {"done": False}
+            await asyncio.to_thread(etcd.stop)
+            monkeypatch.setattr(backups, "FRESH_S", 0)
+            monkeypatch.setattr(backups, "FRESH_FACTOR", 1000)
+            monkeypatch.setattr(backups, "WAIT_S", 30)
+            release.set()
+            assert (await source.as_json(client, health, False))["url"] == str(tmp_path)
+            with pytest.raises(EtcdError, match="cannot check your permissions"):
+                await source.as_json(unchecked, health, False)
+        await health.close()
+
+    asyncio.run(work())
+    assert listings == [str(tmp_path)]
+
+
+def test_metrics_give_the_newest_window(etcd: EmbeddedMember) -> None:
+    health: Any = SimpleNamespace(state=AsyncMock(return_value=reporting(GOOD)))
+
+    async def work() -> dict[str, Any]:
+        async with Access([etcd.endpoint]).client() as client:
+            return await Backups("").as_json(client, health, False)
+
+    (history,) = asyncio.run(work())["histories"]
+    spans = [(each["start"], each["end"]) for each in history["windows"]]
+    assert spans == [("2026-05-31T12:00:00.000000Z", "2026-06-01T11:59:59.000000Z")]
