@@ -83,6 +83,8 @@ def test_copied_command_restores(browser: Browser, etcd: EmbeddedMember, tmp_pat
     assert undo[8:] == [f"--endpoints={etcd.endpoint}"]
     done = run(*QUORATE, f"--endpoints={etcd.endpoint}", *restore[1:-1], str(tmp_path / "restored.db"))
     assert done.returncode == 0, done.stderr
+    done = run(*QUORATE, *undo[1:], "--dry-run")
+    assert done.returncode == 0, done.stderr
 
 
 def test_timeline_with_gaps_and_histories(browser: Browser, etcd: EmbeddedMember, tmp_path: Path) -> None:

@@ -339,6 +339,7 @@ _DOCTOR = Command(
     "Check cluster health and suggest fixes",
     ".quorate.doctor:run",
     [
+        text("backup-url", "also check the continuous backup in this archive (a directory, s3://, gs:// or az://)"),
         text("bundle", "write the collected status and metrics (no keys or values) to this .tar.gz file"),
         text("explain", "print the runbook for this check, without contacting a cluster").replace(
             completions=_check_names
@@ -412,6 +413,7 @@ _CONSOLE = Command(
     "Open a web console for the cluster",
     ".quorate.console:run",
     [
+        text("backup-url", "archive to show on the Backups page (a directory, s3://, gs:// or az://)"),
         text("listen", "host:port to listen on; port 0 picks a free port", "127.0.0.1:0"),
         switch("no-browser", "print the sign-in URL without opening a browser"),
         switch("write", "allow changes from the browser"),
