@@ -143,6 +143,11 @@ lint: build .venv/.dev
 bench: build .venv/.dev
 	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m bench $(ROWS)
 
+# The backup agent's memory, lag and effect on latency, and the time of a restore. KIND=real backs up upstream etcd.
+.PHONY: bench-backup
+bench-backup: build .venv/.dev
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m bench.backup --kind $(or $(KIND),ours)
+
 # Check that `quorate benchmark` and h2load measure the same throughput.
 agreement: build .venv/.dev
 	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=. $(BIN)/python -m bench.agreement

@@ -460,6 +460,7 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
     assert ([window["last_revision"] for window in listed["windows"]], listed["gaps"]) == ([revision], [])
     assert json.loads(quorate("restore", url, f"--output={tmp_path}/db", "-w", "json"))["keys"] == 4
     quorate("backup", "verify", url)
-    moto.fault = limited(cut_off(10), 1000, lambda request: "/snapshots/" in request.path)
-    done = run(*QUORATE, "backup", "verify", url)
-    assert (done.returncode, "cut off" in done.stderr, "corrupt" in done.stdout + done.stderr) == (1, True, False)
+    for fault in (cut_off(10), lambda _, forward: Response(forward().get_data()[:10])):  # the second looks complete
+        moto.fault = limited(fault, 1000, lambda request: "/snapshots/" in request.path)
+        done = run(*QUORATE, "backup", "verify", url)
+        assert (done.returncode, "cut off" in done.stderr, "corrupt" in done.stdout + done.stderr) == (1, True, False)

@@ -3,7 +3,8 @@
 Reading order:
 - The format (docs/backup-format.md): `errors`, `objects` (names), `records` (the JSON objects), `frames` (the content
   of a segment), `codec` (compression and encryption).
-- Access: `store` (directories and buckets), `catalog` (what a listing shows), `scratch` (temporary files),
+- Access: `bucket` (a bucket's URL, settings and errors), `store` (directories and buckets),
+  `catalog` (what a listing shows), `scratch` (temporary files),
   `archive` (reading objects).
 - Restoring: `target` (choosing a point), `replay` (reading its objects), `database` (bbolt files), `restore`.
 - Upkeep: `verify`, `policy`, `retention`.

@@ -13,7 +13,7 @@ from typing import IO, Final
 
 from quorate.ops.backup import codec
 from quorate.ops.backup.catalog import READERS
-from quorate.ops.backup.errors import ArchiveError, DamagedError
+from quorate.ops.backup.errors import ArchiveError, DamagedError, StoreError
 from quorate.ops.backup.frames import HEADER, Frame, read_frames
 from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, checksum_of
 from quorate.ops.backup.records import check_format
@@ -65,6 +65,9 @@ class Archive:
             if isinstance(item, Snapshot):
                 self.progress("Downloading the snapshot", done, item.size)
         if not digest.hexdigest().startswith(checksum_of(item.name)):
+            if done < item.size:  # an object that is truncated in the store is also listed with the smaller size
+                where = f"{item.name} in {self.store.url}"
+                raise StoreError(f"failed to read {where}: the response was cut off at {done} of {item.size} bytes")
             raise DamagedError(item.name, "is corrupt: SHA-256 checksum mismatch")
 
     def fetch(self, item: Snapshot | Segment) -> IO[bytes]:

@@ -152,8 +152,9 @@ def _refuse_plaintext(store: Store, tip: Head, settings: AgentSettings) -> None:
 
 async def _is_written(store: Store, history: str) -> bool:
     tip = await in_thread(read_tip, store, history)
-    for _ in range(int(STALE_S / TICK_S)):
-        if now_us() > tip.time_us + CLOCK_SKEW_US:
+    for ticks in range(int(STALE_S / TICK_S)):
+        # The writer's clock may be behind, so a head that looks slightly stale is watched for two ticks too.
+        if now_us() > tip.time_us + (CLOCK_SKEW_US if ticks < 2 else STALE_S * SECOND_US):
             break
         await asyncio.sleep(TICK_S)
         if await in_thread(read_tip, store, history) != tip:
