@@ -9,7 +9,8 @@ Reading order:
 - Restoring: `target` (choosing a point), `replay` (reading its objects), `database` (bbolt files), `restore`.
 - Upkeep: `verify`, `policy`, `retention`.
 - Writing: `agent/`, and `status` (its metrics).
+- Putting keys back on a running cluster: `undo/`.
 
-Only `agent/` talks to a cluster, and only as a client, so everything works with upstream etcd too. Times are integer
-microseconds since 1970.
+Only `agent/` and `undo/` talk to a cluster, and only as clients, so everything works with upstream etcd too. Times are
+integer microseconds since 1970.
 """

@@ -107,12 +107,12 @@ RESTORE = Command(
     f'snapshot file. To put back some keys while the cluster runs, use "quorate undo".\n\n{_URL}',
     example="""\
 # Restore a single member to its state of ten minutes ago
-quorate restore /var/backups/etcd --to="10 minutes ago" --data-dir=default.etcd
+quorate restore /var/backups/etcd --to="10 minutes ago" --data-dir=a.etcd
 
 # Restore one of three members
 quorate restore s3://backups/etcd --identity=backup.key --revision=48213 \\
   --data-dir=/var/lib/etcd --name=a --initial-cluster="$INITIAL_CLUSTER"
 
 # Write a snapshot file from just before a deletion
-quorate restore /var/backups/etcd --before-delete=/config/db --output=before.db""",
+quorate restore /var/backups/etcd --before-delete=/config/db --output=old.db""",
 )
