@@ -88,12 +88,12 @@ def add_member(machine: Machine) -> str:
 
 
 def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
-    (verify,) = commands("Verify a data directory", "backup.md")
-    stop, restore, check = commands("Restore a snapshot", "backup.md")
+    (verify,) = commands("Verify a data directory", "snapshots.md")
+    stop, restore, check = commands("Restore a snapshot", "snapshots.md")
     position, force, _ = commands("Force a new cluster", "operations.md")
     first, second, third = site.machines.values()
     typed(first, "etcdctl put saved 1")
-    typed(first, "".join(commands("Take a backup", "backup.md")))
+    typed(first, "".join(commands("Take a snapshot", "snapshots.md")))
 
     typed(third, verify)
     for step in commands("Remove a member", "operations.md"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.lab import CREATE, HEALTH, MEMBERS, START, Lab, healthy_count
 from tests.support.oracle import real_release
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -86,7 +88,7 @@ def test_routine_procedures(lab: Lab) -> None:
     assert lab.run(*commands("Defragmentation", "operations.md")).count("Finished defragmenting") == 3
     (move,) = commands("Move the leader", "operations.md")
     assert "Leadership transferred" in lab.run(move, "etcd2")
-    save, compare, check = commands("Members hold different data", "backup.md")
+    save, compare, check = commands("Members hold different data", "snapshots.md")
     lab.run(save)
     assert lab.run(compare) == ""
     lab.doctor(check)
@@ -146,18 +148,39 @@ def test_quorum_loss_with_a_surviving_disk(lab: Lab) -> None:
 
 @pytest.mark.long
 def test_quorum_loss_without_a_surviving_disk(lab: Lab) -> None:
-    for step in commands("Take a backup", "backup.md"):
+    for step in commands("Take a snapshot", "snapshots.md"):
         lab.run(step)
     lab.run("etcdctl put late yes")
     for member in MEMBERS:
         lab.destroy(member)
-    stop, restore, check = commands("Restore a snapshot", "backup.md")
+    stop, restore, check = commands("Restore a snapshot", "snapshots.md")
     lab.run_on_each(stop)
     assert all("restored snapshot" in output for output in lab.run_on_each(restore))
     output = lab.run(check)
     assert healthy_count(output) == 3
     assert "kept" in output.split()
     assert "late" not in output.split()
+
+
+@pytest.mark.long
+def test_continuous_backup_and_restore(lab: Lab) -> None:
+    (agent,) = commands("Run a separate agent", "backup.md")
+    (check,), (prune,) = commands("Check the archive", "backup.md"), commands("Retention", "backup.md")
+    lab.run(f"{agent.strip()} </dev/null >agent.log 2>&1 &\necho $! >agent.pid")
+    try:
+        revision = json.loads(lab.run("etcdctl put archived yes -w json"))["header"]["revision"]
+        until(lambda: re.search(rf"restorable .*\b{revision} ", lab.attempt("quorate backup list archive")[1]), 60)
+    finally:
+        lab.run("kill $(cat agent.pid); while grep -qas backup /proc/$(cat agent.pid)/cmdline; do sleep 0.1; done")
+    assert "OK: the archive restores" in lab.run(check)
+    assert "nothing to delete" in lab.run(prune)
+    stop, restore, start_again, healthy = commands("Restore a cluster", "backup.md")
+    lab.run("etcdctl del archived")
+    lab.run_on_each(stop)
+    assert len({re.findall(r"for cluster \w+", each)[0] for each in lab.run_on_each(f"ARCHIVE=archive\n{restore}")}) == 1
+    lab.run_on_each(start_again)
+    assert healthy_count(lab.run(healthy)) == 3
+    assert lab.run("etcdctl get archived --print-value-only") == "yes\n"
 
 
 def start_upstream(lab: Lab, release: str) -> None:
