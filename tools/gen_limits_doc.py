@@ -196,6 +196,9 @@ def sizing() -> list[str]:
             always work.""",
             """Messages received from peers. Each peer listener has its own budgets, which the flag does not scale,
             so allow only members to reach the peer port.""",
+            """The backup agent, with `--backup-url`: allow 150 MB. It is a child process, and starts a second one for
+            each test restore. On Linux both have a high `oom_score_adj`, so that the kernel kills them before the
+            member. Kubernetes, by default, kills all processes of the container.""",
             "The page cache for the database file. Without it, reads go to the disk.",
         ),
     ]

@@ -189,7 +189,7 @@ groups:
           description: "The last upload of {{ $labels.job }} was {{ $value | humanizeDuration }} ago."
           runbook: >-
             Newer writes are not backed up. Check that the agent is running, and read its log. See
-            `quorate doctor --explain backup`.
+            `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupNotRunning
         expr: |
           max by (job) (quorate_backup_last_upload_timestamp_seconds) == 0
@@ -202,7 +202,7 @@ groups:
           description: "The backup agent of {{ $labels.job }} does not respond to scrapes, or reports no upload."
           runbook: >-
             Start the agent, or read in its log why it cannot reach the store or take a snapshot. See
-            `quorate doctor --explain backup`.
+            `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupVerificationFailed
         expr: |
           max by (job) (quorate_backup_verification_failed and time() - quorate_backup_last_upload_timestamp_seconds < 300) == 1
@@ -213,7 +213,7 @@ groups:
           description: "The archive of {{ $labels.job }} may not restore."
           runbook: >-
             Run `quorate backup verify URL`, which names the objects that are missing or corrupt. See
-            `quorate doctor --explain backup`.
+            `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupVerificationOverdue
         expr: |
           max by (job) (quorate_backup_last_upload_timestamp_seconds)
@@ -225,7 +225,7 @@ groups:
           description: "{{ $labels.job }} has uploaded backups that are not verified."
           runbook: >-
             Read the agent's log, and check the free space in its work directory. If `--verify-interval` is longer than
-            6 hours, change this rule. See `quorate doctor --explain backup`.
+            6 hours, change this rule. See `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupGap
         expr: sum by (job) (increase(quorate_backup_gaps_total[1h])) > 0
         for: 1m
@@ -235,4 +235,4 @@ groups:
           description: "In the last hour, revisions were compacted before the agent of {{ $labels.job }} had read them."
           runbook: >-
             The revisions in the gap cannot be restored; `quorate backup list URL` shows them. The agent continues with
-            a new snapshot. See `quorate doctor --explain backup`.
+            a new snapshot. See `quorate doctor --explain continuous-backup`.

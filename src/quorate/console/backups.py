@@ -15,7 +15,7 @@ from quorate.client import Client, EtcdError, PermissionDeniedError
 from quorate.console.health import Health
 from quorate.errors import UNAVAILABLE
 from quorate.ops.backup.errors import ArchiveError
-from quorate.ops.doctor.backup import Progress, backup, list_archive, own_history, reported_progress
+from quorate.ops.doctor.backup import Progress, continuous_backup, list_archive, own_history, reported_progress
 from quorate.ops.doctor.checks import run_checks
 from quorate.ops.probe.cluster import ArchiveListing, ClusterState, asks_for_users
 
@@ -102,7 +102,7 @@ class Backups:
 
 
 def _findings(state: ClusterState) -> list[dict[str, Any]]:
-    return [asdict(each) for each in run_checks(state, [backup])]
+    return [asdict(each) for each in run_checks(state, [continuous_backup])]
 
 
 def _from_metrics(state: ClusterState) -> dict[str, Any]:

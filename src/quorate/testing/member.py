@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.base.urls import parse_urls
+from quorate.cli.etcd.backup import restore_if_empty
 from quorate.cli.etcd.logger import build_log
 from quorate.cli.etcd.settings import resolve
 from quorate.cli.etcd.values import Values, check_spellings, effective_gates, warn_deprecated
@@ -163,7 +164,10 @@ class EmbeddedMember:
         for left in reversed(range(BIND_ATTEMPTS)):
             log = build_log(self._values())
             try:
-                thread = MemberThread(self.settings(log), log)
+                settings = self.settings(log)
+                if settings.backup_restore_if_empty and not restore_if_empty(settings, log):
+                    raise RuntimeError(f"the member has no data and was not restored; see {self.log_path}")
+                thread = MemberThread(settings, log)
                 thread.begin(timeout_s)
             except BaseException as error:
                 log.close()

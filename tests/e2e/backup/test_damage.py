@@ -265,6 +265,7 @@ def test_time_at_which_no_agent_was_watching_is_refused(tmp_path):
         agent.start().settle()
     error = fails("restore", path, "--output", output, "--to", show_time(unobserved_us, "microseconds"))
     assert "no agent was watching" in error
+    assert "No agent was watching from" in succeeds("backup", "list", path)
     assert f"the nearest restorable point is --revision {revision - 1} " in error
     assert "1 key" in succeeds("restore", path, "--output", output, "--revision", revision)
 

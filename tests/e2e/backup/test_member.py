@@ -33,6 +33,7 @@ from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import open_store
 from quorate.runtime.child import Child
 from quorate.runtime.settings import MemberSettings
+from quorate.testing import EmbeddedMember
 from tests.e2e.cluster.harness import Cluster
 from tests.e2e.deploy.files import certs
 from tests.support.oracle import Member, free_port, our_path, run
@@ -340,6 +341,14 @@ def test_a_member_restores_itself_after_each_disk_loss(member: Member, tmp_path:
     identity.unlink()
     assert content(member.start()) == expected
     assert log_of(member).count("restored the member from the archive") == 3
+
+
+def test_an_embedded_member_backs_up_and_restores_itself(tmp_path: Path) -> None:
+    settings = {"backup_url": str(tmp_path), "backup_restore_if_empty": True}
+    with EmbeddedMember(**settings) as first, first.client() as client:
+        client.put("kept", "yes")
+    with EmbeddedMember(**settings) as second, second.client() as client:
+        assert client.get("kept").value == b"yes"
 
 
 def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tmp_path: Path) -> None:

@@ -177,7 +177,9 @@ def test_continuous_backup_and_restore(lab: Lab) -> None:
     stop, restore, start_again, healthy = commands("Restore a cluster", "backup.md")
     lab.run("etcdctl del archived")
     lab.run_on_each(stop)
-    assert len({re.findall(r"for cluster \w+", each)[0] for each in lab.run_on_each(f"ARCHIVE=archive\n{restore}")}) == 1
+    assert (
+        len({re.findall(r"for cluster \w+", each)[0] for each in lab.run_on_each(f"ARCHIVE=archive\n{restore}")}) == 1
+    )
     lab.run_on_each(start_again)
     assert healthy_count(lab.run(healthy)) == 3
     assert lab.run("etcdctl get archived --print-value-only") == "yes\n"

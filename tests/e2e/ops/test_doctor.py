@@ -250,7 +250,7 @@ FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
     "many-leases": (WARNING, fault("leases", 20_000)),
     "hot-key": (WARNING, _hot),
     "backups": (WARNING, _no_backup),
-    "backup": (WARNING, said("quorate_backup_last_upload_timestamp_seconds 0")),
+    "continuous-backup": (WARNING, said("quorate_backup_last_upload_timestamp_seconds 0")),
     "slow-sync": (WARNING, slow("etcd_disk_wal_fsync_duration_seconds")),
     "slow-commit": (WARNING, slow("etcd_disk_backend_commit_duration_seconds")),
     "slow-peers": (WARNING, slow("etcd_network_peer_round_trip_time_seconds")),

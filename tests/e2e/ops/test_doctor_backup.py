@@ -1,4 +1,4 @@
-"""Doctor's `backup` check, from the members' metrics and from an archive."""
+"""Doctor's `continuous-backup` check, from the members' metrics and from an archive."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def reporting(*agents: AgentStatus, uptime_s: float = 30 * DAY, clock_s: float =
 
 def problems(state: ClusterState) -> list[str]:
     found = run_checks(state)
-    assert {(each.check, each.severity) for each in found} <= {("backup", "warning")}
+    assert {(each.check, each.severity) for each in found} <= {("continuous-backup", "warning")}
     return [each.text for each in found]
 
 
@@ -134,7 +134,7 @@ def test_missing_archive_and_archive_of_another_cluster(tmp_path: Path) -> None:
 def test_command_reads_the_archive_of_an_agent(member: Member, tmp_path: Path) -> None:
     def findings(url: Path) -> list[str]:
         done = run(*QUORATE, f"--endpoints={member.endpoint}", "doctor", f"--backup-url={url}", "-w", "json")
-        return [each["text"] for each in json.loads(done.stdout)["findings"] if each["check"] == "backup"]
+        return [each["text"] for each in json.loads(done.stdout)["findings"] if each["check"] == "continuous-backup"]
 
     with agent(member.endpoint, tmp_path):
         assert findings(tmp_path) == []

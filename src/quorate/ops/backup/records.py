@@ -38,6 +38,7 @@ class Head:
     auth: str = ""  # identifies the users and roles in that snapshot
     window_start_us: int = 0  # when the newest restorable window begins
     gap_start_us: int = 0  # `time_us` before the latest gap
+    unobserved_us: list[list[int]] = field(default_factory=list)  # the latest periods whose changes have no times
     recipients: list[str] = field(default_factory=list)
     keep: str = ""  # the retention policy
     verified_us: int = 0  # when a verification last succeeded

@@ -29,6 +29,11 @@ def _history(history: History) -> dict[str, Any]:
             {**_span(each), "reason": each.reason, "explanation": GAP_REASONS[each.reason]}
             for each in history.gaps(windows)
         ],
+        "unobserved": [
+            {"start": _time(start_us), "end": _time(end_us)}
+            for start_us, end_us in head.unobserved_us
+            if any(each.first < each.last and each.start_us <= end_us <= each.end_us for each in windows)
+        ],
         "snapshots": [
             {"revision": s.revision, "time": _time(s.time_us), "reason": s.reason, "size_bytes": s.size, "name": s.name}
             for s in history.snapshots

@@ -1,4 +1,4 @@
-"""The `backup` check: whether continuous backup is uploading, and whether its archive restores.
+"""The `continuous-backup` check: whether continuous backup is uploading, and whether its archive restores.
 
 The facts come from the archive if it was listed, and otherwise from the members' metrics. A cluster for which neither
 shows a continuous backup has no finding.
@@ -89,7 +89,7 @@ def reported_progress(state: ClusterState) -> Progress | None:
     )
 
 
-def backup(state: ClusterState) -> Found:
+def continuous_backup(state: ClusterState) -> Found:
     """A continuous backup that has stopped, has gaps, or is not verified."""
     archive, history, progress = state.archive, own_history(state), reported_progress(state)
     if archive and history:

@@ -48,7 +48,11 @@ def _as_text(history: dict[str, Any]) -> str:
     gaps = [each for each in history["gaps"] if each["reason"] != EXPIRED]
     spans = sorted([*history["windows"], *gaps], key=lambda span: span["first_revision"])
     text += "\n" + columns([("", "REVISIONS", "FROM", "TO"), *map(_row, spans)], "<<<<")
-    return text + "".join(f"\nRevisions {_revisions(gap)} cannot be restored: {gap['explanation']}.\n" for gap in gaps)
+    notes = [f"Revisions {_revisions(gap)} cannot be restored: {gap['explanation']}.\n" for gap in gaps]
+    for period in history["unobserved"]:
+        start, end = show_time(_parse(period["start"])), show_time(_parse(period["end"]))
+        notes.append(f"No agent was watching from {start} to {end}; restore that period by revision, not by time.\n")
+    return "\n".join(filter(None, [text, "".join(notes)]))
 
 
 def _row(span: dict[str, Any]) -> tuple[str, str, str, str]:

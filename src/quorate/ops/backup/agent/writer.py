@@ -28,10 +28,12 @@ from quorate.ops.backup.objects import CHECKSUM_DIGITS, ENCRYPTED, SECOND_US, no
 from quorate.ops.backup.records import FORMAT, Head, Horizon, encode_record, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
+from quorate.ops.backup.target import LAG_US
 
 SEGMENT_BYTES: Final = 4 << 20  # a segment this large is uploaded at once, and the watch waits while the next is full
 FRAME_OVERHEAD: Final = 200  # the memory of a frame besides its payload
 MARKS_MAX: Final = 100
+UNOBSERVED_MAX: Final = 20
 
 
 class LocalCopy:
@@ -197,6 +199,8 @@ class Writer:
                 await self.keep_copy(self.copy, name, io.BytesIO(plain))
                 head.segment = name
                 head.change_bytes += batch.size
+                if batch.unobserved_us and batch.unobserved_us[1] > batch.unobserved_us[0] + LAG_US:
+                    head.unobserved_us = [*head.unobserved_us, batch.unobserved_us][-UNOBSERVED_MAX:]
             head.revision, head.witness = batch.last, batch.witness
             self._sealed.popleft()
 

@@ -190,11 +190,11 @@ RUNBOOKS = {
               $ quorate utl verify backup.db
             - Schedule this daily, and store the files on another machine.
             - Or back up continuously: start the members with `--backup-url`, or run `quorate backup run URL`. If such
-              an agent is already running, pass its URL to doctor, and see `quorate doctor --explain backup`.
+              an agent is already running, pass its URL to doctor, and see `quorate doctor --explain continuous-backup`.
               $ quorate doctor --backup-url=URL
         """,
     ),
-    "backup": runbook(
+    "continuous-backup": runbook(
         "Continuous backup is failing",
         meaning=f"""
             The last upload is more than {limit.UPLOAD_AGE_S // 60} minutes old, there is no snapshot after

@@ -1,4 +1,4 @@
-"""Recovery procedures that several runbooks share. They must agree with docs/backup.md and docs/operations.md."""
+"""Recovery procedures that several runbooks share. They must agree with docs/snapshots.md and docs/operations.md."""
 
 from __future__ import annotations
 
@@ -61,6 +61,9 @@ RECOVER_QUORUM = Procedure(
 RESTORE_SNAPSHOT = Procedure(
     "Restore a snapshot",
     parse_steps(r"""
+        - If you have a continuous backup, write its newest state as a snapshot. Add `--identity FILE` if it is
+          encrypted.
+          $ quorate restore URL --output=backup.db
         - Copy the same snapshot, here `backup.db`, to every machine and verify it. All writes made after the snapshot
           will be lost.
           $ quorate utl verify backup.db
