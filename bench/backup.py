@@ -1,16 +1,20 @@
 """Measure continuous backup: the agent's memory and lag, its effect on put latency, and the time of a restore.
 
-    python -m bench.backup [--kind ours|real] [--scales 0.1 1]
+    python -m bench.backup [--kind ours|real] [--scales 0.1 1] [--latency-dirs /tmp /dev/shm]
 
 At scale 1, one member holds 1 GB in values of 4,000 bytes, half of them random, and then takes a million puts of 256
 bytes as fast as it can. The archive is an encrypted directory. The agent's memory is the sum of the resident memory of
 its processes, sampled every 20 ms through a snapshot, the peak load and two test restores.
+
+Latency is measured on a new member, with and without the agent in turn. It is also measured with the data in memory,
+because slow fsyncs can hide what the agent adds.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import os
 import random
 import shutil
@@ -42,7 +46,7 @@ from tests.support.waiting import until
 QUORATE = str(Path(sys.executable).with_name("quorate"))
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}  # the compiled build
 KEYS, VALUE_BYTES, CHANGES, CHANGE_BYTES = 250_000, 4000, 1_000_000, 256
-RATE, LATENCY_S, LATENCY_ROUNDS = 1000, 8, 5
+RATE, LATENCY_S, LATENCY_ROUNDS = 1000, 4, 5
 PATIENCE_S = 900
 
 
@@ -50,7 +54,8 @@ class Measured:
     """A process whose peak memory, with that of its children, is sampled."""
 
     def __init__(self, *command: object) -> None:
-        self.process = subprocess.Popen(list(map(str, command)), env=ENVIRONMENT, stdout=subprocess.DEVNULL)
+        quiet = subprocess.DEVNULL
+        self.process = subprocess.Popen(list(map(str, command)), env=ENVIRONMENT, stdout=quiet, stderr=quiet)
         self.peak = 0
         self.sampling = True
         threading.Thread(target=self._sample, daemon=True).start()
@@ -111,7 +116,8 @@ async def put_p99_ms(member: Member) -> float:
         await client.status()
         start_s = time.perf_counter()
         for number in range(RATE * LATENCY_S):
-            await asyncio.sleep(start_s + number / RATE - time.perf_counter())
+            while time.perf_counter() < start_s + number / RATE:
+                await asyncio.sleep(0.001)
             calls.create_task(put(number))
     return 1000 * statistics.quantiles(latencies, n=100)[-1]
 
@@ -148,18 +154,7 @@ def measure(kind: str, scale: float, folder: Path) -> dict[str, str]:
         )
         for name in ("data", "up"):
             shutil.rmtree(folder / name)
-        os.sync()
-        without, with_agent = [], []
-        for _ in range(LATENCY_ROUNDS):
-            without.append(uvloop.run(put_p99_ms(member)))
-            with agent(member, archive, recipient) as running_agent:
-                running_agent.sampling = False
-                time.sleep(2)
-                with_agent.append(uvloop.run(put_p99_ms(member)))
         rate_without = put_many(member, changes // 2, CHANGE_BYTES, keys)
-
-    def spread(values: list[float]) -> str:
-        return f"{statistics.median(values):.2f} ms ({min(values):.2f} to {max(values):.2f})"
 
     return {
         "database and changes": f"{tip.database_bytes / 1e6:.0f} MB, {changes:,}",
@@ -169,22 +164,49 @@ def measure(kind: str, scale: float, folder: Path) -> dict[str, str]:
         "agent's peak memory": f"{measured.peak / 1e6:.0f} MB",
         "restore to a data directory": f"{restore_s:.1f} s, {restore_peak / 1e6:.0f} MB",
         "upstream etcdutl on the finished snapshot": f"{upstream_s:.1f} s ({upstream_s / restore_s:.2f} of that)",
-        f"put p99 at {RATE}/s without agent": spread(without),
-        f"put p99 at {RATE}/s with agent": spread(with_agent),
-        "p99 ratio": f"{statistics.median(with_agent) / statistics.median(without):.2f}",
     }
+
+
+def measure_latency(kind: str, folder: Path, data_dir: Path) -> dict[str, str]:
+    archive, recipient = folder / "archive", f"--recipient={generate_key()[1]}"
+    without, with_agent = [], []
+    gc.disable()  # its pauses in this process would count as latency
+    with running(kind, str(data_dir)) as member:
+        for _ in range(LATENCY_ROUNDS):
+            without.append(uvloop.run(put_p99_ms(member)))
+            with agent(member, archive, recipient) as measured:
+                measured.sampling = False
+                until(lambda: head(archive).verified_us and head(archive).revision == revision(member))
+                with_agent.append(uvloop.run(put_p99_ms(member)))
+    gc.enable()
+
+    def spread(values: list[float]) -> str:
+        return f"{statistics.median(values):.2f} ms ({min(values):.2f} to {max(values):.2f})"
+
+    return {
+        "without the agent": spread(without),
+        "with the agent": spread(with_agent),
+        "ratio of the medians": f"{statistics.median(with_agent) / statistics.median(without):.2f}",
+    }
+
+
+def show(title: str, rows: dict[str, str]) -> None:
+    print(title, *[f"  {name:44}{value}" for name, value in rows.items()], sep="\n", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kind", choices=KIND_NAMES, default="ours")
-    parser.add_argument("--scales", type=float, nargs="+", default=[0.1, 1])
+    parser.add_argument("--scales", type=float, nargs="*", default=[0.1, 1])
+    parser.add_argument("--latency-dirs", nargs="*", default=[tempfile.gettempdir(), "/dev/shm"])
     args = parser.parse_args()
+    for parent in args.latency_dirs:
+        with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory(dir=parent) as data:
+            rows = measure_latency(args.kind, Path(folder), Path(data, "data"))
+        show(f"{KIND_NAMES[args.kind]}, put p99 at {RATE} per second, data in {parent}", rows)
     for scale in args.scales:
         with tempfile.TemporaryDirectory(prefix="quorate-bench-") as folder:
-            rows = measure(args.kind, scale, Path(folder))
-        print(f"{KIND_NAMES[args.kind]}, scale {scale}")
-        print("".join(f"  {name:44}{value}\n" for name, value in rows.items()), flush=True)
+            show(f"{KIND_NAMES[args.kind]}, scale {scale}", measure(args.kind, scale, Path(folder)))
 
 
 if __name__ == "__main__":
