@@ -89,6 +89,7 @@ def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
     from quorate.storage.wal import has_segments
 
     server = settings.server
+    alone = ",".join(f"{server.name}={url}" for url in settings.peer_urls())  # an embedded member has no default
     config = {
         "url": settings.backup_url,
         "identity": settings.backup_identity,
@@ -97,7 +98,7 @@ def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
             "name": server.name,
             "data_dir": server.data_dir,
             "wal_dir": server.dedicated_wal_dir,
-            "initial_cluster": settings.initial_cluster,
+            "initial_cluster": settings.initial_cluster or alone,
             "initial_cluster_token": settings.initial_cluster_token,
             "peer_urls": settings.peer_urls(),
         },
