@@ -33,8 +33,7 @@ import uvloop
 
 from bench.__main__ import PUT, generate, key_of, revision
 from quorate.client import Client
-from quorate.ops.backup.agent.lineage import read_tip
-from quorate.ops.backup.catalog import history_names
+from quorate.ops.backup.catalog import history_names, read_tip
 from quorate.ops.backup.codec import generate_key
 from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.records import Head

@@ -131,8 +131,8 @@ class MemberSettings:
         "Back up continuously to this archive: a directory, s3://, gs:// or az://. Set the same URL on all members.")
     backup_recipients: list[str] = flag("backup-recipient", "repeated strings", [],
         "Comma-separated age public keys (age1...) to encrypt backups to. The flag may be repeated.")
-    backup_keep: str = flag("backup-keep", "string", "all:2d,hourly:7d,daily:30d,monthly:1y",
-        "Retention policy of the archive.")
+    backup_keep: str = flag("backup-keep", "string", "",
+        "Retention policy. The default is the archive's, or all:2d,hourly:7d,daily:30d,monthly:1y for a new archive.")
     backup_work_dir: str = flag("backup-work-dir", "string", "",
         "Directory for the temporary files of backups. The default is $TMPDIR, or else /var/tmp.")
     backup_restore_if_empty: bool = flag("backup-restore-if-empty", "bool", False,

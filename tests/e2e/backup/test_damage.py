@@ -7,7 +7,7 @@ import json
 import os
 import shutil
 import signal
-import subprocess
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,17 +21,17 @@ from quorate.ops.backup.objects import Segment, Snapshot, now_us, parse_name, sh
 from quorate.ops.backup.target import LAG_US
 from quorate.ops.backup.verify import verify
 from tests.e2e.backup.harness import (
-    QUORATE,
     backing_up,
     content_of_cluster,
     content_of_file,
     fails,
     keygen,
     open_archive,
+    quorate,
     restore,
     succeeds,
 )
-from tests.support.oracle import environment, running
+from tests.support.oracle import run, running
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -172,11 +172,11 @@ def test_targets(recorded, tmp_path):
 @pytest.mark.parametrize(
     ("flags", "expected"),
     [
-        (["--revision=1"], "older than the archive's oldest snapshot; the nearest restorable point is --revision 2 "),
+        (["--revision=1"], "oldest snapshot of this history; the nearest restorable point is --revision 2 "),
         (["--revision=999"], "newer than the archive's newest revision; the nearest restorable point is --revision "),
         (["--revision=0"], "--revision must be at least 1"),
-        (["--to=2001-01-01"], "outside the restorable window; the nearest restorable point is --revision 2 "),
-        (["--to=2999-01-01"], "outside the restorable window; the nearest restorable point is --revision "),
+        (["--to=2001-01-01"], "before the oldest snapshot; the nearest restorable point is --revision 2 "),
+        (["--to=2999-01-01"], "after the last upload; the nearest restorable point is --revision "),
         (["--to="], "invalid --to"),
         (["--to=1m", "--revision=3"], "cannot be combined"),
         (["--before-delete=/confidential"], "no deletion of the key '/confidential'"),
@@ -221,18 +221,26 @@ def test_agent_refuses_bad_settings_before_it_writes(tmp_path, flag, expected):
     assert os.listdir(tmp_path) == []
 
 
-def test_interrupted_restore_leaves_nothing(recorded, tmp_path):
-    """The snapshot is a pipe here, so the restore waits until it is interrupted."""
-    shutil.copytree(recorded.archive, tmp_path / "archive")
-    snapshot = [path for path in files_of(tmp_path / "archive") if path.parent.name == "snapshots"][-1]
-    snapshot.unlink()
-    os.mkfifo(snapshot)
-    words = ["restore", tmp_path / "archive", "--identity", recorded.identity, "--output", tmp_path / "out.db"]
-    with subprocess.Popen([*QUORATE, *words], env=environment()) as process, snapshot.open("wb"):
-        assert list(tmp_path.glob("out.db.*.part"))
-        process.terminate()
-        assert process.wait(30) == 128 + signal.SIGTERM
-    assert os.listdir(tmp_path) == ["archive"]
+INTERRUPTED = """
+import signal
+from quorate.cli.quorate.main import main
+from quorate.ops.backup import restore
+
+def write_snapshot(file, *_):
+    file.write(b"a start")
+    signal.raise_signal(signal.SIGTERM)
+
+restore.write_snapshot = write_snapshot
+main()
+"""
+
+
+@pytest.mark.parametrize("flag", ["--output", "--data-dir"])
+def test_interrupted_restore_leaves_nothing(recorded, tmp_path, flag):
+    words = ["restore", recorded.archive, "--identity", recorded.identity, flag, tmp_path / "out"]
+    done = run(sys.executable, "-c", INTERRUPTED, *map(str, words))
+    assert (done.returncode, done.stderr) == (128 + signal.SIGTERM, "Error: interrupted\n")
+    assert os.listdir(tmp_path) == []
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
@@ -290,3 +298,42 @@ def test_agent_outlasts_a_store_that_fails(tmp_path):
         agent.process.send_signal(signal.SIGCONT)
         agent.wait(lambda history: history.head.revision == revision)
     assert f"revisions 1 to {revision}," in succeeds("backup", "verify", path)
+
+
+def test_agent_refills_an_archive_that_was_emptied(tmp_path):
+    path = tmp_path / "archive"
+    with (
+        running("ours") as member,
+        BlockingClient(member.endpoint) as client,
+        backing_up(path, member.endpoint) as agent,
+    ):
+        client.put("before", "1")
+        agent.wait(lambda history: history.head.verified_us)
+        path.rename(tmp_path / "moved")
+        until(lambda: "is missing" in agent.log, why=lambda: agent.log)
+        agent.wait(lambda history: history.snapshots and not history.head.verify_error)
+        restore(open_archive(path), tmp_path / "out.db")
+        assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
+
+
+@pytest.mark.parametrize("kind", ["ours", pytest.param("real", marks=pytest.mark.oracle)])
+def test_restore_warns_if_the_agent_was_locked_out_by_authentication(kind, tmp_path):
+    path = tmp_path / "archive"
+    with (
+        running(kind, flags=["--bcrypt-cost=4"]) as member,
+        BlockingClient(member.endpoint, user="root", password="x") as client,
+    ):
+        client.user_add("root", "x")
+        client.role_add("root")
+        client.user_grant_role("root", "root")
+        with backing_up(path, member.endpoint) as agent:
+            agent.settle()
+            client.auth_enable()
+            until(lambda: "the agent needs the root role" in agent.log, why=lambda: agent.log)
+            revision = client.put("secret", "1").header.revision
+            agent.wait(lambda history: history.head.revision == revision)
+        assert "authentication was enabled" in succeeds("backup", "verify", path)
+        assert "authentication was enabled" in quorate("restore", path, "--output", tmp_path / "out.db").stderr
+        with backing_up(path, member.endpoint, "--user=root:x") as agent:
+            agent.wait(lambda history: history.snapshots[-1].reason == "auth")
+    assert restore(open_archive(path), tmp_path / "out.db").warnings == []

@@ -20,6 +20,7 @@ from tests.e2e.backup.harness import (
     keygen,
     member_flags,
     open_archive,
+    quorate,
     restore,
     restore_with_upstream,
     succeeds,
@@ -93,7 +94,7 @@ def test_other_cluster_is_refused_even_with_the_same_id(kind, tmp_path):
 def test_restored_cluster_starts_a_new_history(kind, tmp_path):
     path, output = tmp_path / "archive", tmp_path / "out.db"
     with running(kind) as member:
-        with backing_up(path, member.endpoint) as agent:
+        with backing_up(path, member.endpoint, "--keep=all:forever") as agent:
             old = put(member, "old", 3)
             agent.settle()
         wipe(member)
@@ -110,7 +111,7 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
             with backing_up(path, member.endpoint):  # the flag is needed only once
                 expected = content_of_cluster(client)
         assert first.items() <= listing(path).items()
-        assert len(load_histories(open_archive(path).store)) == 2
+        assert [each.head.keep for each in load_histories(open_archive(path).store)] == ["all:forever"] * 2
         succeeds("backup", "verify", path)
         restore(open_archive(path), output)
         assert content_of_file(output) == expected
@@ -119,8 +120,13 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
 
         # Clients have seen revision `new`, so another restore of the first history must go beyond it.
         wipe(member)
-        printed = json.loads(succeeds("restore", path, *member_flags(member), "--history=1", "-w", "json"))
-        assert (printed["revision"], printed["bump_revision"]) == (old, 2 * BUMP)
+        printed = json.loads(succeeds("restore", path, *member_flags(member), f"--revision={old - 1}", "-w", "json"))
+        assert printed["bump_revision"] == 2 * BUMP
+
+    # Without a snapshot of the second history, only the first can be restored, and that is said.
+    shutil.rmtree(next(path.glob("0002-*/snapshots")))
+    assert "has no snapshot" in quorate("backup", "verify", path).stdout
+    assert "so this is the state of 0001-" in quorate("restore", path, "--output", tmp_path / "old.db").stderr
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -152,14 +158,23 @@ def test_members_restored_from_different_states_reject_each_other(kind, tmp_path
 def test_encryption_is_never_dropped_and_a_new_key_gets_a_snapshot(tmp_path):
     path, old, new = tmp_path / "archive", keygen(tmp_path / "old"), keygen(tmp_path / "new")
     with running("ours") as member:
+        with backing_up(path, member.endpoint):
+            pass
         with backing_up(path, member.endpoint, f"--recipient={old}") as agent:
+            agent.wait(lambda history: history.head.snapshot.endswith(".age"))
+            assert f"{old} (not encrypted: " in succeeds("backup", "list", path)
             put(member, "old")
             agent.settle()
         assert f"is encrypted to {old}" in refusal(path, member)
+        put(member, "new")
         with backing_up(path, member.endpoint, f"--recipient={new}") as agent:
-            agent.wait(lambda history: history.head.recipients == [new])
+            agent.wait(lambda history: history.head.recipients == [new] and not history.head.new_recipients)
+    assert f"Earlier key:    {old}" in succeeds("backup", "list", path)
+    error = fails("restore", path, "--identity", tmp_path / "old", "--output", tmp_path / "out.db")
+    assert "wrong identity" in error
+    assert "the nearest restorable point is --revision 2 " in error
     succeeds("restore", path, "--identity", tmp_path / "new", "--output", tmp_path / "out.db")
-    assert content_of_file(tmp_path / "out.db").keys[b"key"].value == b"old0"
+    assert content_of_file(tmp_path / "out.db").keys[b"key"].value == b"new0"
 
 
 @pytest.mark.parametrize("kind", KINDS)

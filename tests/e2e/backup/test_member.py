@@ -148,8 +148,20 @@ def test_no_recipient_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert settings_of(URL).backup_recipients == KEYS
 
 
+def test_an_ignored_recipient_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    config = tmp_path / "config.yaml"
+    config.write_text(f"backup-url: /nonexistent/archive\nbackup-recipients: [{KEYS[0]}]\n")
+    with pytest.raises(SettingError, match="backup-recipients is not used, so backups would not be encrypted"):
+        resolved(Values(*read_config_file(str(config)), from_file=True))
+    config.write_text("backup-url: /nonexistent/archive\n")
+    monkeypatch.setenv("ETCD_BACKUP_RECIPIENT", KEYS[0])
+    with pytest.raises(SettingError, match="ETCD_BACKUP_RECIPIENT is not used"):
+        resolved(Values(*read_config_file(str(config)), from_file=True))
+
+
 def test_the_default_policy_is_the_agents() -> None:
-    assert settings_of(URL).backup_keep == DEFAULT_POLICY
+    assert settings_of(URL).backup_keep == ""
+    assert DEFAULT_POLICY in FLAGS["backup-keep"].help
 
 
 @pytest.mark.parametrize(
@@ -390,6 +402,30 @@ def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tm
 
 
 # Parts that are tested without a member
+
+
+@pytest.mark.oracle
+def test_with_an_upstream_leader_a_stopped_follower_hands_over(tmp_path: Path) -> None:
+    with closing(Cluster(["real", "ours", "ours"])) as cluster:
+        upstream, *ours = cluster.members
+        for each in ours:
+            each.flags = [f"--backup-url={tmp_path}"]
+        leader = cluster.start().leader()
+        if leader is not upstream:
+            cluster.retry(leader, "move-leader", cluster.id_of(upstream))
+        revision = put(upstream, "before")
+
+        def roles() -> list[Member]:
+            """Return the member that uploads and the one that has seen that, once there is one of each."""
+            informed = all(each.metric("quorate_backup_revision") == revision for each in ours)
+            active = [each.metric("quorate_backup_active") for each in ours]
+            return {(1, 0): ours, (0, 1): ours[::-1]}.get(tuple(active), []) if informed else []
+
+        active, other = until(roles, 60)
+        before = log_of(other).count("the uploading agent has stopped")
+        active.stop()
+        wait_archived(other, put(upstream, "after"))
+        assert log_of(other).count("the uploading agent has stopped") > before
 
 
 def test_a_failed_spawn_is_retried_with_backoff() -> None:

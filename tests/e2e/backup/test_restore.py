@@ -230,7 +230,8 @@ def test_loss_of_all_disks_loses_at_most_two_seconds(kind, tmp_path):
 def test_compaction_that_overtakes_the_agent_is_reported_as_a_gap(kind, tmp_path):
     path, output = tmp_path / "archive", tmp_path / "out.db"
     with running(kind) as member, BlockingClient(member.endpoint) as client, backing_up(path, member.endpoint) as agent:
-        before = client.put("a", "1").header.revision
+        client.put("deleted", "1")
+        before = client.delete("deleted").header.revision
         agent.settle()
         assert agent.stop() == 0
         inside_us = now_us()
@@ -239,14 +240,17 @@ def test_compaction_that_overtakes_the_agent_is_reported_as_a_gap(kind, tmp_path
         agent.start().wait(lambda history: len(history.windows()) == 2 and history.head.verified_revision == after)
         assert "the archive has a gap" in agent.log
     (history,) = json.loads(succeeds("backup", "list", path, "-w", "json"))["histories"]
-    assert [(g["first_revision"], g["last_revision"], g["reason"]) for g in history["gaps"]] == [(3, 6, COMPACTED)]
+    assert [(g["first_revision"], g["last_revision"], g["reason"]) for g in history["gaps"]] == [(4, 7, COMPACTED)]
     assert "GAP" in succeeds("backup", "list", path)
-    assert "Gap: revisions 3 to 6" in succeeds("backup", "verify", path)
+    assert "Gap: revisions 4 to 7" in succeeds("backup", "verify", path)
     for flag in (f"--revision={before + 1}", f"--to={show_time(inside_us, 'microseconds')}"):
         error = fails("restore", path, flag, "--output", output)
         assert "the cluster compacted them" in error
         assert f"--revision {before} (" in error
         assert f"--revision {after} (" in error
+    error = fails("restore", path, "--before-delete=deleted", "--output", output)
+    assert "may have been deleted in the gap of revisions 4 to 7" in error
+    assert error.endswith("use --revision 2\n")
     assert f"revision {after} " in succeeds("restore", path, "--output", output)
 
 

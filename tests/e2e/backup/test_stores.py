@@ -23,8 +23,7 @@ from werkzeug.wrappers import Request, Response
 
 from quorate.client import BlockingClient
 from quorate.ops.backup import store as stores
-from quorate.ops.backup.agent.lineage import read_tip
-from quorate.ops.backup.catalog import history_names, load_histories
+from quorate.ops.backup.catalog import history_names, load_histories, read_tip
 from quorate.ops.backup.errors import MissingError, StoreError
 from quorate.ops.backup.store import CHUNK_BYTES, PART_BYTES, Store, open_store
 from tests.e2e.backup import s3

@@ -72,6 +72,12 @@ def test_fault_in_metrics_is_reported_once(status: AgentStatus, expected: str) -
     assert expected in text
 
 
+def test_agents_that_refuse_the_archive_are_reported_at_once() -> None:
+    (text,) = problems(reporting(AgentStatus(errors=2), uptime_s=10))
+    assert "every backup agent fails" in text
+    assert problems(reporting(replace(GOOD, active=False, errors=2, upload_s=T - 3), uptime_s=DAY)) == []
+
+
 def test_last_values_of_a_dead_agent_are_ignored() -> None:
     dead = replace(GOOD, upload_s=T - DAY, verification_failed=True)
     assert problems(reporting(dead, GOOD, AgentStatus())) == []

@@ -48,6 +48,12 @@ def test_times_as_people_write_them(text: str, when: datetime) -> None:
     assert parse_when(text, NOW) == when
 
 
+@pytest.mark.parametrize("text", ["2026-12-21 07:08:05 UTC", "2026-12-21T07:08:05z", "07:08:05Z", "7:08:05 GMT"])
+def test_times_in_utc(text: str) -> None:
+    now = datetime.fromisoformat("2026-12-21T23:00:00+05:00")
+    assert parse_when(text, now, exact=True) == datetime.fromisoformat("2026-12-21T07:08:05Z")
+
+
 @pytest.fixture
 def berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     with monkeypatch.context() as patch:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from typing import Final
 
@@ -18,6 +19,7 @@ STAGING: Final = "self-restore.tmp"
 _DEPENDENT: Final = (
     "backup-recipient", "backup-keep", "backup-work-dir", "backup-restore-if-empty", "backup-identity",
 )  # fmt: skip
+_ENCRYPTION: Final = re.compile(r"backup.*(rec[ei]+p|encrypt)", re.IGNORECASE)
 _CALLER: Final = "etcdmain/config.go"
 
 
@@ -29,6 +31,12 @@ def check_backup(values: Values, settings: MemberSettings, log: Log) -> None:
                 raise SettingError(f"--{name} requires --backup-url; without it, nothing is backed up")
         return
     _check_agent(settings, "backup-recipient" in values.changed)
+    ignored = [*values.ignored, *[name for name, value in os.environ.items() if name.startswith("ETCD_") and value]]
+    if not settings.backup_recipients and (meant := next(filter(_ENCRYPTION.search, ignored), "")):
+        raise SettingError(
+            f"the setting {meant.removeprefix('unknown key ').partition(':')[0]} is not used, so backups would not be "
+            "encrypted; set backup-recipient (with --config-file, only in that file), or remove it"
+        )
     if "AGE-SECRET-KEY-" in settings.backup_identity.upper():
         raise SettingError("--backup-identity must be the path of a file, not the secret key itself")
     if settings.backup_restore_if_empty:
@@ -52,7 +60,8 @@ def _check_agent(settings: MemberSettings, has_recipient: bool) -> None:
         # An empty recipient, as from an unset variable, must not mean plaintext.
         settings.backup_recipients = parse_recipients(settings.backup_recipients or [""] * has_recipient)
         name = "backup-keep"
-        parse_policy(settings.backup_keep)
+        if settings.backup_keep:
+            parse_policy(settings.backup_keep)
         name = "backup-work-dir"
         Scratch(settings.backup_work_dir).file().close()
         name = "backup-url"

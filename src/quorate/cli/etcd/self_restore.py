@@ -23,14 +23,13 @@ from quorate.base.units import human_bytes
 from quorate.cli.etcd.backup import STAGING
 from quorate.cli.etcdutl.snapshot import resolve_host
 from quorate.errors import CorruptError
-from quorate.ops.backup.agent.lineage import CLOCK_SKEW_US, read_tip
-from quorate.ops.backup.agent.settings import CALLER, TICK_S
+from quorate.ops.backup.agent.settings import CALLER
 from quorate.ops.backup.agent.sidecar import MemberLog
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import history_names
+from quorate.ops.backup.catalog import history_names, is_written, read_tip
 from quorate.ops.backup.codec import read_identities
 from quorate.ops.backup.errors import ArchiveError
-from quorate.ops.backup.objects import ENCRYPTED, now_us, show_time
+from quorate.ops.backup.objects import ENCRYPTED, show_time
 from quorate.ops.backup.restore import Restored, restore_member
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import DirectoryStore, Store, open_store, sync_folder
@@ -42,7 +41,6 @@ from quorate.server.boot.dirs import RESTORING, make_path_durable
 from quorate.storage.wal import has_segments
 
 PROGRESS_S: Final = 5.0
-QUIET_S: Final = 3 * TICK_S  # an archive that changes within this time belongs to a running cluster
 _LOG: Final = MemberLog()
 
 
@@ -74,7 +72,7 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
         return
     if any(files for _, _, files in os.walk(paths.member)):
         raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
-    tip, quiet_at_s = read_tip(store, names[-1]), time.monotonic() + QUIET_S
+    tip = read_tip(store, names[-1])
     if tip.snapshot.endswith(ENCRYPTED) and not identity:
         raise ArchiveError(f"the archive {store.url} is encrypted; set --backup-identity to the file with its key")
     _LOG.info(CALLER, "the member has no data; restoring it from the archive", archive=store.url)
@@ -88,9 +86,7 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
         restored = restore_member(archive, Target(), OsDisk(), replace(options, data_dir=f"{staging}/data"))
         if restored.damaged:
             raise ArchiveError(f"{restored.damaged[0]}; `quorate restore` can restore without it")
-        if now_us() < tip.time_us + CLOCK_SKEW_US:
-            time.sleep(max(quiet_at_s - time.monotonic(), 0))
-        if read_tip(store, names[-1]) != tip:
+        if is_written(store, names[-1]) or read_tip(store, names[-1]) != tip:
             raise ArchiveError(
                 f"a running cluster is writing to the archive {store.url}; if this member belongs to that cluster, "
                 "remove --backup-restore-if-empty and replace the member with `etcdctl member add`"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from datetime import datetime, time, timedelta
+from datetime import UTC, datetime, time, timedelta
 
 from quorate.cli.etcdctl.access import ask
 from quorate.cli.etcdctl.context import Context
@@ -14,7 +14,8 @@ from quorate.ops.keys.times import UnknownTimeError, revision_at
 FORMS = '"10 minutes ago", 90m, 14:05, "2026-12-21 14:05" or 2026-12-21T14:05:00Z'
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _PART = re.compile(r"(\d+)\s*(seconds?|minutes?|mins?|hours?|days?|[smhd])(?=\W|\d|$)\s*")
-_CLOCK = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d))?")
+_CLOCK = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d))?(Z?)")
+_UTC = re.compile(r"(?<=\d) *(UTC|GMT|Z)$", re.IGNORECASE)
 _WRITTEN = re.compile(r"(^|[ T])\d{1,2}:\d\d(?P<second>:\d\d)?(?P<fraction>[.,]\d)?")  # finds a time's precision
 
 
@@ -25,15 +26,18 @@ def parse_when(text: str, now: datetime, exact: bool = False) -> datetime:
     prints it, means the end of that second, and a time given to the minute means the end of that minute. This rounding
     never moves a time past `now`. With `exact` there is no rounding, so that a restore includes no later change.
     """
-    text = text.strip()
+    text = _UTC.sub("Z", text.strip())
+    if text == "now":
+        return now
     ago = text.removesuffix("ago").strip()
     parts = _PART.findall(ago)
     if parts and not _PART.sub("", ago):
         return now - timedelta(seconds=sum(int(number) * _UNITS[unit[0]] for number, unit in parts))
     clock = _CLOCK.fullmatch(text)
     if clock:
-        hour, minute, second = [int(each or 0) for each in clock.groups()]
-        today = datetime.combine(now.astimezone(), time(hour, minute, second))
+        hour, minute, second = [int(each or 0) for each in clock.groups()[:3]]
+        zone = UTC if clock[4] else None
+        today = datetime.combine(now.astimezone(zone), time(hour, minute, second), zone)
         found = today.astimezone()
         if found > now:
             found = (today - timedelta(days=1)).astimezone()

@@ -27,7 +27,9 @@ class Quorate(GuidedProgram, Etcdctl):
     flags_note = FLAGS_NOTE
 
     def suggestions(self, path: Sequence[Command], word: str) -> list[str]:
-        """If the word is a command of etcdctl or etcdutl, suggest that command."""
+        """If the word is a command of etcdctl or etcdutl, or of `quorate` itself, suggest that command."""
+        if len(path) > 1 and any(each.name == word for each in ROOT.commands):
+            return [f"{ROOT.name} {word}"]
         elsewhere = [
             f"{name} {word}"
             for name, root in (("ctl", ETCDCTL), ("utl", ETCDUTL))

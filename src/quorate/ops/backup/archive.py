@@ -13,7 +13,7 @@ from typing import IO, Final
 
 from quorate.ops.backup import codec
 from quorate.ops.backup.catalog import READERS
-from quorate.ops.backup.errors import ArchiveError, DamagedError, StoreError
+from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, StoreError
 from quorate.ops.backup.frames import HEADER, Frame, read_frames
 from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, checksum_of
 from quorate.ops.backup.records import check_format
@@ -81,7 +81,7 @@ class Archive:
             self.download(item, stored.write)
             stored.seek(0)
             if encrypted and not codec.decrypt(stored, result, self.identities):
-                raise ArchiveError(
+                raise IdentityError(
                     f"wrong identity: it cannot decrypt {item.name}; "
                     "`quorate backup list` shows the public keys that the archive is encrypted to"
                 )

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import re
+import time
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
@@ -18,12 +19,15 @@ from typing import Final
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
 from quorate.ops.backup.objects import (
     CHANGES,
+    ENCRYPTED,
     HISTORY,
+    SECOND_US,
     SNAPSHOTS,
     WRITER,
     Segment,
     Snapshot,
     history_number,
+    now_us,
     parse_name,
     snapshot_named,
 )
@@ -31,6 +35,9 @@ from quorate.ops.backup.records import RECORD_BYTES_MAX, WRITERS, Head, Horizon,
 from quorate.ops.backup.store import DirectoryStore, Store
 
 READERS: Final = 8  # concurrent downloads
+HEADS_READ: Final = 8  # how many of the latest heads are read to find the tip
+WATCH_MIN_S, WATCH_MAX_S = 2, 5
+CLOCK_SKEW_US: Final = 60 * SECOND_US
 COMPACTED: Final = "compacted"
 EXPIRED: Final = "expired"
 MISSING: Final = "missing"
@@ -142,6 +149,8 @@ def load_histories(store: Store, wanted: Callable[[Segment], bool] | None = None
     names = history_names(store)
     if not names:
         absent = isinstance(store, DirectoryStore) and not os.path.isdir(store.url)
+        if WRITERS in store.folders():
+            raise ArchiveError(f"{store.url} is one history of an archive; give its parent, and --history if needed")
         raise ArchiveError(
             f"no backup archive at {store.url}: {'no such directory' if absent else 'it has no history'}"
         )
@@ -190,6 +199,29 @@ def read_heads(store: Store, history: str, damaged: list[DamagedError], limit: i
 
     with ThreadPoolExecutor(READERS) as pool:
         return [head for head in pool.map(read, [each.name for each in entries[:limit]]) if head is not None]
+
+
+def read_tip(store: Store, history: str) -> Head:
+    """Return the head of the writer that has got furthest. If none can be read, derive one from the listing."""
+    head = newest_head(read_heads(store, history, [], HEADS_READ))
+    if head is None:
+        listed = load_history(store, history)
+        encrypted = any(each.name.endswith(ENCRYPTED) for each in listed.snapshots[-1:])
+        head = Head(revision=listed.revision, recipients=["an unknown key"] if encrypted else [])
+    return head
+
+
+def is_written(store: Store, history: str) -> bool:
+    """Return whether an agent is writing to a history. Unless its head is old, this watches it for a few seconds."""
+    tip = read_tip(store, history)
+    for waited_s in range(WATCH_MAX_S):
+        # The writer's clock may be behind, so a head that looks slightly stale is watched too, but not as long.
+        if now_us() > tip.time_us + (CLOCK_SKEW_US if waited_s < WATCH_MIN_S else WATCH_MAX_S * SECOND_US):
+            break
+        time.sleep(1)
+        if read_tip(store, history) != tip:
+            return True
+    return False
 
 
 def read_record(store: Store, kind: type[Record], name: str) -> Record:

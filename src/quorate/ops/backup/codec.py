@@ -82,6 +82,11 @@ def read_identities(path: str) -> list[str]:
     return found
 
 
+def public_keys(identities: Sequence[str]) -> set[str]:
+    """Return the public keys of secret keys."""
+    return {str(_age().x25519.Identity.from_str(each).to_public()) for each in identities}
+
+
 def generate_key() -> tuple[str, str]:
     """Return a new secret key and its public key."""
     identity = _age().x25519.Identity.generate()

@@ -26,5 +26,9 @@ class MissingError(DamagedError):
         super().__init__(name, "is missing")
 
 
+class IdentityError(ArchiveError):
+    """No secret key fits an object."""
+
+
 class RefusedError(ArchiveError):
     """The agent must not write to this archive, and a retry would not change that."""

@@ -40,6 +40,8 @@ class Head:
     gap_start_us: int = 0  # `time_us` before the latest gap
     unobserved_us: list[list[int]] = field(default_factory=list)  # the latest periods whose changes have no times
     recipients: list[str] = field(default_factory=list)
+    new_recipients: bool = False  # `snapshot` is encrypted to other recipients
+    stopped: bool = False  # the agent has stopped, so another need not wait to take over
     keep: str = ""  # the retention policy
     verified_us: int = 0  # when a verification last succeeded
     verified_revision: int = 0

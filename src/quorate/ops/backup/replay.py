@@ -20,7 +20,7 @@ from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, liv
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
 from quorate.ops.backup.objects import Segment, Snapshot, parse_name, show_time
-from quorate.ops.backup.target import LAG_US, Point, unrestorable
+from quorate.ops.backup.target import LAG_US, Point, naming_readable_points, unrestorable
 from quorate.storage import schema
 
 BATCH_RECORDS: Final = 4096
@@ -40,7 +40,7 @@ class State:
         self.leases = {schema.parse_lease_key(key): value for key, value in database.pairs(schema.LEASE).items()}
         self.ttls = {lease: schema.decode_lease(value)[1] for lease, value in self.leases.items()}  # of past ones too
         self.damaged: dict[str, DamagedError] = {}  # objects that the restore had to do without
-        self.warnings: list[str] = []
+        self.warnings = [point.warning] if point.warning else []
         self._spool = spool
         self._places: list[tuple[int, int]] = []
         self._batch: Batch = [], []
@@ -191,8 +191,9 @@ class State:
                 f"the nearest restorable point is --to {show_time(frame.time_us - 1, 'microseconds')}"
             )
         self.warnings.append(
-            f"users or roles changed at about this point, and no snapshot up to it has that change; "
-            f"they are restored as they were at revision {self.base.revision} ({show_time(self.base.time_us)})"
+            f"users or roles changed, or authentication was enabled or disabled, and no snapshot up to this point has "
+            "that change; they are restored as they were at "
+            f"revision {self.base.revision} ({show_time(self.base.time_us)})"
         )
 
 
@@ -201,7 +202,7 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
     """Read the objects of a point. Raises ArchiveError, or OSError for temporary files."""
     history = point.history
     damaged: dict[str, DamagedError] = {}
-    with ExitStack() as files:
+    with ExitStack() as files, naming_readable_points(archive, point):
         while True:
             intact = history.without(damaged)
             window = next((each for each in intact.windows() if each.first <= point.revision <= each.last), None)

@@ -17,7 +17,7 @@ from quorate.mvcc.record import record_fields
 from quorate.mvcc.revision import TOMBSTONE_LENGTH, revision_key
 from quorate.ops.backup import frames
 from quorate.ops.backup.archive import DIGEST_BYTES, Archive
-from quorate.ops.backup.catalog import History, load_histories
+from quorate.ops.backup.catalog import History, is_written, load_histories
 from quorate.ops.backup.database import Batch, live_records, write_snapshot
 from quorate.ops.backup.errors import DamagedError
 from quorate.ops.backup.objects import history_cluster
@@ -79,7 +79,7 @@ def restore_member(
     with archive.scratch.file() as file:
         restored = restore_file(archive, point, file, keep_history=bump == 0)
         if bump is None:
-            bump = _safe_bump(disk, options, restored, histories)
+            bump = _safe_bump(archive, disk, options, restored, histories)
         options = replace(
             _for_state(options, restored.digest, bump),
             path=f"/dev/fd/{file.fileno()}",
@@ -88,6 +88,11 @@ def restore_member(
         )
         cluster_id = offline.check_options(disk, options).cluster_id
         offline.restore(disk, options, NullLog())
+    if target == Target() and "," in options.initial_cluster and is_written(archive.store, restored.history):
+        restored.warnings.append(
+            "a running cluster is writing to this history, and this member will not join it; if that cluster was "
+            "just restored, restore this member with the flags that its other members printed"
+        )
     return replace(restored, bump=bump, cluster_id=cluster_id)
 
 
@@ -109,15 +114,21 @@ def _for_state(options: offline.RestoreOptions, digest: bytes, bump: int) -> off
     return replace(options, initial_cluster_token=token, bump_revision=bump, mark_compacted=bump > 0)
 
 
-def _safe_bump(disk: Disk, options: offline.RestoreOptions, restored: Restored, histories: Sequence[History]) -> int:
+def _safe_bump(
+    archive: Archive, disk: Disk, options: offline.RestoreOptions, restored: Restored, histories: Sequence[History]
+) -> int:
     """Return a multiple of BUMP that puts the revision well above all that earlier restores have reached.
 
-    The cluster that this member is about to join does not count, because its other members may be running already.
+    A running cluster with the ID that this member would get does not count: the member is late, and must join it.
     """
     bump = BUMP
     while True:
         cluster_id = offline.check_options(disk, _for_state(options, restored.digest, bump)).cluster_id
-        others = [each.revision for each in histories if history_cluster(each.name) != cluster_id]
+        others = [
+            h.revision
+            for h in histories
+            if history_cluster(h.name) != cluster_id or not is_written(archive.store, h.name)
+        ]
         if restored.revision + bump >= max(others, default=0) + BUMP // 2:
             return bump
         bump += BUMP

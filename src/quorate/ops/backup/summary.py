@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.ops.backup.catalog import GAP_REASONS, Gap, History, Window, load_histories
-from quorate.ops.backup.objects import ENCRYPTED, history_cluster, to_datetime
+from quorate.ops.backup.errors import MissingError
+from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, history_cluster, to_datetime
 from quorate.ops.backup.store import Store
 
 
@@ -16,13 +17,17 @@ def summarize(store: Store) -> dict[str, Any]:
 
 def _history(history: History) -> dict[str, Any]:
     head, windows = history.head, history.windows()
+    objects: list[Snapshot | Segment] = [*history.snapshots, *history.segments]
+    lost = [MissingError(name) for name in {head.snapshot} - {"", *[each.name for each in history.snapshots]}]
     verified = max([head, *history.heads], key=lambda each: each.verified_us)
     return {
         "name": history.name,
         "cluster_id": f"{history_cluster(history.name):x}",
         "agent": head.agent,
         "encrypted": any(each.name.endswith(ENCRYPTED) for each in history.snapshots[-1:]),
+        "unencrypted_objects": sum(not each.name.endswith(ENCRYPTED) for each in objects),
         "recipients": head.recipients,
+        "earlier_recipients": _earlier_recipients(history, objects),
         "keep": head.keep,
         "windows": [_span(each) for each in windows],
         "gaps": [
@@ -45,8 +50,24 @@ def _history(history: History) -> dict[str, Any]:
         "last_verification": _time(verified.verified_us),
         "verified_revision": verified.verified_revision,
         "verification_error": head.verify_error,
-        "problems": [str(each) for each in history.damaged],
+        "problems": [str(each) for each in [*history.damaged, *lost]],
     }
+
+
+def _earlier_recipients(history: History, objects: list[Snapshot | Segment]) -> list[dict[str, Any]]:
+    """Describe the objects that none of the current keys can decrypt."""
+    current = set(history.head.recipients)
+    keys = {h.writer: tuple(h.recipients) for h in history.heads if h.recipients and current.isdisjoint(h.recipients)}
+    revisions: dict[tuple[str, ...], list[int]] = {}
+    for each in objects:
+        if each.writer in keys:
+            revisions.setdefault(keys[each.writer], []).append(
+                each.last if isinstance(each, Segment) else each.revision
+            )
+    return [
+        {"recipients": list(recipients), "first_revision": min(found), "last_revision": max(found)}
+        for recipients, found in revisions.items()
+    ]
 
 
 def _span(span: Window | Gap) -> dict[str, Any]:

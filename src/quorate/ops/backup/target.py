@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from typing import Final
 
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import GAP_REASONS, MISSING, History, Window
-from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
+from quorate.ops.backup.catalog import EXPIRED, GAP_REASONS, MISSING, History, Window
+from quorate.ops.backup.codec import public_keys
+from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import EVENTS, changes_in
 from quorate.ops.backup.objects import SECOND_US, Segment, Snapshot, history_number, parse_name, show_time
 
@@ -34,6 +36,7 @@ class Point:
     history: History
     revision: int
     limit_us: int = FOREVER_US
+    warning: str = ""
 
 
 def locate(archive: Archive, histories: Sequence[History], target: Target) -> Point:
@@ -45,6 +48,9 @@ def locate(archive: Archive, histories: Sequence[History], target: Target) -> Po
         point = Point(history, _deletion_of(archive, history, target.before_delete) - 1)
     else:
         point = Point(history, target.revision or history.revision)
+    if target == Target() and history is not histories[-1] and not histories[-1].snapshots:
+        text = f"the newest history, {histories[-1].name}, has no snapshot, so this is the state of {history.name}"
+        point = replace(point, warning=text)
     windows = history.windows()
     if not any(each.first <= point.revision <= each.last for each in windows):
         raise unrestorable(history, point.revision, _why_not(archive, history, windows, point.revision))
@@ -82,6 +88,19 @@ def choose_history(histories: Sequence[History], target: Target) -> History:
     return found[0][0]
 
 
+@contextmanager
+def naming_readable_points(archive: Archive, point: Point) -> Iterator[None]:
+    """Add the nearest points that the archive's identities can decrypt to an IdentityError."""
+    try:
+        yield
+    except IdentityError as error:
+        history, own = point.history, public_keys(archive.identities)
+        others = {head.writer for head in history.heads if head.recipients and own.isdisjoint(head.recipients)}
+        objects: list[Snapshot | Segment] = [*history.snapshots, *history.segments]
+        readable = history.without({each.name for each in objects if each.writer in others})
+        raise unrestorable(readable, point.revision, error) from None
+
+
 def unrestorable(history: History, revision: int, cause: object) -> ArchiveError:
     """Return the error for a revision that cannot be restored, with the nearest revisions that can."""
     windows = history.windows()
@@ -105,7 +124,7 @@ def _names(histories: Sequence[History]) -> str:
 def _why_not(archive: Archive, history: History, windows: list[Window], revision: int) -> object:
     if revision < windows[0].first:
         name = _missing_name(archive, history, revision)
-        return MissingError(name) if name else "it is older than the archive's oldest snapshot"
+        return MissingError(name) if name else "it is older than the oldest snapshot of this history"
     for gap in history.gaps(windows):
         if gap.first <= revision <= gap.last:
             name = _missing_name(archive, history, gap.first) if gap.reason == MISSING else ""
@@ -137,7 +156,10 @@ def _revision_at(archive: Archive, history: History, time_us: int) -> int:
     if not inside:
         before = [each for each in windows if each.end_us < time_us]
         after = [each for each in windows if each.start_us > time_us]
-        cause: object = "it is outside the restorable window"
+        where = (
+            "after the last upload" if not after else "between two of them" if before else "before the oldest snapshot"
+        )
+        cause: object = f"it is outside the restorable windows, {where}"
         if before and any(gap.first == before[-1].last + 1 for gap in history.gaps(windows)):
             cause = _why_not(archive, history, windows, before[-1].last + 1)
         raise ArchiveError(f"cannot restore the state at {show_time(time_us)}: {cause}{_nearest(before, after)}")
@@ -157,7 +179,7 @@ def _revision_at(archive: Archive, history: History, time_us: int) -> int:
 def _deletion_of(archive: Archive, history: History, key: bytes) -> int:
     """Return the revision of a key's most recent deletion."""
     segments = sorted((each for each in history.segments if each.last >= each.first), key=lambda each: -each.last)
-    total, done = sum(each.size for each in segments), 0
+    total, done, deleted = sum(each.size for each in segments), 0, 0
     for segment, content in archive.segments(segments):
         if isinstance(content, DamagedError):
             raise unrestorable(
@@ -166,11 +188,19 @@ def _deletion_of(archive: Archive, history: History, key: bytes) -> int:
         frames = [each.payload for each in content.frames if each.kind == EVENTS and key in each.payload]
         found = [each.revision for data in frames for each in changes_in(data) if each.deleted and each.key == key]
         if found:
-            return found[-1]
+            deleted = found[-1]
+            break
         done += segment.size
         archive.progress("Searching for the deletion", done, total)
-    first, last = history.windows()[0].first, history.revision
-    raise ArchiveError(
-        f"the archive has no deletion of the key {key.decode(errors='backslashreplace')!r} "
-        f"in revisions {first} to {last}; --before-delete needs a whole key, not a prefix"
-    )
+    shown, windows = repr(key.decode(errors="backslashreplace")), history.windows()
+    gaps = [gap for gap in history.gaps(windows) if gap.first > deleted and gap.reason != EXPIRED]
+    if gaps:
+        earlier = f"; for the deletion before the gap, use --revision {deleted - 1}" if deleted else ""
+        cause = f"the key {shown} may have been deleted in the gap of revisions {gaps[-1].first} to {gaps[-1].last}"
+        raise ArchiveError(f"{unrestorable(history, gaps[-1].first, cause)}{earlier}")
+    if not deleted:
+        raise ArchiveError(
+            f"the history {history.name} has no deletion of the key {shown} in revisions {windows[0].first} to "
+            f"{history.revision}; give a whole key, not a prefix, and use --history to search an earlier history"
+        )
+    return deleted

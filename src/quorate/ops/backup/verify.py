@@ -36,7 +36,10 @@ def verify(archive: Archive) -> list[Verdict]:
     histories = load_histories(archive.store)
     if not any(history.snapshots or history.head.snapshot for history in histories):
         raise ArchiveError("nothing can be restored yet: the archive has no snapshot")
-    return [_verify_history(archive, history) for history in histories]
+    verdicts = [_verify_history(archive, history) for history in histories]
+    if not histories[-1].snapshots:
+        verdicts[-1].problems.append(f"the newest history, {histories[-1].name}, has no snapshot to restore from")
+    return verdicts
 
 
 def _verify_history(archive: Archive, history: History) -> Verdict:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from quorate.ops.backup.store import Store
 
 _METRIC = {field: name for field, name, _, _ in METRICS}
+TAKEOVER_S = 15
 READ_LOG = "Read the backup agent's log: that of `quorate backup run`, or the leader's if members have --backup-url."
 VERIFY = "Run `quorate backup verify URL`, which names the objects that are missing or corrupt."
 
@@ -39,6 +40,7 @@ class Progress:
     active: bool = True
     running_s: float = float("inf")  # the longest that an agent can have been running
     revision: int = 0
+    errors: int = 0
 
 
 def list_archive(store: Store) -> ArchiveListing:
@@ -86,15 +88,21 @@ def reported_progress(state: ClusterState) -> Progress | None:
         active=bool(active_clocks),
         running_s=max(state.now.timestamp() + clock_s - metrics.value(STARTED) for metrics, clock_s in reports),
         revision=int(value(newest, "revision")),
+        errors=int(sum(value(metrics, "errors") for metrics, _ in reports)),
     )
 
 
 def continuous_backup(state: ClusterState) -> Found:
     """A continuous backup that has stopped, has gaps, or is not verified."""
     archive, history, progress = state.archive, own_history(state), reported_progress(state)
+    # An agent that refuses the archive never starts. The age limit is for a takeover, during which none is active.
+    if progress and progress.errors and not progress.active and progress.now_s - progress.upload_s > TAKEOVER_S:
+        yield WARNING, "members have --backup-url, but every backup agent fails or stands by", READ_LOG
+        return
     if archive and history:
         progress = _archived_progress(state, archive, history)
         yield from _gaps(history, progress.now_s)
+        yield from _keys(history, progress.now_s)
         for problem in history["problems"]:
             yield WARNING, f"in the backup archive, {problem}", VERIFY
     elif archive and archive.error:
@@ -165,6 +173,15 @@ def _gaps(history: dict[str, Any], now_s: float) -> Found:
             text = "revisions {first_revision} to {last_revision} cannot be restored: {explanation}".format(**gaps[-1])
             more = f" (the newest of {len(gaps)} such gaps)" if len(gaps) > 1 else ""
             yield WARNING, f"the backup has a gap; {text}{more}", advice
+
+
+def _keys(history: dict[str, Any], now_s: float) -> Found:
+    """Report a recent change of the key, which may come from one member with another setting."""
+    changes = [_seconds(each["time"]) for each in history["snapshots"] if each["reason"] == "recipients"]
+    if changes and now_s - changes[-1] < thresholds.RECENT_GAP_S:
+        for each in history["earlier_recipients"]:
+            text = f"the backup's key has changed; revision {each['last_revision']} needs {each['recipients'][0]}"
+            yield WARNING, text, "Unless you changed the key, give all members the same --backup-recipient."
 
 
 def _cluster_id(state: ClusterState) -> str:

@@ -21,7 +21,7 @@ _RUN = Command(
     "backup.run:run",
     [
         strings("recipient", "age public key (age1...) to encrypt to; may be repeated"),
-        text("keep", "retention policy (default: all:2d,hourly:7d,daily:30d,monthly:1y)"),
+        text("keep", "retention policy (default: the archive's, or all:2d,hourly:7d,daily:30d,monthly:1y)"),
         text("listen-metrics", "HOST:PORT on which to serve Prometheus metrics at /metrics"),
         switch("new-history", "if the archive is another cluster's, keep its backups and add this cluster's"),
         seconds("snapshot-interval", "maximum time between full snapshots while keys change", 3600),

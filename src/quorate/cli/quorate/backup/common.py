@@ -27,6 +27,7 @@ from quorate.ops.backup.store import open_store
 from quorate.ops.backup.target import Target
 
 QUIET_S: Final = 1.0  # work that ends sooner shows no progress
+QUIET_BYTES: Final = 100_000  # nor does a smaller stage
 REDRAW_S: Final = 0.2
 LINE_S: Final = 5.0  # the time between lines if stderr is not a terminal
 _TARGET_FLAGS: Final = ("revision", "to", "before-delete")
@@ -41,7 +42,7 @@ class ProgressLine:
         self._width = 0
 
     def show(self, stage: str, done: int, total: int) -> None:
-        if time.monotonic() >= self._next_s:
+        if total >= QUIET_BYTES and time.monotonic() >= self._next_s:
             self._next_s = time.monotonic() + (REDRAW_S if self._is_terminal else LINE_S)
             line = f"{stage}: {min(100 * done // max(total, 1), 100)}% of {human_bytes(total)}"
             sys.stderr.write(f"\r{line.ljust(self._width)}" if self._is_terminal else f"{line}\n")

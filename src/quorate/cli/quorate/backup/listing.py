@@ -32,10 +32,17 @@ def _as_text(history: dict[str, Any]) -> str:
     verified = "never"
     if history["last_verification"]:
         verified = f"{_with_age(history['last_verification'])}, at revision {history['verified_revision']}"
+    keys = ", ".join(history["recipients"]) or ("unknown" if history["encrypted"] else "not encrypted")
+    if history["recipients"] and history["unencrypted_objects"]:
+        keys += f" (not encrypted: {plural(history['unencrypted_objects'], 'object')})"
     facts = [
         ("History:", f"{history['name']} (cluster {history['cluster_id']})"),
         ("Stored:", stored),
-        ("Encrypted to:", ", ".join(history["recipients"]) or ("unknown" if history["encrypted"] else "not encrypted")),
+        ("Encrypted to:", keys),
+        *[
+            ("Earlier key:", f"{', '.join(each['recipients'])}, within revisions {_revisions(each)}")
+            for each in history["earlier_recipients"]
+        ],
         ("Retention:", history["keep"] or "unknown"),
         ("Last upload:", f"{_with_age(history['last_upload'])}, by {history['agent']}" if history["windows"] else "-"),
         ("Last verified:", verified),
@@ -44,7 +51,7 @@ def _as_text(history: dict[str, Any]) -> str:
     ]
     text = columns([(name, clean(value)) for name, value in facts], "<<")
     if not history["windows"]:
-        return f"{text}\nNothing can be restored yet: the first snapshot is not uploaded.\n"
+        return f"{text}\nNothing can be restored: this history has no snapshot.\n"
     gaps = [each for each in history["gaps"] if each["reason"] != EXPIRED]
     spans = sorted([*history["windows"], *gaps], key=lambda span: span["first_revision"])
     text += "\n" + columns([("", "REVISIONS", "FROM", "TO"), *map(_row, spans)], "<<<<")

@@ -38,6 +38,8 @@ def run(context: Context) -> None:
     output, data_dir = context.text("output"), context.text("data-dir")
     if bool(output) == bool(data_dir):
         raise bad_args("restore needs either --output FILE or --data-dir DIR")
+    if output == "-":
+        raise bad_args("--output needs the name of a file; a snapshot cannot be written to stdout")
     if output and (misplaced := [name for name in _MEMBER_FLAGS if name in context.changed]):
         raise bad_args(f"--{misplaced[0]} applies only to --data-dir; --output writes the snapshot unchanged")
     if context.number("bump-revision") < 0:
@@ -50,13 +52,9 @@ def run(context: Context) -> None:
     except BackupError as error:
         hint = "; move its content aside, or choose another directory" if "not empty" in str(error) else ""
         raise ExitError(ERROR, clean(f"{error}{hint}")) from None
-    for text in [*[f"restored without the {error}" for error in _lost(restored)], *restored.warnings]:
+    for text in [*[f"{error}; the restore did without it" for error in restored.damaged], *restored.warnings]:
         warn(text)
     context.print(_as_json(context, restored) if wants_json else _as_text(context, restored))
-
-
-def _lost(restored: Restored) -> list[str]:
-    return [str(error).replace(" is ", ", which is ", 1) for error in restored.damaged]
 
 
 def _to_file(context: Context, url: str, target: Target, path: str) -> Restored:

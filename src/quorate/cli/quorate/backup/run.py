@@ -15,10 +15,10 @@ from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.quorate.backup.common import explained, url_of
 from quorate.client.errors import EtcdError
 from quorate.errors import reason_of
-from quorate.ops.backup.agent.agent import Agent
+from quorate.ops.backup.agent.agent import LOGIN_HINT, Agent
 from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.codec import parse_recipients
-from quorate.ops.backup.policy import DEFAULT_POLICY
+from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.status import metrics_text
 
 REQUEST_TIMEOUT_S: Final = 10.0
@@ -36,10 +36,12 @@ def run(context: Context) -> None:
     with explained():
         # An empty --recipient, as from an unset variable, must not mean plaintext.
         recipients = context.strings("recipient") or [""] * ("recipient" in context.changed)
+        if "keep" in context.changed:
+            parse_policy(context.text("keep"))
         settings = AgentSettings(
             url,
             parse_recipients(recipients),
-            context.text("keep") if "keep" in context.changed else DEFAULT_POLICY,
+            context.text("keep"),
             context.text("work-dir"),
             context.seconds("snapshot-interval"),
             context.seconds("verify-interval"),
@@ -49,7 +51,7 @@ def run(context: Context) -> None:
         try:
             asyncio.run(_run(agent, (host.strip("[]"), int(port)) if listen else None))
         except EtcdError as error:
-            raise ExitError(ERROR, f"{error.text}; backups need a user with the root role (--user)") from None
+            raise ExitError(ERROR, f"{error.text}; {LOGIN_HINT}") from None
 
 
 async def _run(agent: Agent, address: tuple[str, int] | None) -> None:

@@ -46,6 +46,7 @@ def _verdict_json(verdict: Verdict) -> dict[str, Any]:
         "objects": verdict.objects,
         "size_bytes": verdict.size,
         "problems": verdict.problems,
+        "warnings": verdict.restored.warnings if verdict.restored else [],
         "restored_revision": verdict.restored.revision if verdict.restored else None,
         "windows": [{"first_revision": each.first, "last_revision": each.last} for each in verdict.history.windows()],
     }
@@ -58,6 +59,7 @@ def _verdict_text(verdict: Verdict) -> str:
     if restored := verdict.restored:
         content = f"{plural(restored.keys, 'key')}, {plural(restored.leases, 'lease')}"
         lines.append(f"Restored the newest state: revision {restored.revision}, {content}.")
+        lines += [f"Warning: {text}." for text in restored.warnings]
     for gap in verdict.history.gaps(windows):
         if gap.reason != EXPIRED:
             lines.append(f"Gap: revisions {gap.first} to {gap.last} cannot be restored: {GAP_REASONS[gap.reason]}.")

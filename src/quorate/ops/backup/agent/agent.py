@@ -42,6 +42,7 @@ LOOKUP_WAIT_S: Final = 0.2  # how long an upload waits for the TTLs of new lease
 STALLED_S: Final = 600.0  # upstream etcd can be silent for minutes while it prepares a large response
 FINAL_UPLOAD_S: Final = 5.0
 LOG_AGAIN_S: Final = 60.0
+LOGIN_HINT: Final = "check --user and its password, or --cert: the agent needs the root role"
 _RETRIED: Final = (EtcdError, ArchiveError, OSError)
 
 
@@ -49,7 +50,8 @@ def check_settings(settings: AgentSettings) -> None:
     """Raise ArchiveError if an agent could not work with these settings. This accesses no store."""
     codec.zstd()
     codec.parse_recipients(settings.recipients)
-    parse_policy(settings.keep)
+    if settings.keep:
+        parse_policy(settings.keep)
     open_store(settings.url)
     Scratch(settings.work_dir).file().close()
 
@@ -117,7 +119,7 @@ class Agent:
         self._errors += 1
         text = str(error) or type(error).__name__
         if isinstance(error, PermissionDeniedError):
-            text += " (backups need a user with the root role)"
+            text += f"; {LOGIN_HINT}"
         _, logged_s = self._failing.get(activity, ("", -LOG_AGAIN_S))
         if time.monotonic() >= logged_s + LOG_AGAIN_S or logged_s < 0:
             logged_s = time.monotonic()
@@ -129,12 +131,15 @@ class Agent:
             position = await lineage.position_of(client)
             history, tip = await lineage.find_history(client, self._store, position, self._settings)
         writer = Writer(self._store, Scratch(self._settings.work_dir), self._settings, history, tip)
-        await writer.start(is_new=tip == Head())
+        await writer.start()
         self._report("start backing up", None)
         about = {"archive": self._store.url, "history": history, "encrypted": bool(self._settings.recipients)}
-        self._log.info(CALLER, "backing up", **about)
+        self._log.info(CALLER, "backing up", **about, keep=writer.head.keep)
         if tip.snapshot and self._settings.recipients and not tip.recipients:
             self._log.warn(CALLER, "the archive's earlier objects stay unencrypted until retention deletes them")
+        elif tip.recipients not in ([], self._settings.recipients):
+            text = "the recipients differ from the previous agent's; a restore of earlier points needs the earlier key"
+            self._log.warn(CALLER, text, previous=tip.recipients, agent=tip.agent, now=self._settings.recipients)
         return writer
 
     async def _write(self, writer: Writer) -> None:
@@ -148,6 +153,7 @@ class Agent:
         finally:
             self._writer = None
             self._failing.clear()
+            writer.head.stopped = True
             try:
                 await asyncio.wait_for(writer.upload(), FINAL_UPLOAD_S)
             except _RETRIED as error:
@@ -222,7 +228,7 @@ class Agent:
 
         try:
             work = [receive(), self._poll(feed, observer, writer), observer.look_up_leases()]
-            await _race(*work, upkeep.take_snapshots(observer), upkeep.verify_regularly())
+            await _race(*work, upkeep.take_snapshots(observer), upkeep.verify_regularly(), upkeep.notice_removal())
         finally:
             observer.release()
 

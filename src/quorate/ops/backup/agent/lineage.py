@@ -21,25 +21,20 @@ from quorate import errors
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError
 from quorate.ops.backup.agent.feed import Feed, first_revision
-from quorate.ops.backup.agent.settings import STALE_S, TICK_S, AgentSettings
+from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.agent.threads import in_thread
-from quorate.ops.backup.catalog import history_names, load_history, newest_head, read_heads
+from quorate.ops.backup.catalog import history_names, is_written, read_tip
 from quorate.ops.backup.errors import RefusedError
 from quorate.ops.backup.objects import (
-    ENCRYPTED,
-    SECOND_US,
     history_cluster,
     history_name,
     history_number,
-    now_us,
     snapshot_named,
 )
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import Store
 
-HEADS_READ: Final = 8
 WITNESS_TIMEOUT_S: Final = 300.0
-CLOCK_SKEW_US: Final = 60 * SECOND_US
 _NO_KEY: Final = b"\0"
 
 
@@ -104,20 +99,10 @@ async def divergence(client: Client, position: Position, history: str, head: Hea
     return ""
 
 
-def read_tip(store: Store, history: str) -> Head:
-    """Return the head of the writer that has got furthest. If none can be read, derive one from the listing."""
-    head = newest_head(read_heads(store, history, [], HEADS_READ))
-    if head is None:
-        listed = load_history(store, history)
-        encrypted = any(each.name.endswith(ENCRYPTED) for each in listed.snapshots[-1:])
-        head = Head(revision=listed.revision, recipients=["an unknown key"] if encrypted else [])
-    return head
-
-
 async def find_history(client: Client, store: Store, position: Position, settings: AgentSettings) -> tuple[str, Head]:
-    """Return the history to write to, and its tip, which is empty for a new one. Raises RefusedError."""
+    """Return the history to write to, and its tip. A new one has revision 0. Raises RefusedError."""
     names = await in_thread(history_names, store)
-    why = ""
+    why = keep = ""
     for name in reversed(names):
         if name == names[-1] or history_cluster(name) == position.cluster_id:
             tip = await in_thread(read_tip, store, name)
@@ -128,18 +113,19 @@ async def find_history(client: Client, store: Store, position: Position, setting
             if not reason:
                 _refuse_plaintext(store, tip, settings)
                 return name, tip
-            why = why or reason
+            why, keep = why or reason, keep or tip.keep
     if names and not (settings.new_history or settings.restored_from in names):
         raise RefusedError(
             f"the archive {store.url} is not this cluster's: {why}. Use another URL. If this cluster replaces the "
-            "archived one, run `quorate backup run URL --new-history` once, which keeps the old backups"
+            "archived one, start `quorate backup run` with --new-history once; the old backups are kept"
         )
-    if names and await _is_written(store, names[-1]):
+    in_use = await in_thread(is_written, store, names[-1]) if names else False
+    if in_use:
         raise RefusedError(
             f"the archive {store.url} is in use: another cluster is writing to its history {names[-1]}. "
             "Stop that cluster's agent, or use another URL"
         )
-    return history_name(history_number(names[-1]) + 1 if names else 1, position.cluster_id), Head()
+    return history_name(history_number(names[-1]) + 1 if names else 1, position.cluster_id), Head(keep=keep)
 
 
 def _refuse_plaintext(store: Store, tip: Head, settings: AgentSettings) -> None:
@@ -148,15 +134,3 @@ def _refuse_plaintext(store: Store, tip: Head, settings: AgentSettings) -> None:
             f"the archive {store.url} is encrypted to {', '.join(tip.recipients)}, and this agent has no recipient; "
             "add one, or use another URL for unencrypted backups"
         )
-
-
-async def _is_written(store: Store, history: str) -> bool:
-    tip = await in_thread(read_tip, store, history)
-    for ticks in range(int(STALE_S / TICK_S)):
-        # The writer's clock may be behind, so a head that looks slightly stale is watched for two ticks too.
-        if now_us() > tip.time_us + (CLOCK_SKEW_US if ticks < 2 else STALE_S * SECOND_US):
-            break
-        await asyncio.sleep(TICK_S)
-        if await in_thread(read_tip, store, history) != tip:
-            return True
-    return False

@@ -12,7 +12,7 @@ from typing import Final
 from quorate import errors
 from quorate.client import methods
 from quorate.client.aio import Client
-from quorate.client.errors import CompactedError, EtcdError
+from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.ops.backup import frames
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.frames import Frame, pack_numbers
@@ -25,6 +25,7 @@ from quorate.proto import rpc_pb2 as pb
 LOOKUPS: Final = 16  # concurrent LeaseTimeToLive calls
 LEASES_PER_S: Final = 20_000  # with more leases, they are listed less often than once a second
 RETRY_S: Final = 0.2
+DENIED: Final = "denied"  # stands for the state of users and roles while the agent may not read it
 _NO_KEY: Final = b"\0"
 
 
@@ -73,6 +74,14 @@ class Observer:
 
     async def poll(self) -> None:
         """Poll once."""
+        try:
+            await self._poll()
+        except PermissionDeniedError:  # the watch goes on, because its permission was checked when it began
+            self._set_auth(DENIED, self._writer.revision)
+            self._writer.head.auth = DENIED  # a snapshot must follow even if nothing turns out to have changed
+            raise
+
+    async def _poll(self) -> None:
         time_us = now_us()
         status = await self._client.status()
         if status.header.cluster_id != history_cluster(self._writer.history):
@@ -152,14 +161,17 @@ class Observer:
             self._auth_index = after.raftIndex
 
     async def check_auth(self) -> str:
-        """Update `auth`, and return it. A change is recorded at the earliest revision at which it can have happened."""
+        """Update `auth`, and return it."""
         async with self._auth_lock:
             before = self.revision
-            auth = await self._read_auth()
-            if (self.auth or self._writer.head.auth) not in ("", auth):
-                self._held.append(Frame(frames.AUTH_CHANGED, now_us(), min(self._auth_revision + 1, before)))
-            self.auth, self._auth_revision = auth, before
-            return auth
+            self._set_auth(await self._read_auth(), before)
+            return self.auth
+
+    def _set_auth(self, auth: str, revision: int) -> None:
+        """Record a change at the earliest revision at which it can have happened."""
+        if (self.auth or self._writer.head.auth) not in ("", auth):
+            self._held.append(Frame(frames.AUTH_CHANGED, now_us(), min(self._auth_revision + 1, revision)))
+        self.auth, self._auth_revision, self._auth_index = auth, revision, -1
 
     async def _read_auth(self) -> str:
         """Return a text that changes whenever a user, a role or the enabling of authentication does."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
-from quorate.ops.backup.policy import DEFAULT_POLICY
-
 TICK_S: Final = 1.0  # how often the agent polls the cluster and uploads
 STALE_S: Final = 5.0  # a writer whose head does not change for this long has stopped
 SNAPSHOT_INTERVAL_S: Final = 3600
@@ -20,7 +18,8 @@ class AgentSettings:
 
     url: str
     recipients: list[str] = field(default_factory=list)
-    keep: str = DEFAULT_POLICY
+    keep: str = ""
+    """Empty: the policy that the archive records, or else the default. A forgotten flag must not delete backups."""
     work_dir: str = ""
     snapshot_interval_s: float = SNAPSHOT_INTERVAL_S
     verify_interval_s: float = VERIFY_INTERVAL_S

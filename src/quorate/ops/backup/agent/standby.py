@@ -16,12 +16,11 @@ from typing import Final
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.interfaces import Log
-from quorate.ops.backup.agent.lineage import HEADS_READ, read_tip
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S
 from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.upkeep import Report
 from quorate.ops.backup.agent.writer import Writer
-from quorate.ops.backup.catalog import history_names, read_heads, read_record
+from quorate.ops.backup.catalog import HEADS_READ, history_names, read_heads, read_record, read_tip
 from quorate.ops.backup.errors import ArchiveError, DamagedError
 from quorate.ops.backup.objects import history_cluster
 from quorate.ops.backup.records import Head, head_name
@@ -41,6 +40,7 @@ class Standby:
         self._store = store
         self._log = log
         self._history = ""
+        self._tried = Head()  # the last stopped head that this agent has tried to take over from
         self.tip = Head()  # of the agent that is uploading
 
     async def wait_for_turn(self, report: Report) -> None:
@@ -61,6 +61,10 @@ class Standby:
                         changed_s = time.monotonic() - ARCHIVE_POLL_S  # after an outage, the others need time too
                         continue
                     report("read the archive", None)
+                    if self.tip.stopped and self.tip != self._tried and can_serve:
+                        self._tried = self.tip
+                        self._log.info(CALLER, "the uploading agent has stopped; taking over")
+                        return
                     if self.tip != before or not can_serve:
                         changed_s = time.monotonic() - ARCHIVE_POLL_S
                         if before.writer and can_serve:
@@ -75,7 +79,7 @@ class Standby:
         try:
             if self.tip.writer:
                 head = read_record(self._store, Head, head_name(self._history, self.tip.writer))
-                if head != self.tip:
+                if head != self.tip and not head.stopped:
                     self.tip = head
                     return
         except DamagedError:

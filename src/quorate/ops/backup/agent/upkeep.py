@@ -18,13 +18,15 @@ from quorate.ops.backup.agent.maintenance import MODULE, Job, Outcome
 from quorate.ops.backup.agent.observer import Observer
 from quorate.ops.backup.agent.settings import CALLER
 from quorate.ops.backup.agent.snapshots import take_snapshot
+from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.writer import Writer
-from quorate.ops.backup.errors import ArchiveError
-from quorate.ops.backup.objects import SECOND_US, now_us, snapshot_named
+from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
+from quorate.ops.backup.objects import SECOND_US, SNAPSHOTS, now_us, snapshot_named
 from quorate.ops.probe.access import Access
 
 CHANGE_BYTES_MIN: Final = 64 << 20  # a snapshot is due when the changes exceed this and the database's size
 CHECK_S: Final = 0.1
+REMOVAL_CHECK_S: Final = 10.0
 RETRY_S: Final = 1.0
 RETRY_MAX_S: Final = 300.0
 VERIFY_REST: Final = 20  # a new snapshot is verified at once, unless that takes more than 1/20 of the time
@@ -73,7 +75,7 @@ class Upkeep:
             return ""
         if snapshot is None:
             return "gap" if head.window_start_us else "first"
-        if writer.new_recipients:
+        if head.new_recipients:
             return "recipients"
         if observer.auth not in ("", head.auth):
             return "auth"
@@ -92,16 +94,29 @@ class Upkeep:
         auth = await observer.check_auth()
         async with self._access.client() as client:  # its own connection, so that it does not delay the watch
             snapshot, size = await take_snapshot(client, writer, reason)
-        if not head.snapshot:
+        if head.snapshot in ("", self._damaged):
             head.window_start_us = snapshot.time_us
         head.snapshot, head.database_bytes, head.auth = snapshot.name, size, auth
         head.change_bytes -= change_bytes
-        head.recipients, writer.new_recipients = writer.settings.recipients, False
+        head.new_recipients = False
         observer.resync()
         writer.due.set()
         took = f"{time.monotonic() - begun_s:.1f}s"
         stored = human_bytes(snapshot.size)
         self._log.info(CALLER, "uploaded a full snapshot", revision=snapshot.revision, size=stored, took=took)
+
+    async def notice_removal(self) -> None:
+        """Notice within seconds if the archive is emptied, because all uploads would go on succeeding."""
+        writer = self._writer
+        while True:
+            await asyncio.sleep(REMOVAL_CHECK_S)
+            name, folder = writer.head.snapshot, f"{writer.history}/{SNAPSHOTS}"
+            with suppress(StoreError):  # the uploads report it
+                listed = await in_thread(lambda at: {each.name for each in writer.store.entries(at)}, folder)
+                if name not in ("", self._damaged, *listed):
+                    await writer.create_history()
+                    self._damaged, writer.head.verify_error = name, str(MissingError(name))
+                    self._report("verify the archive", MissingError(name))
 
     def _is_verification_due(self) -> bool:
         head = self._writer.head
@@ -138,7 +153,7 @@ class Upkeep:
         async with self._access.client() as client:
             await client.range(b"\0", count_only=True)  # the member has applied that revision
             answer = await client.hash_kv(revision=revision, timeout_s=HASH_TIMEOUT_S)
-        about = (settings.url, writer.scratch.path, settings.keep, writer.history, snapshot, size, revision)
+        about = (settings.url, writer.scratch.path, head.keep, writer.history, snapshot, size, revision)
         outcome = await _run_child(Job(*about, answer.hash, answer.compact_revision, *local))
         took_s = time.monotonic() - begun_s
         self._failures = self._failures + 1 if outcome.error else 0

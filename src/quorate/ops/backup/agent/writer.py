@@ -25,6 +25,7 @@ from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
 from quorate.ops.backup.objects import CHECKSUM_DIGITS, ENCRYPTED, SECOND_US, now_us, segment_name
+from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import FORMAT, Head, Horizon, encode_record, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
@@ -93,11 +94,10 @@ class Writer:
             writer=secrets.token_hex(6),
             agent=settings.name or socket.gethostname(),
             recipients=settings.recipients,
-            keep=settings.keep,
+            new_recipients=tip.new_recipients or (bool(tip.snapshot) and tip.recipients != settings.recipients),
+            stopped=False,
+            keep=settings.keep or tip.keep or DEFAULT_POLICY,
         )
-        self.new_recipients = bool(tip.snapshot) and tip.recipients != settings.recipients
-        if self.new_recipients:
-            self.head.recipients = tip.recipients or settings.recipients  # until a snapshot has the new ones
         self.written = Head()  # the head as it is in the store
         self.copy: LocalCopy | None = None
         self.due = asyncio.Event()  # set when `upload` should run
@@ -119,11 +119,17 @@ class Writer:
         raft = self._marks[-1][1] if self._marks else self.head.raft
         return replace(self.head, revision=self._open.last, witness=self._open.witness, raft=raft)
 
-    async def start(self, is_new: bool) -> None:
+    async def start(self) -> None:
         """Write the objects that must exist before any snapshot or segment."""
-        if is_new:
-            await in_thread(self.store.put, horizon_name(self.history), io.BytesIO(encode_record(Horizon())))
+        if not self.head.revision:
+            await self.create_history()
         await self._write_head()
+
+    async def create_history(self) -> None:
+        """Write the retention record, unless the history has one."""
+        name = horizon_name(self.history)
+        if not await in_thread(self.store.exists, name):
+            await in_thread(self.store.put, name, io.BytesIO(encode_record(Horizon())))
 
     def skip_to(self, revision: int, witness: str) -> None:
         """Continue after a revision, because those up to it are not available. A snapshot must follow."""

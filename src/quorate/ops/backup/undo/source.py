@@ -121,7 +121,7 @@ class Source:
                 raise
             names = ", ".join(history.name for history in self._others)
             raise UndoError(
-                f"{error}. To use the history of another cluster, name it with --history: {names}"
+                f"{error}. To use another cluster's history, or one from before a restore, give --history: {names}"
             ) from None
         self.origin.revision = point.revision
         return point
