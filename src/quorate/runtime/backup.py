@@ -123,7 +123,8 @@ class BackupAgent(Child):
         if self._stopped is not None:
             self._stop_polls += 1
         if self.process.returncode is None and (self._silent_polls == HUNG_POLLS or self._stop_polls == STOP_POLLS):
-            self.log.warn(CALLER, "the backup agent does not respond; killing it")
+            text = "the backup agent does not respond; killing it; later writes may not be archived"
+            self.log.warn(CALLER, text, archived_revision=int(self._status["revision"]))
             self.process.kill()
         if self._stop_polls > STOP_POLLS:  # a process that waits for a hung file system cannot be killed
             self._finish_stop()

@@ -259,23 +259,46 @@ def test_agent_notices_damage_and_takes_a_new_snapshot(tmp_path, encrypted):
         assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
 
 
-def test_time_at_which_no_agent_was_watching_is_refused(tmp_path):
+@pytest.mark.parametrize("pause", [False, True])
+def test_time_at_which_no_agent_was_watching_is_refused(tmp_path, pause):
     path, output = tmp_path / "archive", tmp_path / "out.db"
     with (
         running("ours") as member,
         BlockingClient(member.endpoint) as client,
         backing_up(path, member.endpoint) as agent,
     ):
-        agent.stop()
+        agent.process.send_signal(signal.SIGSTOP) if pause else agent.stop()
+        unobserved_us = now_us() + LAG_US + 1
         revision = client.put("a", "1").header.revision
-        unobserved_us = agent.history().head.time_us + LAG_US + 1
         until(lambda: now_us() > unobserved_us)
-        agent.start().settle()
+        agent.process.send_signal(signal.SIGCONT) if pause else agent.start()
+        agent.settle()
     error = fails("restore", path, "--output", output, "--to", show_time(unobserved_us, "microseconds"))
     assert "no agent was watching" in error
     assert "No agent was watching from" in succeeds("backup", "list", path)
     assert f"the nearest restorable point is --revision {revision - 1} " in error
     assert "1 key" in succeeds("restore", path, "--output", output, "--revision", revision)
+
+
+def test_a_second_agent_covers_a_paused_one(tmp_path):
+    path = tmp_path / "archive"
+    with (
+        running("ours") as member,
+        BlockingClient(member.endpoint) as client,
+        backing_up(path, member.endpoint) as paused,
+        backing_up(path, member.endpoint) as other,
+    ):
+        paused.process.send_signal(signal.SIGSTOP)
+        time_us = now_us() + LAG_US + 1
+        revision = client.put("a", "1").header.revision
+        other.wait(lambda history: history.head.time_us > time_us)
+        client.put("a", "2")
+        other.settle()
+        paused.process.send_signal(signal.SIGCONT)
+        other.wait(lambda history: [head.revision for head in history.heads] == [revision + 1] * 2)
+    restored = restore(open_archive(path), tmp_path / "out.db", time_us=time_us)
+    assert restored.revision == revision
+    assert restored.time_us < time_us
 
 
 def test_agent_outlasts_a_store_that_fails(tmp_path):

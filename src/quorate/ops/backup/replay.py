@@ -20,7 +20,7 @@ from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, liv
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
 from quorate.ops.backup.objects import Segment, Snapshot, parse_name, show_time
-from quorate.ops.backup.target import LAG_US, Point, naming_readable_points, unrestorable
+from quorate.ops.backup.target import Point, naming_readable_points, unrestorable
 from quorate.storage import schema
 
 BATCH_RECORDS: Final = 4096
@@ -35,7 +35,6 @@ class State:
         self.base = base
         self.database = database
         self.revision = base.revision
-        self.time_us = base.time_us  # when an agent saw `revision`
         self.compact_revision = database.compact_revision
         self.leases = {schema.parse_lease_key(key): value for key, value in database.pairs(schema.LEASE).items()}
         self.ttls = {lease: schema.decode_lease(value)[1] for lease, value in self.leases.items()}  # of past ones too
@@ -47,6 +46,12 @@ class State:
         self._batch_bytes = 0
         self._observed: list[Frame] = []
         self._named: set[str] = set()
+        self._seen_us: list[int] = []
+
+    @property
+    def time_us(self) -> int:
+        """When an agent first saw the revision."""
+        return min(self._seen_us, default=self.base.time_us)
 
     @property
     def size(self) -> int:
@@ -103,13 +108,11 @@ class State:
 
     def _apply(self, segment: Segment, content: SegmentContent) -> None:
         self._named |= {content.previous, content.snapshot}
-        if content.unobserved_us and content.unobserved_us[0] + LAG_US < self.point.limit_us < content.unobserved_us[1]:
-            start, end = map(show_time, content.unobserved_us)
-            raise ArchiveError(
-                f"cannot restore the state at {show_time(self.point.limit_us)}: no agent was watching from {start} to "
-                f"{end}, so the changes in that period have no times; the nearest restorable point is "
-                f"--revision {self.point.revision} ({start}), and each later revision can be restored too"
-            )
+        if segment.first <= self.point.revision > self.base.revision:  # of several writers, the first to see it counts
+            events = [
+                f.time_us for f in content.frames if f.kind == frames.EVENTS and f.revision >= self.point.revision
+            ]
+            self._seen_us += events[:1]
         for frame in content.frames:
             if frame.kind != frames.EVENTS:
                 self._observed.append(frame)
@@ -141,7 +144,6 @@ class State:
             self._batch_bytes += len(change.record)
             if len(keys) >= BATCH_RECORDS or self._batch_bytes >= BATCH_BYTES:
                 self._flush()
-        self.time_us = frame.time_us
 
     def _flush(self) -> None:
         if self._batch[0]:

@@ -173,7 +173,21 @@ def _revision_at(archive: Archive, history: History, time_us: int) -> int:
             raise unrestorable(history.without([segment.name]), max(segment.first, revision + 1), content)
         seen = [each.revision for each in content.frames if each.kind == EVENTS and each.time_us <= time_us]
         revision = max([revision, *seen])
+    _check_observed(archive, history, revision, time_us)
     return revision
+
+
+def _check_observed(archive: Archive, history: History, revision: int, time_us: int) -> None:
+    """Raise ArchiveError if the next revision may be much older than the time, because every agent read it late."""
+    following = [each for each in history.segments if each.first <= revision + 1 <= each.last]
+    periods = [c.unobserved_us for _, c in archive.segments(following) if not isinstance(c, DamagedError)]
+    if periods and all(period and period[0] + LAG_US < time_us < period[1] for period in periods):
+        start, end = map(show_time, max(periods))
+        raise ArchiveError(
+            f"cannot restore the state at {show_time(time_us)}: no agent was watching from {start} to {end}, so the "
+            f"changes in that period have no times; the nearest restorable point is --revision {revision} ({start}), "
+            "and each later revision can be restored too"
+        )
 
 
 def _deletion_of(archive: Archive, history: History, key: bytes) -> int:

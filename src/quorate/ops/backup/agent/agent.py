@@ -210,8 +210,6 @@ class Agent:
                 text = "the cluster has compacted revisions that are not archived; the archive has a gap"
                 self._log.warn(CALLER, text, after=tip.revision, until=position.revision)
             writer.skip_to(position.revision, await lineage.read_witness(client, writer.history, position.revision))
-        elif position.revision > tip.revision:
-            writer.note_unobserved(writer.seen_us)
         return Feed(client, writer.revision + 1, link)
 
     async def _session(self, client: Client, feed: Feed, writer: Writer, upkeep: Upkeep) -> None:

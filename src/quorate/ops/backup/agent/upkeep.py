@@ -20,8 +20,10 @@ from quorate.ops.backup.agent.settings import CALLER
 from quorate.ops.backup.agent.snapshots import take_snapshot
 from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.writer import Writer
-from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
+from quorate.ops.backup.catalog import read_record
+from quorate.ops.backup.errors import ArchiveError, MissingError
 from quorate.ops.backup.objects import SECOND_US, SNAPSHOTS, now_us, snapshot_named
+from quorate.ops.backup.records import Horizon, horizon_name
 from quorate.ops.probe.access import Access
 
 CHANGE_BYTES_MIN: Final = 64 << 20  # a snapshot is due when the changes exceed this and the database's size
@@ -107,16 +109,23 @@ class Upkeep:
 
     async def notice_removal(self) -> None:
         """Notice within seconds if the archive is emptied, because all uploads would go on succeeding."""
-        writer = self._writer
         while True:
             await asyncio.sleep(REMOVAL_CHECK_S)
-            name, folder = writer.head.snapshot, f"{writer.history}/{SNAPSHOTS}"
-            with suppress(StoreError):  # the uploads report it
-                listed = await in_thread(lambda at: {each.name for each in writer.store.entries(at)}, folder)
-                if name not in ("", self._damaged, *listed):
-                    await writer.create_history()
-                    self._damaged, writer.head.verify_error = name, str(MissingError(name))
-                    self._report("verify the archive", MissingError(name))
+            await self._check_snapshot()
+
+    async def _check_snapshot(self) -> None:
+        """Ask for a new snapshot if the newest is gone. That is an error unless another agent's retention did it."""
+        writer, store = self._writer, self._writer.store
+        snapshot = snapshot_named(writer.head.snapshot)
+        with suppress(ArchiveError):  # the uploads report a failing store
+            listed = await in_thread(lambda: {each.name for each in store.entries(f"{writer.history}/{SNAPSHOTS}")})
+            if snapshot is not None and snapshot.name not in (self._damaged, *listed):
+                await writer.create_history()
+                horizon = await in_thread(read_record, store, Horizon, horizon_name(writer.history))
+                self._damaged = snapshot.name
+                if not horizon.expires(snapshot):
+                    writer.head.verify_error = str(MissingError(snapshot.name))
+                    self._report("verify the archive", MissingError(snapshot.name))
 
     def _is_verification_due(self) -> bool:
         head = self._writer.head
@@ -130,14 +139,19 @@ class Upkeep:
             writer.copy is not None and writer.head.snapshot in writer.copy.places
         )
 
+    def _should_verify(self) -> bool:
+        head = self._writer.head
+        snapshot = snapshot_named(head.snapshot)
+        ready = snapshot is not None and snapshot.revision <= head.revision and head.snapshot != self._damaged
+        return ready and self._is_verification_due() and self._can_verify()
+
     async def verify_regularly(self) -> None:
         """Run a test restore, and retention after it, whenever one is due."""
         while True:
             await asyncio.sleep(CHECK_S)
-            head = self._writer.head
-            snapshot = snapshot_named(head.snapshot)
-            ready = snapshot is not None and snapshot.revision <= head.revision and head.snapshot != self._damaged
-            if ready and self._is_verification_due() and self._can_verify():
+            if self._should_verify():
+                await self._check_snapshot()
+            if self._should_verify():
                 try:
                     await self._verify()
                 except (EtcdError, OSError) as error:

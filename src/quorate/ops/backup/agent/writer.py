@@ -24,7 +24,7 @@ from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
-from quorate.ops.backup.objects import CHECKSUM_DIGITS, ENCRYPTED, SECOND_US, now_us, segment_name
+from quorate.ops.backup.objects import CHECKSUM_DIGITS, ENCRYPTED, now_us, segment_name
 from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import FORMAT, Head, Horizon, encode_record, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
@@ -106,7 +106,7 @@ class Writer:
         self._sealed: deque[_Batch] = deque()
         self._last: Revisions | None = None
         self._marks: deque[tuple[int, list[int]]] = deque(maxlen=MARKS_MAX)
-        self.seen_us = tip.time_us  # when the cluster was last observed
+        self._current_us = tip.time_us  # the last time at which all changes are known to have been received
 
     @property
     def revision(self) -> int:
@@ -135,7 +135,7 @@ class Writer:
         """Continue after a revision, because those up to it are not available. A snapshot must follow."""
         self._seal()
         self._sealed.append(_Batch(revision + 1, revision, witness, after_gap=True))
-        self._open = _Batch(revision + 1, revision, witness)
+        self._open, self._current_us = _Batch(revision + 1, revision, witness), now_us()
         self.due.set()
 
     @property
@@ -143,22 +143,20 @@ class Writer:
         """Whether a gap was noted that the head does not show yet."""
         return any(batch.after_gap for batch in self._sealed)
 
-    def note_unobserved(self, since_us: int) -> None:
-        """Record that the next changes were made at unknown times since then."""
-        self._open.unobserved_us = [min([since_us, *self._open.unobserved_us]), now_us()]
-
     async def add_revisions(self, revisions: Revisions) -> None:
         """Add changes, and then wait while too much is not uploaded yet."""
-        self._last = revisions
-        self._open.last = revisions.last
-        time_us = now_us()
+        time_us, batch = now_us(), self._open
+        for marked_us, raft in self._marks:
+            if raft[2] <= batch.last:
+                self._current_us = max(self._current_us, marked_us)
+        if time_us > self._current_us + LAG_US:  # the agent was stopped, paused, disconnected or behind
+            batch.unobserved_us = [min([self._current_us, *batch.unobserved_us]), time_us]
+        self._last, batch.last = revisions, revisions.last
         self.add(Frame(EVENTS, time_us, revisions.last, revisions.data))
         while self._open.size >= SEGMENT_BYTES:
             self.due.set()
             self._has_space.clear()
             await self._has_space.wait()
-            if now_us() > time_us + SECOND_US:
-                self.note_unobserved(time_us)
 
     def add(self, frame: Frame) -> None:
         """Add a frame to the next segment."""
@@ -167,7 +165,6 @@ class Writer:
 
     def mark(self, time_us: int, raft: list[int]) -> None:
         """Record that the cluster was at the revision `raft[2]` at some moment after a time."""
-        self.seen_us = time_us
         self._marks.append((time_us, raft))
 
     def _note_witness(self) -> None:
@@ -189,6 +186,7 @@ class Writer:
         await self._upload_sealed()
         while self._marks and self._marks[0][1][2] <= self.head.revision:
             self.head.time_us, self.head.raft = self._marks.popleft()
+            self._current_us = max(self._current_us, self.head.time_us)
         await self._write_head()
 
     async def _upload_sealed(self) -> None:
@@ -205,8 +203,9 @@ class Writer:
                 await self.keep_copy(self.copy, name, io.BytesIO(plain))
                 head.segment = name
                 head.change_bytes += batch.size
-                if batch.unobserved_us and batch.unobserved_us[1] > batch.unobserved_us[0] + LAG_US:
-                    head.unobserved_us = [*head.unobserved_us, batch.unobserved_us][-UNOBSERVED_MAX:]
+                if period := batch.unobserved_us:
+                    earlier = [each for each in head.unobserved_us if each[0] != period[0]]
+                    head.unobserved_us = [*earlier, period][-UNOBSERVED_MAX:]
             head.revision, head.witness = batch.last, batch.witness
             self._sealed.popleft()
 

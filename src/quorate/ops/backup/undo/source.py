@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Final
 
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, PermissionDeniedError
@@ -12,17 +11,15 @@ from quorate.mvcc.record import key_of, key_value_fields
 from quorate.ops.backup.agent.lineage import divergence, position_of
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History, load_histories
-from quorate.ops.backup.errors import ArchiveError, DamagedError
+from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_time
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.target import LAG_US, Point, Target, choose_history, locate
+from quorate.ops.backup.target import Point, Target, choose_history, locate
 from quorate.ops.backup.undo.scope import Progress, Scan, Scope
 from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.keys.history import oldest_revision
 from quorate.ops.keys.times import UnknownTimeError, revision_at
-
-SEGMENTS_CHECKED: Final = 3
 
 OldKey = tuple[bytes, bytes, int, int]
 """A key, its value, its lease and its create revision."""
@@ -65,7 +62,6 @@ class Source:
                 await self._ask_time(self._target.time_us)
             else:
                 point = self._locate(archive)
-                self._check_observed(archive, point)
         if not self.origin.foreign:
             with suppress(CompactedError):
                 return await self._from_cluster(Sorter(scratch), progress)
@@ -125,18 +121,6 @@ class Source:
             ) from None
         self.origin.revision = point.revision
         return point
-
-    def _check_observed(self, archive: Archive, point: Point) -> None:
-        """Refuse a time in a period without an agent, because the point's revision may then be much older."""
-        later = [each for each in point.history.segments if each.end_us > point.limit_us]
-        for _, content in archive.segments(later[:SEGMENTS_CHECKED]):
-            period = None if isinstance(content, DamagedError) else content.unobserved_us
-            if period and period[0] + LAG_US < point.limit_us < period[1]:
-                start, end = map(show_time, period)
-                raise UndoError(
-                    f"cannot find the revision at {show_time(point.limit_us)}: no agent was watching from {start} to "
-                    f"{end}. Use --revision; the last one before that period is {point.revision}"
-                )
 
     async def _from_cluster(self, keys: Sorter[OldKey], progress: Progress) -> Sorter[OldKey]:
         revision = self.origin.revision
