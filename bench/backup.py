@@ -45,7 +45,7 @@ from tests.support.waiting import until
 QUORATE = str(Path(sys.executable).with_name("quorate"))
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}  # the compiled build
 KEYS, VALUE_BYTES, CHANGES, CHANGE_BYTES = 250_000, 4000, 1_000_000, 256
-RATE, LATENCY_S, LATENCY_ROUNDS = 1000, 4, 5
+RATE, LATENCY_S, LATENCY_ROUNDS = 1000, 2, 15
 PATIENCE_S = 900
 
 

@@ -111,6 +111,12 @@ class Link(asyncio.Protocol):
             transport.close()
             self._loop.call_later(GRACE_S, self.abort)  # a hung peer never reads the remaining output
 
+    def pause_reading(self, seconds: float) -> None:
+        """Read nothing for a while, so that what arrives meanwhile is handled together."""
+        if self._transport is not None and self._transport.is_reading():
+            self._transport.pause_reading()
+            self._loop.call_later(seconds, lambda: self._transport and self._transport.resume_reading())
+
     def close(self) -> None:
         self.http.close()
 
@@ -246,6 +252,11 @@ class Stream:
     def unprocessed(self) -> bool:
         """Whether the server is known not to have processed the call."""
         return self._call.unprocessed
+
+    @property
+    def has_message(self) -> bool:
+        """Whether `next` would return without waiting."""
+        return bool(self._messages)
 
     def send(self, message: bytes) -> None:
         self._call.send(message)

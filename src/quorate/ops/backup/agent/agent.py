@@ -220,6 +220,8 @@ class Agent:
             async with aclosing(feed.revisions()) as stream:
                 async for revisions in stream:
                     observer.attached(revisions.leases)
+                    if not observer.idle.is_set():
+                        feed.stay_alert()
                     self._received_s = float("inf")  # waiting for the store is no stall
                     await writer.add_revisions(revisions)
                     self._received_s = time.monotonic()

@@ -11,6 +11,7 @@ until it has caught up.
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from typing import Final
@@ -29,6 +30,9 @@ from quorate.proto import rpc_pb2 as pb
 RESPONSE_BYTES: Final = 12 << 20
 MANY_DELETED: Final = 20_000
 COUNT_TIMEOUT_S: Final = 60.0
+REST_S: Final = 0.01
+BURST_BYTES: Final = 128 << 10  # after this much, more is probably waiting
+ALERT_S: Final = 5.0
 
 
 @dataclass(frozen=True)
@@ -51,6 +55,8 @@ class Feed:
         self._fragment = False
         self._unlimited = False
         self._catch_up_to = 0
+        self._burst_bytes = 0  # received since the stream was last drained
+        self._alert_until_s = 0.0
         self._partial: list[bytes] = []  # the events of a revision that continues in the next fragment
 
     def is_connected(self) -> bool:
@@ -63,8 +69,12 @@ class Feed:
             stream = await self._open()
             try:
                 while not 0 < self._catch_up_to < self._next:
-                    if revisions := self._take(await stream.next()):
+                    data = await stream.next()
+                    self._burst_bytes += len(data or b"")
+                    if revisions := self._take(data):
                         yield revisions
+                    if not stream.has_message:
+                        self._rest()
                 self._fragment, self._unlimited, self._catch_up_to = False, False, 0
             except RpcError as error:
                 if error.code != errors.RESOURCE_EXHAUSTED or self._unlimited:
@@ -72,6 +82,16 @@ class Feed:
                 await self._adapt()
             finally:
                 stream.cancel()
+
+    def _rest(self) -> None:
+        """Let changes accumulate. Waking up for each would take the processor from a member on the same machine."""
+        if self._link is not None and self._burst_bytes < BURST_BYTES and time.monotonic() >= self._alert_until_s:
+            self._link.pause_reading(REST_S)
+        self._burst_bytes = 0
+
+    def stay_alert(self) -> None:
+        """Read without rests for a while, because the TTL of a short-lived lease must be looked up at once."""
+        self._alert_until_s = time.monotonic() + ALERT_S
 
     async def _open(self) -> Stream:
         link, unused = await self._client.channel.stream(WATCH, REQUIRE_LEADER)
