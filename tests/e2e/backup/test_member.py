@@ -407,8 +407,8 @@ def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tm
 @pytest.mark.oracle
 def test_with_an_upstream_leader_a_stopped_follower_hands_over(tmp_path: Path) -> None:
     with closing(Cluster(["real", "ours", "ours"])) as cluster:
-        upstream, *ours = cluster.members
-        for each in ours:
+        upstream, *followers = cluster.members
+        for each in followers:
             each.flags = [f"--backup-url={tmp_path}"]
         leader = cluster.start().leader()
         if leader is not upstream:
@@ -417,9 +417,9 @@ def test_with_an_upstream_leader_a_stopped_follower_hands_over(tmp_path: Path) -
 
         def roles() -> list[Member]:
             """Return the member that uploads and the one that has seen that, once there is one of each."""
-            informed = all(each.metric("quorate_backup_revision") == revision for each in ours)
-            active = [each.metric("quorate_backup_active") for each in ours]
-            return {(1, 0): ours, (0, 1): ours[::-1]}.get(tuple(active), []) if informed else []
+            informed = all(each.metric("quorate_backup_revision") == revision for each in followers)
+            active = [each.metric("quorate_backup_active") for each in followers]
+            return {(1, 0): followers, (0, 1): followers[::-1]}.get(tuple(active), []) if informed else []
 
         active, other = until(roles, 60)
         before = log_of(other).count("the uploading agent has stopped")

@@ -161,7 +161,10 @@ def test_random_revisions_equal_what_the_cluster_held(kind, tmp_path):
             client.put(b"round", b"%d" % number)
             work.record()
         agent.settle()
-        assert "failed to verify" not in agent.log
+        # A killed leader may fail a HashKV call, which is retried. The test restores themselves must succeed.
+        agent.wait(lambda history: history.head.verified_us)
+        assert [head.verify_error for head in agent.history().heads if head.verify_error] == []
+        assert "restores with the hash" not in agent.log
     archive, path = open_archive(tmp_path / "archive", tmp_path / "key"), tmp_path / "restored.db"
     (window,) = agent.history().windows()
     assert (window.first, window.last) == (1, work.revision)

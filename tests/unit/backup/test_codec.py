@@ -49,10 +49,10 @@ def command(*words: str | Path, stdin: bytes = b"") -> bytes:
 
 
 def test_any_one_recipient_can_decrypt() -> None:
-    (other_secret, other_public), (stranger, _) = codec.generate_key(), codec.generate_key()
+    (other_secret, other_public), (unrelated, _) = codec.generate_key(), codec.generate_key()
     stored = encrypted(b"value", PUBLIC, other_public)
-    assert decrypted(stored, SECRET) == decrypted(stored, stranger, other_secret) == b"value"
-    assert decrypted(stored, stranger) is None
+    assert decrypted(stored, SECRET) == decrypted(stored, unrelated, other_secret) == b"value"
+    assert decrypted(stored, unrelated) is None
 
 
 @pytest.mark.parametrize("size", SIZES)
