@@ -115,7 +115,11 @@ class Link(asyncio.Protocol):
         """Read nothing for a while, so that what arrives meanwhile is handled together."""
         if self._transport is not None and self._transport.is_reading():
             self._transport.pause_reading()
-            self._loop.call_later(seconds, lambda: self._transport and self._transport.resume_reading())
+            self._loop.call_later(seconds, self._resume_reading)
+
+    def _resume_reading(self) -> None:
+        if self._transport is not None:
+            self._transport.resume_reading()
 
     def close(self) -> None:
         self.http.close()
