@@ -15,7 +15,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 BIN = ROOT / ".venv" / "bin"
 CORES = ["wire", "raft", "storage", "mvcc", "lease", "auth", "server"]
-BACKUP = "tests/e2e/backup"  # these tests mostly wait for the agent's next upload, so they get two workers per core
+BACKUP = "tests/e2e/backup"  # these tests mostly wait for the agent's next upload, so they get an extra worker
 
 
 def main() -> int:
@@ -23,7 +23,7 @@ def main() -> int:
     if words != ["--long"]:
         return pytest("-m", "not long", *words)
     failed = pytest("-m", "long", f"--ignore={BACKUP}")
-    failed |= pytest("-n", str(2 * (os.cpu_count() or 1)), BACKUP)
+    failed |= pytest("-n", str((os.cpu_count() or 1) + 1), BACKUP)
     if os.environ.get("QUORATE_PURE") != "1":
         print("Running the core packages' tests with the compiled modules:", flush=True)
         paths = [f"tests/unit/{package}" for package in CORES]

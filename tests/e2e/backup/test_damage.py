@@ -323,6 +323,7 @@ def test_agent_outlasts_a_store_that_fails(tmp_path):
     assert f"revisions 1 to {revision}," in succeeds("backup", "verify", path)
 
 
+@pytest.mark.slow
 def test_agent_refills_an_archive_that_was_emptied(tmp_path):
     path = tmp_path / "archive"
     with (
@@ -339,7 +340,7 @@ def test_agent_refills_an_archive_that_was_emptied(tmp_path):
         assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
 
 
-@pytest.mark.parametrize("kind", ["ours", pytest.param("real", marks=pytest.mark.oracle)])
+@pytest.mark.parametrize("kind", ["ours", pytest.param("real", marks=[pytest.mark.oracle, pytest.mark.slow])])
 def test_restore_warns_if_the_agent_was_locked_out_by_authentication(kind, tmp_path):
     path = tmp_path / "archive"
     with (

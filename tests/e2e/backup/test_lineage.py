@@ -30,7 +30,7 @@ from tests.support.oracle import Member, free_port, running
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-KINDS = ["ours", pytest.param("real", marks=pytest.mark.oracle)]
+KINDS = ["ours", pytest.param("real", marks=[pytest.mark.oracle, pytest.mark.slow])]
 
 
 def listing(path):

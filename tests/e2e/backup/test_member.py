@@ -327,6 +327,7 @@ def test_takeover_and_restore_of_three_members(tmp_path: Path) -> None:
 # A lost disk
 
 
+@pytest.mark.slow
 def test_a_member_restores_itself_after_each_disk_loss(member: Member, tmp_path: Path) -> None:
     archive, wal, identity = tmp_path / "archive", tmp_path / "wal", tmp_path / "identity"
     identity.write_text(f"{SECRET}\n")
@@ -405,6 +406,7 @@ def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tm
 
 
 @pytest.mark.oracle
+@pytest.mark.slow
 def test_with_an_upstream_leader_a_stopped_follower_hands_over(tmp_path: Path) -> None:
     with closing(Cluster(["real", "ours", "ours"])) as cluster:
         upstream, *followers = cluster.members

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import random
 import shutil
 import signal
@@ -39,8 +40,9 @@ from tests.support.oracle import Member, real_binary, run, running, today_only
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-KINDS = ["ours", pytest.param("real", marks=pytest.mark.oracle)]
+KINDS = ["ours", pytest.param("real", marks=[pytest.mark.oracle, pytest.mark.slow])]
 ROUNDS, WRITES = 6, 70
+RESTORES = 200 if os.environ.get("QUORATE_SLOW") == "1" else 30
 
 
 class Workload:
@@ -168,7 +170,7 @@ def test_random_revisions_equal_what_the_cluster_held(kind, tmp_path):
     archive, path = open_archive(tmp_path / "archive", tmp_path / "key"), tmp_path / "restored.db"
     (window,) = agent.history().windows()
     assert (window.first, window.last) == (1, work.revision)
-    for revision in work.random.sample(range(2, work.revision + 1), 200):
+    for revision in work.random.sample(range(2, work.revision + 1), RESTORES):
         restored = restore(archive, path, revision=revision)
         content = content_of_file(path)
         assert (content.revision, content.keys) == (revision, work.keys[revision])
@@ -298,7 +300,7 @@ def test_two_agents_at_once(kind, tmp_path):
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("version", ["3.4", "3.5", "3.6"])
+@pytest.mark.parametrize("version", ["3.4", *[pytest.param(each, marks=pytest.mark.slow) for each in ("3.5", "3.6")]])
 def test_older_etcd_with_authentication(version, tmp_path):
     path = tmp_path / "archive"
     with running(version, flags=["--bcrypt-cost=4"]) as member:

@@ -429,6 +429,7 @@ def test_agent_does_not_start_with_an_unusable_store(moto: FaultyS3, fault: s3.F
     assert line.endswith(message)
 
 
+@pytest.mark.slow
 def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path: Path) -> None:
     url, log, metrics = moto.url(moto.new_bucket()), tmp_path / "log", f"127.0.0.1:{free_port()}"
     hanging, released = threading.Event(), threading.Event()
