@@ -66,7 +66,8 @@ def recorded(tmp_path_factory):
             deleted = client.delete(KEY).header.revision
             step(agent, b"3")
         with backing_up(folder / "archive", member.endpoint, *flags, "--snapshot-interval=1s") as agent:
-            agent.wait(lambda history: history.snapshots[-1].reason == "age")
+            agent.wait(lambda history: "-age-" in history.head.snapshot)
+            agent.stop()  # SIGKILL could leave an object that no head names yet
         with backing_up(folder / "archive", member.endpoint, *flags) as agent:
             step(agent, b"4")
             step(agent, b"5")
