@@ -54,7 +54,7 @@ def run(context: Context) -> None:
         raise ExitError(ERROR, clean(f"{error}{hint}")) from None
     for text in [*[f"{error}; the restore did without it" for error in restored.damaged], *restored.warnings]:
         warn(text)
-    context.print(_as_json(context, restored) if wants_json else _as_text(context, restored))
+    context.print(_as_json(context, restored) if wants_json else _as_text(context, target, restored))
 
 
 def _to_file(context: Context, url: str, target: Target, path: str) -> Restored:
@@ -121,7 +121,7 @@ def _options(context: Context, path: str = "") -> RestoreOptions:
     )
 
 
-def _as_text(context: Context, restored: Restored) -> str:
+def _as_text(context: Context, target: Target, restored: Restored) -> str:
     content = f"{plural(restored.keys, 'key')}, {plural(restored.leases, 'lease')}"
     lines = [f"Restored revision {restored.revision} of {show_time(restored.time_us)}: {content}."]
     if context.text("output"):
@@ -130,7 +130,7 @@ def _as_text(context: Context, restored: Restored) -> str:
     data_dir = clean(context.text("data-dir"))
     lines.append(f"Created {data_dir} for cluster {restored.cluster_id:x}, which starts at revision {revision}.")
     if "," in context.text("initial-cluster"):
-        time_us = target_of(context).time_us
+        time_us = target.time_us
         point = f"--revision={restored.revision}" if time_us is None else f"--to={show_time(time_us, 'microseconds')}"
         lines.append("Restore the other members with these flags, and check that they print the same cluster:")
         lines.append(f"  --history={restored.history} {point} --bump-revision={restored.bump}")
