@@ -43,6 +43,11 @@ class Frame(NamedTuple):
         """Return a payload that `pack_numbers` made."""
         return struct.unpack_from(f">{len(self.payload) // 8}q", self.payload)
 
+    def granted(self) -> dict[int, int]:
+        """Return the TTL of each lease that the frame grants."""
+        numbers = self.numbers() if self.kind == GRANTED else ()
+        return dict(zip(numbers[::2], numbers[1::2], strict=True))
+
 
 class Change(NamedTuple):
     """One event."""

@@ -136,6 +136,11 @@ def show_time(time_us: int, timespec: str = "seconds") -> str:
     return to_datetime(time_us).astimezone().isoformat(timespec=timespec).replace("+00:00", "Z")
 
 
+def json_time(time_us: int) -> str:
+    """Format a time for JSON output: RFC 3339 in UTC, with microseconds."""
+    return to_datetime(time_us).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+
+
 def _format_time(time_us: int) -> str:
     return to_datetime(time_us).strftime("%Y%m%dT%H%M%S.%fZ")
 

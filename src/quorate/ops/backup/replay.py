@@ -167,7 +167,7 @@ class State:
     def _observe(self, frame: Frame) -> None:
         """Apply what the agent has polled."""
         numbers = frame.numbers()
-        granted = dict(zip(numbers[::2], numbers[1::2], strict=True)) if frame.kind == frames.GRANTED else {}
+        granted = frame.granted()
         if frame.revision > self.revision or frame.time_us > self.point.limit_us:
             for lease, ttl_s in granted.items():
                 self.ttls.setdefault(lease, ttl_s)

@@ -1,6 +1,6 @@
 """Writes the state at a point as a snapshot file or as a member's data directory.
 
-The database is built anew, without free pages and without the revisions that the cluster had compacted. A snapshot with
+The database is rebuilt without free pages and without the revisions that the cluster had compacted. A snapshot with
 all later changes appended could exceed the quota that the cluster itself stayed under.
 """
 
@@ -15,7 +15,6 @@ from typing import IO, Final
 from quorate.interfaces import Disk, NullLog
 from quorate.mvcc.record import record_fields
 from quorate.mvcc.revision import TOMBSTONE_LENGTH, revision_key
-from quorate.ops.backup import frames
 from quorate.ops.backup.archive import DIGEST_BYTES, Archive
 from quorate.ops.backup.catalog import History, is_written, load_histories
 from quorate.ops.backup.database import Batch, live_records, write_snapshot
@@ -195,8 +194,7 @@ class _Builder:
         later = [each for each in state.point.history.segments if each.first > state.revision + 1]
         for _, content in state.archive.segments(later[:LOOKAHEAD_SEGMENTS]):
             for frame in [] if isinstance(content, DamagedError) else content.frames:
-                numbers = frame.numbers() if frame.kind == frames.GRANTED else ()
-                for lease, ttl_s in zip(numbers[::2], numbers[1::2], strict=True):
+                for lease, ttl_s in frame.granted().items():
                     state.ttls.setdefault(lease, ttl_s)
 
     def _meta(self) -> dict[bytes, bytes]:

@@ -6,7 +6,7 @@ from typing import Any
 
 from quorate.ops.backup.catalog import GAP_REASONS, Gap, History, Window, load_histories
 from quorate.ops.backup.errors import MissingError
-from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, history_cluster, to_datetime
+from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, history_cluster, json_time
 from quorate.ops.backup.store import Store
 
 
@@ -76,4 +76,4 @@ def _span(span: Window | Gap) -> dict[str, Any]:
 
 
 def _time(time_us: int) -> str | None:
-    return to_datetime(time_us).strftime("%Y-%m-%dT%H:%M:%S.%fZ") if time_us else None
+    return json_time(time_us) if time_us else None

@@ -18,7 +18,7 @@ from quorate.cli.quorate.backup.common import opened, plural, target_of, url_of,
 from quorate.errors import reason_of
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
-from quorate.ops.backup.objects import ENCRYPTED, show_time, to_datetime
+from quorate.ops.backup.objects import ENCRYPTED, json_time, show_time
 from quorate.ops.backup.restore import BUMP, Restored, restore_file, restore_member, restore_member_from_file
 from quorate.ops.backup.store import sync_folder
 from quorate.ops.backup.target import Target, locate
@@ -141,7 +141,7 @@ def _as_json(context: Context, restored: Restored) -> str:
     fields: dict[str, object] = {
         "history": restored.history,
         "revision": restored.revision,
-        "time": to_datetime(restored.time_us).strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
+        "time": json_time(restored.time_us),
         "keys": restored.keys,
         "leases": restored.leases,
         "warnings": [*map(str, restored.damaged), *restored.warnings],

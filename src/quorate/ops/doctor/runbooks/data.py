@@ -215,7 +215,7 @@ RUNBOOKS = {
             - Until the backup works again, take snapshots by hand.
               $ etcdctl snapshot save backup.db
             - If uploads have stopped, start the agent, or fix the error that it logs, such as expired credentials, a
-              full disk or an unreachable store. The agent retries by itself. If it logs no error, compare the clocks of
+              full disk or an unreachable store. The agent keeps retrying. If it logs no error, compare the clocks of
               the agent's machine and this one.
             - If a test restore failed or objects are missing, find out which points are affected. Add `--identity FILE`
               for an encrypted archive. Check that no lifecycle rule or cleanup job deletes the archive's objects.
