@@ -1,0 +1,51 @@
+"""What autopilot has done in a cluster. Each member knows only its own actions, so their lists are merged."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from quorate.client.aio import Client
+from quorate.client.errors import EtcdError
+from quorate.client.method import Method
+from quorate.proto.autopilot_pb2 import (
+    AutopilotAction,
+    AutopilotStatusRequest,
+    AutopilotStatusResponse,
+    AutopilotWarning,
+)
+
+AUTOPILOT_STATUS = Method("/quorate.Autopilot/AutopilotStatus", AutopilotStatusResponse.FromString, read=True)
+
+
+@dataclass
+class AutopilotReport:
+    """The merged responses of the members. Upstream members and members that are down contribute nothing."""
+
+    enabled: list[int] = field(default_factory=list)  # the IDs of the members that run with --autopilot
+    actions: list[AutopilotAction] = field(default_factory=list)  # newest first
+    warnings: list[AutopilotWarning] = field(default_factory=list)
+
+
+def merge(responses: Iterable[AutopilotStatusResponse]) -> AutopilotReport:
+    """Merge the responses. A member that was reached through several endpoints counts once."""
+    by_member = {each.header.member_id: each for each in responses}
+    actions = [action for each in by_member.values() for action in reversed(each.actions)]
+    return AutopilotReport(
+        enabled=sorted(member_id for member_id, each in by_member.items() if each.enabled),
+        actions=sorted(actions, key=lambda action: -action.unix_nanos),
+        warnings=[warning for each in by_member.values() for warning in each.warnings],
+    )
+
+
+async def fetch_autopilot(clients: Iterable[Client], timeout_s: float | None = None) -> AutopilotReport:
+    """Query the members concurrently, given one client for each. Members that fail or refuse are left out."""
+
+    async def ask(client: Client) -> AutopilotStatusResponse | None:
+        try:
+            return await client.channel.unary(AUTOPILOT_STATUS, AutopilotStatusRequest(), timeout_s)
+        except EtcdError:
+            return None
+
+    return merge(each for each in await asyncio.gather(*map(ask, clients)) if each is not None)
