@@ -9,14 +9,18 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class RequestHeader(_message.Message):
-    __slots__ = ("ID", "username", "auth_revision")
+    __slots__ = ("ID", "username", "auth_revision", "quorate_origin", "quorate_unix_ms")
     ID_FIELD_NUMBER: _ClassVar[int]
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     AUTH_REVISION_FIELD_NUMBER: _ClassVar[int]
+    QUORATE_ORIGIN_FIELD_NUMBER: _ClassVar[int]
+    QUORATE_UNIX_MS_FIELD_NUMBER: _ClassVar[int]
     ID: int
     username: str
     auth_revision: int
-    def __init__(self, ID: _Optional[int] = ..., username: _Optional[str] = ..., auth_revision: _Optional[int] = ...) -> None: ...
+    quorate_origin: bytes
+    quorate_unix_ms: int
+    def __init__(self, ID: _Optional[int] = ..., username: _Optional[str] = ..., auth_revision: _Optional[int] = ..., quorate_origin: _Optional[bytes] = ..., quorate_unix_ms: _Optional[int] = ...) -> None: ...
 
 class InternalRaftRequest(_message.Message):
     __slots__ = ("header", "ID", "v2", "range", "put", "delete_range", "txn", "compaction", "lease_grant", "lease_revoke", "alarm", "lease_checkpoint", "auth_enable", "auth_disable", "authenticate", "auth_status", "auth_user_add", "auth_user_delete", "auth_user_get", "auth_user_change_password", "auth_user_grant_role", "auth_user_revoke_role", "auth_user_list", "auth_role_list", "auth_role_add", "auth_role_delete", "auth_role_get", "auth_role_grant_permission", "auth_role_revoke_permission", "cluster_version_set", "cluster_member_attr_set", "downgrade_info_set", "downgrade_version_test")

@@ -1,0 +1,176 @@
+"""Search the audit logs of all members of a cluster, and merge the results.
+
+Every member with --audit-log records every applied write, so any one of them can answer. All are asked, because a
+member may have gaps, and because only the member that took a request records a failure that never reached the Raft log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from quorate.client.errors import EtcdError, PermissionDeniedError
+from quorate.client.method import Method
+from quorate.client.methods import MEMBER_LIST
+from quorate.errors import UNIMPLEMENTED
+from quorate.ops.probe.access import Access, find_endpoints
+from quorate.proto import rpc_pb2 as pb
+from quorate.proto.audit_pb2 import AuditGap, AuditRecord, AuditSearchRequest, AuditSearchResponse
+
+SEARCH = Method("/quorate.Audit/Search", AuditSearchResponse.FromString, read=True)
+
+# The states of a member.
+ON, OFF, UPSTREAM, UNREACHABLE = "on", "off", "upstream", "unreachable"
+
+SEARCH_S = 20.0  # after this long, a search returns what it has found
+_PAGE_MAX = 1_000
+
+
+@dataclass
+class MemberLog:
+    """What one member answered."""
+
+    id: str  # in hex, as in `AuditRecord.member`
+    name: str
+    endpoint: str
+    state: str = ON
+    error: str = ""  # why it is UNREACHABLE
+    has_rules: bool = False  # its rules may leave records out
+    records: list[AuditRecord] = field(default_factory=list)
+    gaps: list[AuditGap] = field(default_factory=list)
+    cursor: str = ""  # where its search stopped; empty at the end of its log
+
+
+@dataclass
+class Findings:
+    """The merged result of a search."""
+
+    records: list[AuditRecord]  # newest first
+    members: list[MemberLog]
+    gaps: list[AuditGap]  # revisions that no responding member has recorded, newest first
+    cursors: dict[str, str]  # pass this to `search` for the next page; empty if there are no older records
+
+
+async def search(
+    access: Access,
+    key: bytes = b"",
+    range_end: bytes = b"",
+    *,
+    user: str = "",
+    method: str = "",
+    limit: int = 100,
+    cursors: Mapping[str, str] | None = None,
+) -> Findings:
+    """Return the newest `limit` records that match. `key` and `range_end` are as in a range request.
+
+    Without a key, all records match, and the root role is needed. Raises EtcdError if no endpoint responds, and
+    PermissionDeniedError if the user may not read the range.
+    """
+    members = await _find_members(access)
+    if cursors:
+        members = [member for member in members if member.id in cursors]
+
+    async def ask(member: MemberLog) -> None:
+        cursor = cursors[member.id] if cursors else ""
+        request = AuditSearchRequest(key=key, range_end=range_end, user=user, method=method, cursor=cursor)
+        await _search_member(access, member, request, limit)
+
+    for outcome in await asyncio.gather(*[ask(member) for member in members], return_exceptions=True):
+        if outcome is not None:
+            raise outcome
+    return merge(members, limit, cursors or {})
+
+
+async def _find_members(access: Access) -> list[MemberLog]:
+    """Return the started members, each with the endpoint to use."""
+
+    async def greet(endpoint: str) -> pb.MemberListResponse | EtcdError:
+        try:
+            async with access.client(endpoint) as client:
+                return await client.channel.unary(MEMBER_LIST, pb.MemberListRequest())
+        except EtcdError as error:
+            return error
+
+    answers = dict(zip(access.endpoints, await asyncio.gather(*map(greet, access.endpoints)), strict=True))
+    lists = {endpoint: each for endpoint, each in answers.items() if not isinstance(each, EtcdError)}
+    if not lists:
+        errors = [each for each in answers.values() if isinstance(each, EtcdError)]
+        raise next((each for each in errors if isinstance(each, PermissionDeniedError)), errors[0])
+    listed = list(next(iter(lists.values())).members)
+    endpoints = await find_endpoints(access, listed, {each.header.member_id: at for at, each in lists.items()})
+    members = [MemberLog(f"{each.ID:x}", each.name, endpoints[each.ID]) for each in listed if each.ID in endpoints]
+    for member in members:
+        failed = answers.get(member.endpoint)
+        if isinstance(failed, EtcdError):
+            member.state, member.error = UNREACHABLE, failed.text
+    return members
+
+
+async def _search_member(access: Access, member: MemberLog, request: AuditSearchRequest, limit: int) -> None:
+    """Page through a member's log until `limit` records are found. Raises PermissionDeniedError."""
+    if member.state != ON:
+        return
+    until_s = time.monotonic() + SEARCH_S
+    try:
+        async with access.client(member.endpoint) as client:
+            while True:
+                request.limit = min(limit - len(member.records), _PAGE_MAX)
+                answer = await client.channel.unary(SEARCH, request)
+                member.state, member.has_rules = ON if answer.enabled else OFF, answer.has_rules
+                member.records += answer.records
+                member.gaps += answer.gaps
+                member.cursor = request.cursor = answer.cursor
+                if not answer.cursor or len(member.records) >= limit or time.monotonic() > until_s:
+                    return
+    except PermissionDeniedError:
+        raise
+    except EtcdError as error:
+        member.state = UPSTREAM if error.code == UNIMPLEMENTED else UNREACHABLE
+        member.error = error.text if member.state == UNREACHABLE else ""
+
+
+def merge(members: list[MemberLog], limit: int, cursors: Mapping[str, str]) -> Findings:
+    """Merge the members' records in the order of the Raft log, which does not depend on their clocks."""
+    found = [record for member in members for record in member.records]
+    found.sort(key=lambda each: (-each.history, each.index, each.local, each.part, each.unix_nanos), reverse=True)
+    shown: dict[object, AuditRecord] = {}
+    for record in found:
+        if len(shown) < limit:
+            shown.setdefault(_identity(record), record)
+    following = {}
+    for member in members:
+        taken = next((at for at, each in enumerate(member.records) if _identity(each) not in shown), None)
+        if taken is not None:
+            following[member.id] = member.records[taken - 1].cursor if taken else cursors.get(member.id, "")
+        elif member.cursor and member.state == ON:
+            following[member.id] = member.cursor
+    gaps = _common_gaps([member.gaps for member in members if member.state == ON])
+    return Findings(list(shown.values()), members, gaps, following)
+
+
+def _identity(record: AuditRecord) -> object:
+    """Return a value that is equal for the records that different members have of one operation."""
+    if record.local:
+        return record.member, record.cursor
+    # Without an origin, each member has recorded its own time.
+    unix_nanos = record.unix_nanos if record.member else 0
+    return record.term, record.index, record.part, record.revision, record.method, record.key, unix_nanos
+
+
+def _common_gaps(gaps_of_members: Sequence[list[AuditGap]]) -> list[AuditGap]:
+    """Return the revisions that are in a gap of every member."""
+    common = gaps_of_members[0] if gaps_of_members else []
+    for gaps in gaps_of_members[1:]:
+        overlaps = {
+            (max(one.first_revision, other.first_revision), min(one.last_revision, other.last_revision)): one.reason
+            for one in common
+            for other in gaps
+        }
+        common = [
+            AuditGap(first_revision=first, last_revision=last, reason=reason)
+            for (first, last), reason in overlaps.items()
+            if first <= last
+        ]
+    return sorted(common, key=lambda gap: -gap.last_revision)
