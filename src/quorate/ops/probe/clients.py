@@ -1,0 +1,116 @@
+"""Ask every member for its clients and its slow requests (quorate.Clients). Upstream etcd has neither."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from quorate.client.aio import Client
+from quorate.client.errors import EtcdError, PermissionDeniedError
+from quorate.client.method import Method
+from quorate.errors import UNAVAILABLE, UNIMPLEMENTED
+from quorate.ops.probe.access import Access, find_endpoints
+from quorate.proto import rpc_pb2 as pb
+from quorate.proto.clients_pb2 import ClientActivity, ClientsRequest, ClientsResponse, SlowRequest, SlowResponse
+
+R = TypeVar("R")
+
+LIST = Method("/quorate.Clients/List", ClientsResponse.FromString, read=True)
+SLOW = Method("/quorate.Clients/Slow", SlowResponse.FromString, read=True)
+
+UNSUPPORTED = "only Quorate members report this; the endpoint is upstream etcd, a proxy or an older Quorate"
+NEEDS_ROOT = "permission denied: this needs a user with the root role"
+
+ORDERS: dict[str, Callable[[ClientActivity], tuple[float, ...]]] = {
+    "sent": lambda each: (each.sent_rate, each.sent_bytes),
+    "received": lambda each: (each.received_rate, each.received_bytes),
+    "requests": lambda each: (each.request_rate, each.requests),
+    "watches": lambda each: (each.watches,),
+    "backlog": lambda each: (each.stalled_nanos, each.backlog_bytes),
+    "lists": lambda each: (sum(listed.size for listed in each.lists),),
+}
+"""The sort key for each order of ClientsRequest, for merging the responses of several members."""
+
+
+@dataclass(frozen=True)
+class Report(Generic[R]):
+    """One member's response. If there is none, `error` says why: UNSUPPORTED, NEEDS_ROOT or another text."""
+
+    name: str  # the member's name, or its endpoint if that is unknown
+    endpoint: str
+    id: int
+    response: R | None = None
+    error: str = ""
+
+
+async def list_clients(client: Client, order: str = "sent", limit: int = 100) -> ClientsResponse:
+    """Return the first `limit` clients of one member, in one of the ORDERS. Raises EtcdError."""
+    return await client.channel.unary(LIST, ClientsRequest(order=order.upper(), limit=limit))
+
+
+async def list_slow(client: Client) -> SlowResponse:
+    """Return the recent slow requests of one member. Raises EtcdError."""
+    return await client.channel.unary(SLOW, SlowRequest())
+
+
+async def fetch_clients(access: Access, order: str = "sent", limit: int = 100) -> list[Report[ClientsResponse]]:
+    """Return the clients of every member. Raises EtcdError if no endpoint responds."""
+    return await _ask_all(access, lambda client: list_clients(client, order, limit))
+
+
+async def fetch_slow(access: Access) -> list[Report[SlowResponse]]:
+    """Return the slow requests of every member. Raises EtcdError if no endpoint responds."""
+    return await _ask_all(access, list_slow)
+
+
+def merged(reports: Sequence[Report[ClientsResponse]], order: str) -> list[tuple[str, ClientActivity]]:
+    """Return the clients of all members in one of the ORDERS, each with the name of its member."""
+    rows = [(report.name, each) for report in reports if report.response for each in report.response.clients]
+    return sorted(rows, key=lambda row: ORDERS[order](row[1]), reverse=True)
+
+
+def error_text(error: Exception) -> str:
+    """Return why `list_clients` or `list_slow` failed: UNSUPPORTED, NEEDS_ROOT or the error's own text."""
+    if isinstance(error, EtcdError) and error.code == UNIMPLEMENTED:
+        return UNSUPPORTED
+    if isinstance(error, PermissionDeniedError) and "authentication failed" not in str(error):
+        return NEEDS_ROOT
+    return str(error).removeprefix("context deadline exceeded: last connection error: ")
+
+
+async def _ask_all(access: Access, ask: Callable[[Client], Awaitable[R]]) -> list[Report[R]]:
+    async def report(name: str, endpoint: str, member_id: int) -> Report[R]:
+        try:
+            async with access.client(endpoint) as client:
+                return Report(name, endpoint, member_id, await ask(client))
+        except (EtcdError, OSError) as error:
+            return Report(name, endpoint, member_id, error=error_text(error))
+
+    return list(await asyncio.gather(*[report(*member) for member in await _members(access)]))
+
+
+async def _members(access: Access) -> list[tuple[str, str, int]]:
+    """Return the name, endpoint and ID of every started member. Raises EtcdError if no endpoint responds."""
+    reached: dict[int, str] = {}
+    listed: list[pb.Member] = []
+    failures: list[Exception] = []
+
+    async def greet(endpoint: str) -> None:
+        try:
+            async with access.client(endpoint) as client:
+                status = await client.status()
+                reached.setdefault(status.header.member_id, endpoint)
+                if not status.isLearner:
+                    members = [each for each in await client.members(linearizable=False) if each.ID]
+                    listed[:] = listed or members
+        except (EtcdError, OSError) as error:
+            failures.append(error)
+
+    await asyncio.gather(*[greet(endpoint) for endpoint in access.endpoints])
+    if not reached:
+        raise failures[0] if isinstance(failures[0], EtcdError) else EtcdError(UNAVAILABLE, str(failures[0]))
+    endpoints = await find_endpoints(access, listed, reached) if listed else reached
+    names = {each.ID: each.name for each in listed}
+    return sorted((names.get(member_id) or endpoint, endpoint, member_id) for member_id, endpoint in endpoints.items())
