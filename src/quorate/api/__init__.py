@@ -10,5 +10,6 @@ Reading order:
     procedures, lock_queue      multi-request procedures and the queue of waiters, for the next two
     lock, election
     insight                     Quorate's own service, for `quorate du` and `quorate history`
+    no_quorum                   what a member serves if it restarts and finds no leader
     callstats                   the log line for slow calls
 """

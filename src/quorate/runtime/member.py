@@ -5,8 +5,9 @@
     stop:   drain client ports -> the backup agent archives the last writes -> the server finishes its iteration,
             commits and closes -> close the other ports
 
-As in etcd, clients can connect before the member is ready, but get no response until then. To embed a member, give
-`Member` its own loop, or use `MemberThread` (runtime.embedded).
+As in etcd, clients can connect before the member is ready, but get no response until then. The exception is a member
+that restarts and finds no leader (api.no_quorum). To embed a member, give `Member` its own loop, or use `MemberThread`
+(runtime.embedded).
 
 A storage failure or corrupt state stops the member immediately, through `MemberLoop.fatal`.
 """
@@ -20,6 +21,7 @@ from importlib import import_module
 from typing import Final
 
 from quorate.api.callstats import CallStats
+from quorate.api.no_quorum import NoQuorumMode
 from quorate.api.services import Services
 from quorate.base.histogram import RPC_SECONDS, Histogram
 from quorate.base.units import MILLISECOND, MINUTE, SECOND
@@ -67,6 +69,7 @@ class Member:
 
         self.ready = False
         self.stopping = False
+        self._serves_clients = False
         self.router = Router()
         self.server: Server | None = None
         self._tracing: Tracing | None = None
@@ -113,7 +116,8 @@ class Member:
         text = "now serving peer/client/metrics"
         self.log.info(_EMBED, text, local_member_id=hex_id(server.member_id), **self.settings.shown_urls())
         self._security.log_clients()
-        server.members.call_when_published(lambda: self._published(handlers))
+        no_quorum = NoQuorumMode(server, self.router, lambda: self._serve_clients(handlers))
+        server.members.call_when_published(lambda: self._published(handlers, no_quorum))
 
     def _start_tracing(self) -> None:
         wanted = self.settings.tracing
@@ -160,18 +164,24 @@ class Member:
             if extensive and method.seconds is None and not path.startswith(UNTIMED_SERVICES):
                 method.seconds = Histogram(RPC_SECONDS)
 
-    def _published(self, handlers: Handlers) -> None:
+    def _published(self, handlers: Handlers, no_quorum: NoQuorumMode) -> None:
         """Start serving clients, now that the member has published its attributes to the cluster."""
         if self.stopping or self.ready:
             return
         self.ready = True
         self.log.info("embed/serve.go", "ready to serve client requests")
         self.loop.steps.log = self.log
-        self.listeners.serve_clients(self.router, lambda url: handlers.for_clients(url, self._set_log_level))
+        no_quorum.end()
+        self._serve_clients(handlers)
         if self._backup is not None:
             self._backup.start()
         if self.on_ready is not None:
             self.on_ready()
+
+    def _serve_clients(self, handlers: Handlers) -> None:
+        if not self._serves_clients and not self.stopping:
+            self._serves_clients = True
+            self.listeners.serve_clients(self.router, lambda url: handlers.for_clients(url, self._set_log_level))
 
     def _set_log_level(self, level: str) -> None:
         self.log.set_level(level)

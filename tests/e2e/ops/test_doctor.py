@@ -301,9 +301,9 @@ def test_nothing_is_advised_that_needs_a_lost_majority() -> None:
     silent(2, 3)(state)
     state.members[0].status.leader, state.has_quorum = 0, False
     advices = {each.check: each.advice for each in run_checks(state)}
-    assert advices["members-down"].startswith("Start the members that are down")
+    assert advices["members-down"].startswith("Start the other members")
     assert advices["unstarted"].startswith("Start it. Removing it")
-    assert not any("--force-new-cluster" in advice for advice in advices.values())
+    assert not any("quorate recover" in advice for advice in advices.values())
 
 
 def test_a_new_cluster_is_forced_only_where_too_few_have_ever_run() -> None:
@@ -313,8 +313,8 @@ def test_a_new_cluster_is_forced_only_where_too_few_have_ever_run() -> None:
         member.members = [*member.members, *[pb.Member(ID=number) for number in (4, 5, 6)]]
     silent(3)(state)
     advices = {each.check: each.advice for each in run_checks(state)}
-    assert "etcd --force-new-cluster" in advices["members-down"]
-    assert "--force-new-cluster" not in advices["unstarted"]
+    assert "quorate recover" in advices["members-down"]
+    assert "quorate recover" not in advices["unstarted"]
 
 
 def test_divergence_advice_blames_no_member() -> None:
@@ -849,11 +849,11 @@ def test_only_voters_count_for_the_quorum() -> None:
     assert told(state) == [(ERROR, "2 of 4 members are down; one more failure will lose quorum")]
     for member in state.members[:2]:
         member.members = [*member.members, pb.Member(ID=5)]  # one that has never started
-    assert told(state) == [(ERROR, "2 of 4 members are down; quorum is lost and all writes fail")]
+    assert told(state) == [(ERROR, "quorum lost: 2 of 4 members up; all writes fail")]
     state.has_quorum = True
     assert told(state) == [(ERROR, "2 of 4 members are down; one more failure will lose quorum")]
     state.has_quorum = False
-    assert told(state) == [(ERROR, "2 of 4 members are down; quorum is lost and all writes fail")]
+    assert told(state) == [(ERROR, "quorum lost: 2 of 4 members up; all writes fail")]
     silent(3, 4, down=False)(state)
     assert told(state) == []
 

@@ -27,6 +27,7 @@ from quorate.ops.doctor.security import (
 from quorate.ops.doctor.split_brain import STARTED, leaders_of, lists_differ, names_of, split_members
 from quorate.ops.probe.cluster import MIN_RECENT_SAMPLES, ClusterState, MemberState
 from quorate.ops.probe.metrics import SYNCS, Metrics, quota_of
+from quorate.ops.probe.quorum import QUORUM_ADVICE
 from quorate.proto import rpc_pb2 as pb
 
 CHECK_LOG = "check its log (`journalctl -u etcd`)"
@@ -83,17 +84,16 @@ def members_down(state: ClusterState) -> Found:
             "it: replace it as the runbook describes."
         )
     elif 2 * len(state.started_voters()) > voters:
-        advice = (
-            "Start the members that are down, or check their logs (`journalctl -u etcd`). If they are permanently "
-            'lost, follow "Recover from quorum loss" in the runbook.'
-        )
+        advice = QUORUM_ADVICE
     else:
         advice = (
-            "Start all members, including those that were added but never started. If that is impossible, run "
-            "`etcd --force-new-cluster` once on the member with the newest Raft log, as the runbook describes."
+            "Start all members, including those that were added but never started. If that is impossible, see "
+            "`quorate recover --help`."
         )
-    text = f"{len(down)} of {len(state.members)} members {'is' if len(down) == 1 else 'are'} down; {effect} ({reasons})"
-    yield ERROR if spare <= 0 else WARNING, text, advice
+    text = f"{len(down)} of {len(state.members)} members {'is' if len(down) == 1 else 'are'} down; {effect}"
+    if lost := state.quorum_lost():
+        text = f"{lost}; all writes fail"
+    yield ERROR if spare <= 0 else WARNING, f"{text} ({reasons})", advice
 
 
 def _quorum_effect(spare: int) -> str:

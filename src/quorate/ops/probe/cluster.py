@@ -21,7 +21,7 @@ from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.metrics import SYNCS, Growth, Metrics, hashed_bytes
 from quorate.ops.probe.ports import PortProbe, hangs, probe_tls_port, request_plaintext
-from quorate.ops.probe.quorum import find_down, has_started, spare_voters
+from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down, has_started, quorum_lost, spare_voters
 from quorate.ops.probe.scrape import scrape
 from quorate.ops.probe.statuses import alarms_of, missing_revisions
 from quorate.proto import rpc_pb2 as pb
@@ -119,6 +119,12 @@ class ClusterState:
     def spare_voters(self) -> int:
         """Return how many more voters can fail before quorum is lost; see `quorum.spare_voters`."""
         return spare_voters(len(self.voters()), self.running_voters(), self.has_quorum)
+
+    def quorum_lost(self) -> str:
+        """Return "quorum lost: 1 of 3 members up" or the like, or ""; see `quorum.quorum_lost`."""
+        down = {each.id for each in self.members if each.down}
+        up = sum(voter.ID not in down for voter in self.started_voters())
+        return quorum_lost(len(self.voters()), up, self.spare_voters())
 
     def stuck(self) -> list[MemberState]:
         """Return the members that follow a leader but failed a linearizable read that succeeded elsewhere."""
@@ -223,8 +229,7 @@ async def _no_response_error(access: Access, given: list[MemberState]) -> EtcdEr
         text = f"cannot log in to {', '.join(running)}: the member is running, but a login requires"
     else:
         return EtcdError(UNAVAILABLE, given[0].error)
-    advice = "Start the other members. If a majority is permanently lost, see `quorate doctor --explain members-down`."
-    return EtcdError(UNAVAILABLE, f"{text} quorum. {advice}")
+    return EtcdError(UNAVAILABLE, f"{text} quorum. {QUORUM_ADVICE}")
 
 
 def _note_others(state: ClusterState, source: MemberState, answering: list[MemberState]) -> None:

@@ -6,6 +6,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from quorate.proto import rpc_pb2 as pb
 
+QUORUM_ADVICE = "Start the other members. If they are permanently lost, see `quorate recover --help`."
+
 
 def has_started(member: pb.Member, peers: Iterable[Collection[str]]) -> bool:
     """Return whether a member has ever run: it has client URLs, or it is in `peers` (see `find_down`).
@@ -32,6 +34,15 @@ def find_down(
         if sum(each.ID in down or not has_started(each, peers) for each in voters) <= most:
             return down
     return set()
+
+
+def quorum_lost(voters: int, up: int, spare: int | None) -> str:
+    """Return the headline for a cluster that has too few running voters, or "". `QUORUM_ADVICE` says what to do.
+
+    `up` counts the voters that are not down, with or without a leader. `spare` is the result of `spare_voters`.
+    """
+    is_lost = spare is not None and spare < 0 and up <= voters // 2
+    return f"quorum lost: {up} of {voters} members up" if voters and is_lost else ""
 
 
 def spare_voters(voters: int, running: int, has_quorum: bool | None) -> int:

@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.metrics import Growth
-from quorate.ops.probe.quorum import find_down, has_started, spare_voters
+from quorate.ops.probe.quorum import find_down, has_started, quorum_lost, spare_voters
 from quorate.ops.probe.sampler import Reading, Sampler
 from quorate.proto import rpc_pb2 as pb
 
@@ -76,6 +76,11 @@ class Moment:
         stuck = [each for each in asked if has_quorum and each.read_s is None]
         running = sum(not each.down if each.error else each.leader > 0 and each not in stuck for each in self.voters)
         return spare_voters(len(self.voters), running, has_quorum) if self.voters else None
+
+    @property
+    def quorum_lost(self) -> str:
+        """The text "quorum lost: 1 of 3 members up" or the like, or ""; see `quorum.quorum_lost`."""
+        return quorum_lost(len(self.voters), sum(not each.down for each in self.voters), self.margin)
 
     def lag(self, member: Reading) -> int:
         """Return how many entries the member's applied index is behind the highest one."""

@@ -1,0 +1,125 @@
+"""What a member serves if it restarts and finds no leader. Upstream etcd serves nothing then (etcd issue 13524).
+
+A member normally accepts clients only after it has published its attributes through the Raft log. If it has been
+without a leader for a few election timeouts by then, it starts to answer the calls that need no quorum: status, and the
+member list and reads if they are serializable. All other calls fail at once with NO_LEADER, so that clients fail over.
+Authentication applies as usual. A password login needs quorum, so only client certificates and JWTs work.
+
+This never applies to a member that has not been ready before, because its store may be empty, nor before the member has
+applied its committed log. The member is still not ready: it does not log so, and does not notify systemd.
+
+The restriction replaces the router's handlers while it lasts, so it costs a ready member nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from quorate.errors import NO_LEADER
+from quorate.proto import rpc_pb2 as pb
+from quorate.server.core import Server
+from quorate.server.kv.txn import is_serializable
+from quorate.wire.rpc import Method, Router, ServerCall
+
+_LOCAL: Final = (b"/etcdserverpb.Maintenance/Status", b"/quorate.")  # Quorate's own services only report local state
+_IS_SERIALIZABLE: Final[dict[bytes, Callable[[bytes], bool]]] = {
+    b"/etcdserverpb.KV/Range": lambda raw: pb.RangeRequest.FromString(raw).serializable,
+    b"/etcdserverpb.KV/RangeStream": lambda raw: pb.RangeRequest.FromString(raw).serializable,
+    b"/etcdserverpb.KV/Txn": lambda raw: is_serializable(pb.TxnRequest.FromString(raw)),
+    b"/etcdserverpb.Cluster/MemberList": lambda raw: not pb.MemberListRequest.FromString(raw).linearizable,
+}
+
+
+class NoQuorumMode:
+    """Restricts the router's methods, and calls `serve`, once a starting member qualifies. `end` lifts that."""
+
+    def __init__(self, server: Server, router: Router, serve: Callable[[], None]) -> None:
+        self._server = server
+        self._router = router
+        self._serve = serve
+        self._restricted: list[_Restricted] = []
+        self._waiting = True
+        server.no_leader_calls.append(self._begin)
+
+    def _begin(self) -> None:
+        server = self._server
+        if not self._waiting or server.raft.stopping or server.applier.membership.removed:
+            return
+        own = server.cluster.member(server.member_id)
+        if own is None or not own.client_urls:
+            return
+        if server.applier.applied_index < server.raft.committed_index or server.applier.behind():
+            return
+        self._waiting = False
+        methods = self._router.methods.values()
+        self._restricted = [_Restricted(server, method) for method in methods if not method.path.startswith(_LOCAL)]
+        text = "no leader; serving only status, member list and serializable reads until the cluster has quorum"
+        server.log.warn("api/no_quorum.py", text, advice="start the other members, or see `quorate recover --help`")
+        self._serve()
+
+    def end(self) -> None:
+        """Restore all methods, because the member is ready."""
+        self._waiting = False
+        for each in self._restricted:
+            each.restore()
+        self._restricted = []
+
+
+class _Restricted:
+    """Takes the place of a method's handler. While there is no leader, it refuses the calls that need one."""
+
+    def __init__(self, server: Server, method: Method) -> None:
+        self._server = server
+        self._method = method
+        self._unary = method.unary
+        self._stream = method.stream
+        self._is_serializable = _IS_SERIALIZABLE.get(method.path)
+        if method.unary is not None:
+            method.unary = self._call
+        else:
+            method.stream = self._open
+
+    def restore(self) -> None:
+        self._method.unary = self._unary
+        self._method.stream = self._stream
+
+    def _allows(self, raw: bytes) -> bool:
+        if self._server.raft.leader != 0:
+            return True
+        try:
+            return self._is_serializable is not None and self._is_serializable(raw)
+        except DecodeError:
+            return False
+
+    def _call(self, call: ServerCall, raw: bytes) -> None:
+        if self._unary is not None and self._allows(raw):
+            self._unary(call, raw)
+        else:
+            call.fail(NO_LEADER)
+
+    def _open(self, call: ServerCall) -> None:
+        stream = self._stream
+        assert stream is not None
+
+        def take(raw: bytes) -> None:
+            call.on_message = None
+            if not self._allows(raw):
+                call.fail(NO_LEADER)
+                return
+            stream(call)
+            _deliver(call, raw)
+
+        if self._server.raft.leader != 0:
+            stream(call)
+        elif self._is_serializable is None:
+            call.fail(NO_LEADER)
+        else:
+            call.on_message = take
+
+
+def _deliver(call: ServerCall, raw: bytes) -> None:
+    if not call.ended and call.on_message is not None:
+        call.on_message(raw)

@@ -1,0 +1,126 @@
+"""A member that restarts without quorum answers what needs none, and stays not ready."""
+
+from __future__ import annotations
+
+import json
+import sys
+import urllib.error
+from collections.abc import Iterator
+from pathlib import Path
+
+import grpc
+import pytest
+
+from quorate.proto import rpc_pb2 as pb
+from tests.e2e.cluster.harness import Cluster, cluster
+from tests.support.oracle import Member, run
+from tests.support.rpc import unary
+from tests.support.waiting import until
+
+FAST = ["--heartbeat-interval=50", "--election-timeout=300"]
+READY, LIMITED = "ready to serve client requests", "serving only status, member list and serializable reads"
+QUORATE = (sys.executable, "-m", "quorate.cli.quorate.main")
+
+
+def log_of(member: Member) -> str:
+    return Path(member.log_path).read_text()
+
+
+def restart_alone(made: Cluster) -> Member:
+    made.members[0].stop()  # a killed member may not know that its last entries are committed
+    for member in made.members:
+        member.kill()
+    alone = made.members[0]
+    Path(alone.log_path).write_text("")
+    alone.start(wait=False)
+    until(lambda: LIMITED in log_of(alone), 60, alone.log_tail)
+    return alone
+
+
+@pytest.fixture(scope="module")
+def lost() -> Iterator[Cluster]:
+    with cluster(["ours", "real", "real"], FAST) as made:
+        made.retry(made.members[0], "put", "k", "v")
+        restart_alone(made)
+        yield made
+
+
+def test_status_member_list_and_serializable_reads_are_served(lost: Cluster) -> None:
+    alone = lost.members[0]
+    assert lost.status(alone)["errors"] == ["etcdserver: no leader"]
+    assert len(lost.ctl_json(alone, "member", "list", "--consistency=s")["members"]) == 3
+    assert lost.ctl(alone, "get", "k", "--consistency=s") == "k\nv\n"
+    read = pb.RangeRequest(key=b"k", serializable=True)
+    with lost.channel(alone) as channel:
+        assert unary(channel, "KV/Txn")(pb.TxnRequest(success=[pb.RequestOp(request_range=read)]), timeout=20).succeeded
+        chunks = channel.unary_stream("/etcdserverpb.KV/RangeStream")(read.SerializeToString(), timeout=20)
+        assert pb.RangeStreamResponse.FromString(next(chunks)).range_response.kvs[0].value == b"v"
+
+
+@pytest.mark.parametrize(
+    ("method", "message"),
+    [
+        ("KV/Range", pb.RangeRequest(key=b"k")),
+        ("KV/RangeStream", pb.RangeRequest(key=b"k")),
+        ("KV/Put", pb.PutRequest(key=b"k")),
+        ("KV/Txn", pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k"))])),
+        ("Cluster/MemberList", pb.MemberListRequest(linearizable=True)),
+        ("Watch/Watch", pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))),
+        ("Maintenance/Snapshot", pb.SnapshotRequest()),
+        ("Auth/Authenticate", pb.AuthenticateRequest(name="root")),
+    ],
+)
+def test_other_calls_fail_with_no_leader(lost: Cluster, method: str, message: pb.RangeRequest) -> None:
+    with lost.channel(lost.members[0]) as channel, pytest.raises(grpc.RpcError) as caught:
+        next(channel.unary_stream(f"/etcdserverpb.{method}")(message.SerializeToString(), timeout=20))
+    assert (caught.value.code(), caught.value.details()) == (grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")
+
+
+def test_the_member_is_alive_but_not_ready(lost: Cluster) -> None:
+    alone = lost.members[0]
+    assert alone.get("/livez") == b"ok\n"
+    with pytest.raises(urllib.error.HTTPError, match="503") as caught:
+        alone.get("/health")
+    caught.value.close()
+    assert READY not in log_of(alone)
+
+
+def test_doctor_reports_the_lost_quorum(lost: Cluster) -> None:
+    done = run(*QUORATE, f"--endpoints={lost.members[0].url}", "--command-timeout=2s", "doctor", "-w", "json")
+    first = json.loads(done.stdout)["findings"][0]
+    assert first["text"].startswith("quorum lost: 1 of 3 members up; all writes fail")
+    assert "quorate recover" in first["advice"]
+
+
+def test_the_member_becomes_ready_when_quorum_returns(lost: Cluster) -> None:
+    alone = lost.members[0]
+    lost.members[1].start()
+    try:
+        until(lambda: READY in log_of(alone), 60, alone.log_tail)
+        lost.retry(alone, "put", "other", "v")
+    finally:
+        restart_alone(lost)
+
+
+def test_a_member_that_was_never_ready_serves_nothing() -> None:
+    made = Cluster(["ours"] * 3, ["--heartbeat-interval=10", "--election-timeout=50"])
+    try:
+        alone = made.members[0].start(wait=False)
+        until(lambda: log_of(alone).count("is starting a new election") > 8, 60, alone.log_tail)
+        assert LIMITED not in log_of(alone)
+        with pytest.raises(TimeoutError):
+            alone.get("/version", 0.3)
+    finally:
+        made.close()
+
+
+@pytest.mark.slow
+def test_authentication_applies_without_quorum() -> None:
+    with cluster(["ours", "real", "real"], FAST) as made:
+        for words in ("put k v", "user add root:secret", "user grant-role root root", "auth enable"):
+            made.retry(made.members[0], *words.split())
+        alone = restart_alone(made)
+        assert "user name is empty" in alone.etcdctl("get", "k", "--consistency=s").stderr
+        done = run(*QUORATE, f"--endpoints={alone.url}", "--user=root:secret", "--command-timeout=2s", "doctor")
+        assert "a login requires quorum" in done.stderr
+        assert "quorate recover" in done.stderr
