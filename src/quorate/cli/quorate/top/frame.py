@@ -13,6 +13,7 @@ from quorate.cli.framework.terminal import BOLD, CYAN, DIM, GREEN, PLAIN, RED, Y
 from quorate.cli.quorate.top.screen import Line, Span, cut, width
 from quorate.ops.doctor.thresholds import COMMIT_S, LAG_ENTRIES, QUOTA_ERROR, QUOTA_WARNING, SYNC_S
 from quorate.ops.keys.writes import Written
+from quorate.ops.probe.quorum import QUORUM_ADVICE
 from quorate.ops.probe.recorder import Election, Moment
 from quorate.ops.probe.sampler import Reading
 
@@ -21,6 +22,7 @@ NAME_CELLS = (6, 24)
 LABEL_CELLS = 18
 CHART_ROWS = 4
 BLOCKS, ASCII_BLOCKS = " ▁▂▃▄▅▆▇█", " .:-=+*%#"
+_QUORUM_ADVICE = QUORUM_ADVICE.replace(". ", ".\n").splitlines()  # one sentence per line fits 80 columns
 
 
 # -- Compact numbers
@@ -154,6 +156,8 @@ def head(moment: Moment, before: Moment | None) -> list[Line]:
     state: list[Span] = [(count, BOLD)]
     if not answering:
         return [[*state, ("  no member responds", RED)], []]
+    if moment.quorum_lost:
+        return [[(moment.quorum_lost, RED), ("  all writes fail", RED)], *[[(each, PLAIN)] for each in _QUORUM_ADVICE]]
     leader = clean(moment.leader_name)
     state += [("  leader ", DIM), (leader, PLAIN)] if leader else [("  no leader", RED)]
     state += [("  term ", DIM), (str(moment.term), PLAIN)]
