@@ -20,7 +20,7 @@ from starlette.responses import JSONResponse, Response
 
 from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.ranges import span
-from quorate.console import browse, change
+from quorate.console import browse, change, leases
 from quorate.console import users as accounts
 from quorate.console.backups import Backups
 from quorate.console.browse import EVERYTHING, Entry, Ranges
@@ -120,7 +120,7 @@ def _display_key(key: bytes) -> str:
 
 
 def _entries_json(entries: list[Entry]) -> list[dict[str, Any]]:
-    return [{"name": quote_key(each.name), "level": each.is_level} for each in entries]
+    return [each.as_json() for each in entries]
 
 
 async def level(request: Request) -> Response:
@@ -281,6 +281,20 @@ async def member_metrics(request: Request) -> Response:
     """Return each member's status and its metrics for the last hour."""
     health: Health = request.state.session.health
     return JSONResponse(await health.member_metrics())
+
+
+async def outage(request: Request) -> Response:
+    """Return the members that are down, for the banner on every page."""
+    health: Health = request.state.session.health
+    return JSONResponse(await health.outage())
+
+
+async def lease_list(request: Request) -> Response:
+    """Return the lease `id`, or a page of all leases that starts at `from`."""
+    params = query(request)
+    if params.get("id"):
+        return JSONResponse(await leases.one(client_of(request), leases.parse_id(params["id"])))
+    return JSONResponse(await leases.page(client_of(request), leases.parse_id(params.get("from") or b"0")))
 
 
 async def users(request: Request) -> Response:

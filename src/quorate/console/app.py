@@ -73,6 +73,8 @@ READS: dict[str, Endpoint] = {
     "space": api.space,
     "findings": api.findings,
     "pulse": api.member_metrics,
+    "outage": api.outage,
+    "leases": api.lease_list,
     "users": api.users,
     "backups": api.backups,
     "doomed": api.delete_preview,

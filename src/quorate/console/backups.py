@@ -7,7 +7,6 @@ import threading
 import time
 from concurrent.futures import Future
 from dataclasses import asdict, replace
-from datetime import UTC, datetime
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -15,6 +14,7 @@ from quorate.client import Client, EtcdError, PermissionDeniedError
 from quorate.console.health import Health
 from quorate.errors import UNAVAILABLE
 from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.objects import json_time
 from quorate.ops.doctor.backup import Progress, continuous_backup, list_archive, own_history, reported_progress
 from quorate.ops.doctor.checks import run_checks
 from quorate.ops.probe.cluster import ArchiveListing, ClusterState, asks_for_users
@@ -129,4 +129,4 @@ def _history(progress: Progress) -> dict[str, Any]:
 
 
 def _time(time_s: float) -> str | None:
-    return datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ") if time_s else None
+    return json_time(round(time_s * 1e6)) if time_s else None

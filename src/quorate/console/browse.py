@@ -25,6 +25,7 @@ from typing import Any, TypeVar
 from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.ops import range_request
 from quorate.client.ranges import prefix_end, span
+from quorate.console.urls import quote_key
 from quorate.errors import NOT_SUPPORTED_FOR_LEARNER, OUT_OF_RANGE, TOO_MANY_OPS
 from quorate.ops.keys.space import behind
 from quorate.ops.probe.cluster import agrees
@@ -57,6 +58,9 @@ class Entry:
 
     name: bytes
     is_level: bool = False
+
+    def as_json(self) -> dict[str, Any]:
+        return {"name": quote_key(self.name), "level": self.is_level}
 
 
 @dataclass(frozen=True)

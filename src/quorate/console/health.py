@@ -17,7 +17,7 @@ from quorate.ops.probe.sampler import Reading
 FRESH_S = 60.0  # how long findings are cached, unless the user rechecks or a member's state changes
 IDLE_TIMEOUT_S = 300.0  # recording stops after this long without a request
 POINTS = 180  # per graph; each point is the maximum of the samples that it covers
-SERIES = ("requests_s", "request_p99_s", "sync_p99_s", "commit_p99_s", "in_use", "memory")
+SERIES = ("requests_s", "request_p99_s", "sync_p99_s", "commit_p99_s", "in_use", "size", "memory")
 
 
 class Health:
@@ -82,6 +82,21 @@ class Health:
         """Return the members, their reachability and the leader. A change in these invalidates the cached findings."""
         moment = self._recorder.moments[-1] if self._recorder.moments else None
         return moment and [(each.endpoint, bool(each.error), each is moment.leader) for each in moment.members]
+
+    async def outage(self) -> dict[str, Any]:
+        """Return the members that are down and the number of voters that are up, for JSON."""
+        self.wake()
+        moment = await self._recorder.next()
+        return {
+            "down": [
+                {"name": each.name or each.endpoint, "id": f"{each.id:x}" if each.id else "", "learner": each.learner}
+                for each in moment.members
+                if each.down
+            ],
+            "voters": len(moment.voters),
+            "up": sum(not each.down for each in moment.voters),
+            "silent": all(each.down for each in moment.members),
+        }
 
     async def member_metrics(self) -> dict[str, Any]:
         """Return each member's status and its metrics for the last hour, for JSON."""

@@ -171,6 +171,10 @@ class Browser:
                 self._call("Input.dispatchMouseEvent", type=what, x=x, y=y, button="left", clickCount=count)
             self.run("new Promise(done => setTimeout(done, 150))")
 
+    def hover(self, x: float, y: float) -> None:
+        """Move the mouse to a point of the window."""
+        self._call("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
+
     def type(self, text: str) -> None:
         """Write into what has the focus."""
         self._call("Input.insertText", text=text)

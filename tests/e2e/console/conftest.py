@@ -6,8 +6,15 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.e2e.console.browser import Browser
 from tests.e2e.console.serving import Console, console
 from tests.support.oracle import Member
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with Browser() as browser:
+        yield browser
 
 
 @pytest.fixture(scope="module")

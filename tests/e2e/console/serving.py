@@ -14,6 +14,9 @@ from urllib.parse import urlsplit
 
 from tests.support.oracle import OUR_ETCDCTL, environment
 
+ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "space")
+"""Static files that a browser loads only when it needs them. Each has its own size limit."""
+
 
 class Console:
     """One console, and what its first browser has."""

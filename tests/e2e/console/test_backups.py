@@ -39,12 +39,6 @@ TEXT = "document.querySelector('main').innerText"
 COMMANDS = "[...document.querySelectorAll('.point pre')].map(each => each.textContent)"
 
 
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with Browser() as browser:
-        yield browser
-
-
 @contextmanager
 def opened(browser: Browser, endpoint: str, *flags: str) -> Iterator[None]:
     """Start a console and open its Backups page, which must log no error."""

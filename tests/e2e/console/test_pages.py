@@ -27,12 +27,6 @@ HTML = "<img src=x onerror=document.title='hurt'>"
 TEXT = "document.querySelector('main').innerText"
 
 
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with Browser() as browser:
-        yield browser
-
-
 @pytest.fixture
 def page(browser: Browser, served: Console, client: BlockingClient) -> Iterator[Browser]:
     """The console, entered, with nothing of earlier tests; it may not complain of anything."""
@@ -235,7 +229,9 @@ def test_what_is_saved_was_shown(page: Browser, client: BlockingClient) -> None:
     client.put("/k", "3")
     edit(page, "/k")
     page.run("document.activeElement.value = '4'")
-    page.run("(send => { fetch = (...all) => new Promise(go => { answer = go }).then(() => send(...all)) })(fetch)")
+    page.run("""(send => {
+        fetch = (url, how) => how.body ? new Promise(go => { answer = go }).then(() => send(url, how)) : send(url, how)
+    })(fetch)""")
     page.click("Review changes")
     page.run("document.querySelector('textarea').focus()")
     page.type("000")

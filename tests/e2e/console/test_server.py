@@ -28,7 +28,7 @@ from quorate.console.live import Feeds
 from quorate.console.serve import UNAUTHENTICATED_MAX
 from quorate.ops.probe.access import Access
 from quorate.proto.kv_pb2 import Event
-from tests.e2e.console.serving import Console, console
+from tests.e2e.console.serving import ON_DEMAND, Console, console
 from tests.support.oracle import OUR_ETCDCTL, Member, environment, running
 from tests.support.waiting import until
 
@@ -120,9 +120,9 @@ def test_no_page_speaks_of_other_hosts() -> None:
     """But for the name of SVG's elements."""
     static = Path(__file__).parents[3] / "src/quorate/console/static"
     files = list(static.iterdir())
-    # The Backups page has its own size limit. Browsers load its files only when it is opened.
-    assert sum(path.stat().st_size for path in files if path.stem != "backups") < 60_000
-    assert sum(path.stat().st_size for path in files if path.stem == "backups") < 12_000
+    assert sum(path.stat().st_size for path in files if path.stem not in ON_DEMAND) < 60_000
+    for name in ON_DEMAND:
+        assert sum(path.stat().st_size for path in files if path.stem == name) < 12_000, name
     for path in files:
         text = path.read_text().replace("http://www.w3.org/2000/svg", "")
         assert not re.search(r"https?://\w", text), path.name

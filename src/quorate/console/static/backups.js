@@ -1,6 +1,6 @@
 // The Backups page: for each history, a timeline of what can be restored, and the commands for a chosen time.
 
-import { bytes, clock, count, empty, encode, facts, failure, get, h, plural, quoted, seconds, sentence, svg, table, toast } from "./dom.js";
+import { bytes, clock, count, empty, encode, facts, failure, get, h, plural, quoted, seconds, sentence, stylesheet, svg, table, toast } from "./dom.js";
 import { head, session } from "./main.js";
 import { finding } from "./overview.js";
 
@@ -12,7 +12,7 @@ const LINEAR_S = 10; // the axis is about linear up to this age, and logarithmic
 const unix = (text) => Date.parse(text) / 1000;
 const local = (text) => new Date(text).toLocaleString("sv"); // 2026-12-21 14:05:30
 
-await new Promise((done) => document.head.append(h("link", { rel: "stylesheet", href: "backups.css", load: done, error: done })));
+await stylesheet("backups.css");
 
 class Backups extends HTMLElement {
 	async show(_, again) {

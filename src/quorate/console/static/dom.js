@@ -22,6 +22,18 @@ export function table(kind, rows, heads) {
 	return h(`table.${kind}`, heads && h("thead", line(heads, "th")), h("tbody", rows.map((row) => line(row, "td"))));
 }
 
+export const stylesheet = (href) => new Promise((done) => document.head.append(h("link", { rel: "stylesheet", href, load: done, error: done })));
+
+// Color the nth of several series.
+export function tinted(node, place) {
+	const hue = [185, 275, 75, 335, 135, 235, 45][place % 7];
+	node.style.color = `light-dark(oklch(0.56 0.13 ${hue}), oklch(0.76 0.12 ${hue}))`;
+	return node;
+}
+
+// Text with `code` in it.
+export const withCode = (text) => sentence(text).split("`").map((part, at) => (at % 2 ? h("code", part) : part));
+
 // -- API requests
 
 export class Refused extends Error {
@@ -42,10 +54,11 @@ export const post = (path, body) => request(path, { method: "POST", body: JSON.s
 
 let run; // ID of this page's console process; a later one may show another cluster
 
-async function request(path, options) {
+// A `quiet` request never leaves the page or asks the user to sign in.
+export async function request(path, { quiet, ...options }) {
 	const key = localStorage.entry ?? "";
 	run ||= key.split(".")[0];
-	if (!key.startsWith(run)) return new Promise(() => location.replace("/"));
+	if (!key.startsWith(run)) return new Promise(() => quiet || location.replace("/"));
 	let response;
 	try {
 		response = await fetch(`api/${path}`, { headers: { "x-console-key": key }, ...options });
@@ -56,7 +69,7 @@ async function request(path, options) {
 	const answer = await response.json().catch(() => ({}));
 	options.signal?.throwIfAborted();
 	const refused = new Refused(response.status, answer);
-	if (answer.locked || answer.denied) dispatchEvent(new CustomEvent("refused", { detail: refused }));
+	if (!quiet && (answer.locked || answer.denied)) dispatchEvent(new CustomEvent("refused", { detail: refused }));
 	if (response.ok) return answer;
 	throw refused;
 }

@@ -1,6 +1,6 @@
 // The application shell.
 
-import { Refused, dialog, empty, failure, get, h, parent, post, readable, sentence, svg, table, toast } from "./dom.js";
+import { Refused, dialog, empty, failure, get, h, parent, post, readable, request, sentence, svg, table, toast, withCode } from "./dom.js";
 
 const PAGES = {
 	overview: ["Overview", "M2 9h3l2-5 3 9 2-4h2"],
@@ -10,11 +10,12 @@ const PAGES = {
 	members: ["Members", "M8 2 14 12H2ZM8 2v0M14 12v0M2 12v0"],
 	users: ["Users", "M8 8a2.7 2.7 0 1 0 0-5.4A2.7 2.7 0 0 0 8 8ZM2.8 13.6a5.3 5.3 0 0 1 10.4 0"],
 	backups: ["Backups", "M2.5 8a5.5 5.5 0 1 0 2-4.2L2.5 6V3M8 5v3l2 1.5"],
+	leases: ["Leases", "M4 2h8L4 14h8Z"],
 };
 
 const SHORTCUTS = [
 	["/", "Search"],
-	["1 – 7", "Go to a page"],
+	["1 – 9, 0", "Go to a page"],
 	["↑ ↓", "Move in the tree"],
 	["→ ←", "Expand or collapse a prefix"],
 	["c", "Copy command"],
@@ -75,6 +76,7 @@ function frame() {
 				h("button.icon", { title: "Keyboard shortcuts (?)", click: help }, "?"),
 			),
 		),
+		h("aside.outage", { role: "alert" }),
 		h("main", { tabindex: -1 }),
 		h("div.toast", { popover: "manual", role: "status" }),
 	);
@@ -89,6 +91,26 @@ function toggleTheme() {
 
 function help() {
 	dialog("Keyboard shortcuts", table("plain", SHORTCUTS.map(([key, text]) => [h("kbd", key), text])));
+}
+
+// -- The banner about members that are down
+
+async function watchMembers(banner, before) {
+	const found = await request("outage", { quiet: true }).catch(() => ({ down: [] }));
+	const { down, voters, up, silent } = found;
+	const now = JSON.stringify(found);
+	if (now !== before) {
+		const lost = voters > 0 && 2 * up <= voters;
+		const names = down.map(({ name, id, learner }) => `${learner ? "learner " : ""}${name}${id && ` (ID ${id})`}`).join(", ");
+		const [title, advice] = silent
+			? ["No member responds.", "Check that the members are running, and the network path to them."]
+			: lost
+				? [`Quorum lost: ${up} of ${voters} members up.`, "Writes fail. Start the members that are down. If they are permanently lost, use `quorate recover`."]
+				: [`${down.length} ${down.length > 1 ? "members are" : "member is"} down:`];
+		const parts = [h("b", title), advice ? ` Down: ${names}. ` : ` ${names}. `, ...(advice ? withCode(advice) : []), " ", h("a", { href: "#/" }, "Details")];
+		banner.replaceChildren(...(down.length ? parts : []));
+	}
+	setTimeout(watchMembers, 5000, banner, now);
 }
 
 // -- Sign-in
@@ -174,7 +196,7 @@ function commandButton(command) {
 
 addEventListener("keydown", (event) => {
 	if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, dialog")) return;
-	const names = Object.keys(PAGES);
+	const name = Object.keys(PAGES)["1234567890".indexOf(event.key)];
 	const act = {
 		"?": help,
 		t: toggleTheme,
@@ -183,7 +205,7 @@ addEventListener("keydown", (event) => {
 			const field = document.querySelector("input[type=search]");
 			field ? field.focus() : go("keys", { search: "-" });
 		},
-	}[event.key] ?? (names[event.key - 1] && (() => go(names[event.key - 1])));
+	}[event.key] ?? (name && (() => go(name)));
 	if (act) {
 		event.preventDefault();
 		act();
@@ -205,6 +227,7 @@ async function start() {
 		return;
 	}
 	frame();
+	watchMembers(document.querySelector(".outage"));
 	localStorage.user = session.user;
 	addEventListener("hashchange", show);
 	show();

@@ -26,7 +26,7 @@ export function members(all, columns = FEW) {
 		const { name, endpoint, id, error, down, leads, learner } = member;
 		const label = [h(down ? "i.dot.down" : leads ? "i.dot.lead" : "i.dot"), name || endpoint || id, h("span.note", leads ? " leader" : learner ? " learner" : "")];
 		const cells = Object.values(columns).map(([field, write]) => (member[field] == null ? "–" : write(member[field])));
-		return [label, ...(error ? [h(down ? "td.problem" : "td", { colspan: cells.length }, !down && "Unreachable from the console: ", error)] : cells)];
+		return [label, ...(error ? [h(down ? "td.problem" : "td", { colspan: cells.length }, down ? `Down${id === "0" ? "" : ` (ID ${id})`}: ` : "Unreachable from the console: ", error)] : cells)];
 	});
 	return table("numbers", rows, ["Member", ...Object.keys(columns)]);
 }

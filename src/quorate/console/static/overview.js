@@ -1,6 +1,6 @@
 // The Overview page: doctor findings and charts.
 
-import { bytes, count, facts, get, h, plural, seconds, sentence } from "./dom.js";
+import { bytes, count, facts, get, h, plural, seconds, withCode } from "./dom.js";
 import { chart } from "./chart.js";
 import { head } from "./main.js";
 import { POLL_MS, follow, members } from "./members.js";
@@ -19,7 +19,7 @@ class Overview extends HTMLElement {
 			this.facts.replaceChildren(summary(metrics));
 			this.members.replaceChildren(members(metrics.members));
 			this.span.textContent = metrics.at.length > 1 ? `Last ${seconds(metrics.at.at(-1) - metrics.at[0])}` : "";
-			if (!this.charts.matches(":hover")) this.charts.replaceChildren(...charts(metrics));
+			if (!this.charts.querySelector(".plot:hover")) this.charts.replaceChildren(...charts(metrics));
 		});
 	}
 
@@ -72,7 +72,6 @@ function summary({ members, margin, leader }) {
 
 // A failed request has no `check` or `advice`.
 export function finding({ check, severity, text, advice }) {
-	const withCode = (message) => sentence(message).split("`").map((part, at) => (at % 2 ? h("code", part) : part));
 	return h(
 		`li.${severity}`,
 		check && h("p.check", h("b", severity), " ", h("code", check)),
@@ -85,19 +84,19 @@ export function finding({ check, severity, text, advice }) {
 function charts({ members, at, series, elections }) {
 	if (members.every(({ error }) => error)) return [];
 	const marks = elections.map((each) => ({ at: each.at, title: `${each.leader} became leader` }));
-	const lines = (name) => members.map((member, place) => ({ name: member.name, leads: member.leads, numbers: series[name][place] }));
+	const lines = (name) => members.map((member, place) => ({ name: member.name || member.endpoint || member.id, numbers: series[name][place], file: name === "in_use" ? series.size[place] : null }));
 	// Only request rates are summed over the members.
 	const sum = at.map((_, place) => series.requests_s.reduce((all, numbers) => (numbers[place] == null ? all : all + numbers[place]), null));
-	const quota = members.find((member) => member.quota)?.quota;
+	const quota = members.map((member) => member.quota).filter(Boolean).sort((one, other) => one - other)[0];
 	const all = [
-		["Requests per second", "requests_s", (number) => count(Math.round(number))],
+		["Requests per second", "requests_s", (number) => `${count(number < 10 ? +number.toFixed(2) : Math.round(number))}/s`],
 		["p99 request latency", "request_p99_s", seconds],
 		["p99 WAL fsync latency", "sync_p99_s", seconds],
 		["p99 backend commit latency", "commit_p99_s", seconds],
-		["Database in use", "in_use", bytes, quota && `of ${bytes(quota)}`],
+		["Database in use", "in_use", bytes, quota],
 		["Memory", "memory", bytes],
 	];
-	return all.map(([title, name, write, limit]) => chart({ title, lines: name === "requests_s" ? [{ name: "all", leads: true, numbers: sum }] : lines(name), at, marks, write, limit }));
+	return all.map(([title, name, write, quota]) => chart({ title, lines: name === "requests_s" ? [{ name: "all members", numbers: sum }] : lines(name), at, marks, write, quota }));
 }
 
 customElements.define("page-overview", Overview);

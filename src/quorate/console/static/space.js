@@ -1,10 +1,12 @@
 // The Space page: a treemap and a table.
 
-import { bytes, clock, count, facts, failure, get, h, plural, quoted, readable, table } from "./dom.js";
+import { bytes, clock, count, facts, failure, get, h, plural, quoted, readable, stylesheet, table, tinted } from "./dom.js";
 import { head, link, path } from "./main.js";
 
 const POLL_MS = 400;
-const GAP = 2;
+const PARTS_MAX = 12; // a prefix with more children stays one tile
+
+await stylesheet("space.css");
 
 class Space extends HTMLElement {
 	connectedCallback() {
@@ -51,9 +53,10 @@ class Space extends HTMLElement {
 		);
 		if (!top.below.length) return this.replaceChildren(this.head(), sum);
 		const map = h("div.map", { role: "img", "aria-label": "Treemap of the table below" });
-		this.replaceChildren(this.head(), sum, map, this.table(top));
+		this.replaceChildren(this.head(), sum, map, h("p.note", `Each area is the size of the keys and values under a prefix${history ? ", including their history" : ""}.`), this.table(top));
 		const { width, height } = map.getBoundingClientRect();
-		map.append(...tiles(top, 0, 0, width, height, 2));
+		const all = squarify(parts(top), 0, 0, width, height);
+		map.append(...all.flatMap((each, place) => split(each).map((part) => tinted(tile(top, ...part), place))));
 	}
 
 	table(top) {
@@ -61,14 +64,15 @@ class Space extends HTMLElement {
 		const shown = top.below.length > 3 ? top.below : top.below.flatMap((level) => [level, ...level.below]);
 		const rows = shown.map((level) => [
 			h("a.key", { href: link("space", { in: level.name }) }, readable(level.name)),
-			bytes(level.size),
+			bytes(totalSize(level)),
 			share(level, this.found),
+			bytes(level.size),
 			level.history == null ? "–" : bytes(level.history),
 			count(level.keys),
 			bytes(level.largest),
 			h("a", { href: link("keys", { in: level.name }) }, "Keys"),
 		]);
-		return h("div.wide", table("numbers", rows, ["Prefix", "Size", "Share", "History", "Keys", "Largest value", ""]));
+		return h("div.wide", table("numbers", rows, ["Prefix", "Total", "Share", "Current", "History", "Keys", "Largest value", ""]));
 	}
 }
 
@@ -79,21 +83,34 @@ function share(level, top) {
 	return `${part.toFixed(part < 10 ? 1 : 0)}%`;
 }
 
-function tiles(level, left, top, width, height, depth) {
-	return squarify(level.below, left, top, width, height).map(([below, x, y, w, t]) => {
-		const name = readable(below.name.match(/[^/]*\/?$/)[0]);
-		const tile = h(
-			"a.tile",
-			{ href: link(below.below.length ? "space" : "keys", { in: below.name }), title: `${readable(below.name)}\n${bytes(below.size)} in ${plural(below.keys, "key")}` },
-			w > 44 && t > 20 && h("span", name),
-			w > 44 && t > 40 && h("small", bytes(below.size)),
-		);
-		Object.assign(tile.style, { left: `${x}px`, top: `${y}px`, width: `${w - GAP}px`, height: `${t - GAP}px` });
-		if (depth > 1 && w > 120 && t > 90 && below.below.length > 1) {
-			tile.append(...tiles(below, 6, 44, w - 12, t - 50, depth - 1));
-		}
-		return tile;
-	});
+// The children of a level, and one part for its own keys and its unlisted children, so that the sizes add up.
+function parts(level) {
+	const rest = (field) => level.below.reduce((left, below) => left - below[field], level[field]);
+	const other = { name: level.name, rest: true, size: rest("size"), history: rest("history"), keys: rest("keys"), below: [] };
+	return [...level.below, other].sort((one, another) => totalSize(another) - totalSize(one));
+}
+
+// Replace a large tile with its parts. They fill it completely, so all tiles have the same scale.
+function split(whole) {
+	const [level, x, y, width, height] = whole;
+	const { length } = level.below;
+	return length > 1 && length <= PARTS_MAX && width * height > 8000 * length ? squarify(parts(level), x, y, width, height) : [whole];
+}
+
+function tile(top, level, x, y, width, height) {
+	const { name, rest, below, size, history, keys } = level;
+	const relative = readable(name.slice(top.name.length));
+	const short = rest || 8 * relative.length + 16 < width ? relative : readable(name.match(/[^/]*\/?$/)[0]);
+	const total = bytes(totalSize(level));
+	const title = `${rest ? "Other keys: " : ""}${readable(name)}\n${total}: ${bytes(size)} in ${plural(keys, "key")}${history ? `, ${bytes(history)} of history` : ""}`;
+	const node = h(
+		rest ? "a.tile.rest" : "a.tile",
+		{ href: link(below.length ? "space" : "keys", { in: name }), title },
+		width > 44 && height > 20 && h("span", rest ? `other keys${short && ` in ${short}`}` : short),
+		width > 60 && height > 40 && h("small", total),
+	);
+	Object.assign(node.style, { left: `${x}px`, top: `${y}px`, width: `${width}px`, height: `${height}px` });
+	return node;
 }
 
 // See Bruls, Huizing, van Wijk, "Squarified Treemaps".

@@ -44,7 +44,7 @@ class KeyValue extends HTMLElement {
 				`version ${count(found.version)}`,
 				`revision ${count(found.mod)}`,
 				bytes(found.size),
-				found.ttl && h("span", { title: `Lease ${found.lease}, attached to ${plural(found.lease_keys, "key")}` }, `lease expires in ${seconds(found.ttl)} unless renewed`),
+				found.ttl && h("a", { href: link("leases", { id: found.lease }), title: `Lease ${found.lease}, attached to ${plural(found.lease_keys, "key")}` }, `lease expires in ${seconds(found.ttl)} unless renewed`),
 			),
 			h("div.tabs", { role: "tablist" }, tab("Value"), tab("History", 1)),
 			body,
