@@ -303,7 +303,7 @@ def test_nothing_is_advised_that_needs_a_lost_majority() -> None:
     advices = {each.check: each.advice for each in run_checks(state)}
     assert advices["members-down"].startswith("Start the other members")
     assert advices["unstarted"].startswith("Start it. Removing it")
-    assert not any("quorate recover" in advice for advice in advices.values())
+    assert not any("--force-new-cluster" in advice for advice in advices.values())
 
 
 def test_a_new_cluster_is_forced_only_where_too_few_have_ever_run() -> None:
