@@ -83,6 +83,7 @@ class Compactor:
     def __init__(self, batch_limit: int, sleep_ns: int, loop: Loop, log: Log, pins: Pins) -> None:
         self.hashes: list[RevisionHash] = []  # of the last compactions, ascending
         self.keys_deleted = 0
+        self.bytes_deleted = 0
         self.last_time_s = 0  # Unix time at which the last compaction finished
         self.pause_ms = Histogram(exponential(1, 2, 13))
         self.index_pause_ms = Histogram(exponential(0.5, 2, 14))  # of the index alone, summed over the slices
@@ -192,6 +193,7 @@ class Compactor:
             if not index.keeps(key, main_of(revision), sub_of(revision), job.rev):
                 job.backend.delete(KEY, revision)
                 deleted.append((revision, record))
+                self.bytes_deleted += len(record)
         self.keys_deleted += len(deleted)
         self._pins.deleted(deleted)
 

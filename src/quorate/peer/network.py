@@ -11,7 +11,7 @@ Incoming messages get the checks that Raft cannot make: the sender has not been 
 recipient.
 
 The network also sends requests that are not Raft messages: lease and promotion requests to the leader, and hash
-requests to any member. A lease request may be delivered twice.
+requests and autopilot polls to any member. A lease request or a poll may be delivered twice.
 
 Source: etcd server/etcdserver/api/rafthttp/transport.go, server/etcdserver/raft.go (processMessages),
 server/lease/leasehttp/http.go, server/etcdserver/cluster_util.go (promoteMemberHTTP) and corrupt.go.
@@ -404,6 +404,15 @@ class Network(PeerOwner):
         headers: list[Field] = [(b"Content-Type", b"application/json"), (CLUSTER_ID, self.identity.cluster_text)]
         ask = self._once(b"GET", HASH_KV_PATH, headers, hash_request(rev), MAX_HASH_REPLY_BYTES)
         self._ask(member_id, None, limit_ns, ask, is_answer, ended)
+
+    def poll_member(self, member_id: int, poll: bytes, limit_ns: int, then: Callable[[int, bytes], None]) -> None:
+        def ask(url: str, url_limit_ns: int, answered: Answered) -> None:
+            self._pool.ask(url, "/autopilot", _PROTOBUF, poll, url_limit_ns, answered)
+
+        def ended(status: int, body: bytes, _error: str) -> None:
+            then(status, body)
+
+        self._ask(member_id, limit_ns, LEADER_LIMIT_NS, ask, _is_answer, ended)
 
     def _once(self, method: bytes, path: str, headers: list[Field], body: bytes, max_bytes: int) -> Ask:
         """Return a request function that uses a new connection, so that each URL gets the request at most once."""

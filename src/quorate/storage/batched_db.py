@@ -236,6 +236,10 @@ class BatchedDb:
         """Return the bytes in use in the file."""
         return self._db.size_in_use
 
+    def size_of_data(self) -> int:
+        """Return the bytes in use, less the pages that only open views need."""
+        return self._db.size_of_data
+
     @property
     def open_read_txs(self) -> int:
         """The number of open read transactions, including the backend's own."""

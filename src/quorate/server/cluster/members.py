@@ -15,7 +15,15 @@ from quorate import errors
 from quorate.base.units import SECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
-from quorate.membership.member import Member, compute_member_id, hex_id, learner_json, member_json, promote_json
+from quorate.membership.member import (
+    Member,
+    compute_member_id,
+    hex_id,
+    learner_json,
+    member_json,
+    promote_json,
+    with_promotion_mark,
+)
 from quorate.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from quorate.raft.types import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_NODE, ConfChange
 from quorate.server.apply.applier import Applier
@@ -81,11 +89,12 @@ class Members:
 
     # -- Configuration changes
 
-    def add(self, peer_urls: list[str], is_learner: bool, then: AddedCallback) -> None:
-        """Add a member. Its ID is derived from its URLs and the time."""
+    def add(self, peer_urls: list[str], is_learner: bool, then: AddedCallback, auto_promote: bool = False) -> None:
+        """Add a member. Its ID is derived from its URLs and the time, and says whether autopilot may promote it."""
         now_s = self._loop.time_ns() // SECOND
         urls = sorted(peer_urls)
-        member = Member(compute_member_id(urls, "", now_s), urls, is_learner=is_learner)
+        member_id = with_promotion_mark(compute_member_id(urls, "", now_s), is_learner and auto_promote)
+        member = Member(member_id, urls, is_learner=is_learner)
         error = self._check_add(is_learner)
         if error is not None:
             then(None, error)

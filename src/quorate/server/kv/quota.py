@@ -55,11 +55,18 @@ class Quota:
     def __init__(self, backend: Backend, limit_bytes: int) -> None:
         self._backend = backend
         self.limit_bytes = limit_bytes
+        self.refused_cost = 0  # of the last write that did not fit
 
     def available(self, cost: int) -> bool:
         """Return whether a write of this cost fits. A write that costs nothing always fits."""
+        if self._fits(cost):
+            return True
+        self.refused_cost = cost
+        return False
+
+    def _fits(self, cost: int) -> bool:
         return cost == 0 or self.limit_bytes < 0 or self._backend.size() + cost < self.limit_bytes
 
     def available_for_txn(self, request: TxnRequest, size: int) -> bool:
         """Return whether a transaction of `size` bytes fits. Its exact cost is computed only near the limit."""
-        return self.available(_COST_A_BYTE * size) or self.available(cost_of_txn(request))
+        return self._fits(_COST_A_BYTE * size) or self.available(cost_of_txn(request))

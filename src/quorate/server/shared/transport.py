@@ -88,3 +88,7 @@ class Transport:
     def hash_kv(self, member_id: int, rev: int, limit_ns: int, then: Callable[[PeerHash], None]) -> None:
         """Ask a member for its hash of a revision. Corruption checks skip a member that does not respond."""
         then(PeerHash(member_id, "no response"))
+
+    def poll_member(self, member_id: int, poll: bytes, limit_ns: int, then: Callable[[int, bytes], None]) -> None:
+        """Send an autopilot poll, which may arrive twice. `then` gets the HTTP status (0 if none) and the body."""
+        then(0, b"")

@@ -129,6 +129,12 @@ class Db:
         return self.size - free * self.meta.page_size
 
     @property
+    def size_of_data(self) -> int:
+        """Bytes in use, less the pages that wait for readers."""
+        waiting = self.freelist.waiting_count if self.freelist is not None else 0
+        return self.size_in_use - waiting * self.meta.page_size
+
+    @property
     def open_read_txs(self) -> int:
         """How many read transactions are open."""
         return self._readers.total

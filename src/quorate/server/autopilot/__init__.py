@@ -1,0 +1,13 @@
+"""`etcd --autopilot`: the leader defragments, compacts, disarms NOSPACE and promotes learners. See docs/autopilot.md.
+
+Reading order:
+
+    policy      the thresholds, as pure functions of a member's report
+    journal     the actions and warnings: log lines, counters, and the lists that clients can query
+    agent       every member's side: reports its state, and defragments on command
+    poll        the leader's side: one round of requests to all members
+    defrag      chooses the next member to defragment, and follows the outcome
+    space       the quota warning, and compaction
+    alarms      disarms NOSPACE
+    driver      runs the rounds, and promotes learners
+"""

@@ -1,0 +1,101 @@
+"""Every member's side of autopilot: it responds to the leader's polls, and defragments when a poll commands it.
+
+No two members defragment automatically at the same time, whatever happens to messages and leaders:
+
+- A leader sends a command only after every member has reported in its term that it is not defragmenting.
+- A member accepts a poll only from the leader of its own term, and only after it has applied an entry of that term.
+  The term is then durable. Once it has reported to a new leader, it refuses every older leader, even after a restart.
+- A command must quote the random ticket of the member's latest report. Each report replaces the ticket, so once a
+  member has reported that it is not defragmenting, no delayed or duplicated command can make that untrue.
+
+A member without --autopilot reports too, because its size and its manual defragmentations matter. It takes no command.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from quorate.errors import reason_of
+from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
+from quorate.server.apply.applier import Applier
+from quorate.server.kv.quota import Quota
+from quorate.server.shared.parts import ServerParts
+
+
+class Agent:
+    """Reports this member's state, and runs its automatic defragmentations."""
+
+    def __init__(self, parts: ServerParts, applier: Applier, quota: Quota) -> None:
+        self.defragmenting = False  # on a leader's command
+        self._parts = parts
+        self._applier = applier
+        self._quota = quota
+        self._ticket = 0
+        self._ticket_term = 0
+        self._finished_ticket = 0
+        self._error = ""
+        # Earlier values of the compactor's `bytes_deleted`: as of the last commit, and the last defragmentation.
+        self._committed = 0
+        self._defragmented = 0
+        self._committing = False
+
+    def respond(self, poll: Poll) -> MemberReport | None:
+        """Obey a poll's command, if any, and return a report. Return None if the poll is refused."""
+        parts = self._parts
+        if poll.cluster_id != parts.cluster.cluster_id or poll.member_id != parts.member_id:
+            return None
+        if not poll.term == parts.node.raft.term == self._applier.applied_term:
+            return None
+        commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._ticket, self._ticket_term)
+        if commanded and parts.config.autopilot and not parts.backend.defragmenting:
+            self.defragmenting = True
+            parts.backend.defragment(partial(self._finished, poll.ticket, parts.store.compactor.bytes_deleted))
+        self._ticket, self._ticket_term = parts.loop.random_bits(63) + 1, poll.term
+        report = self.report()
+        report.ticket = self._ticket
+        return report
+
+    def _finished(self, ticket: int, deleted: int, error: Exception | None) -> None:
+        self.defragmenting = False
+        self._finished_ticket = ticket
+        if error is None:
+            self._error, self._defragmented = "", deleted
+        else:
+            self._error = reason_of(error) if isinstance(error, OSError) else repr(error)
+
+    def report(self) -> MemberReport:
+        """Return this member's state, without a ticket."""
+        parts = self._parts
+        try:
+            disk_free = parts.disk.free_space(parts.backend.path)
+        except OSError:
+            disk_free = 0
+        return MemberReport(
+            member_id=parts.member_id,
+            enabled=parts.config.autopilot,
+            applied_index=self._applier.applied_index,
+            size=parts.backend.size(),
+            in_use=parts.backend.size_of_data(),
+            quota=self._quota.limit_bytes,
+            refused_cost=self._quota.refused_cost,
+            disk_free=disk_free,
+            compact_revision=parts.store.compact_rev,
+            compacting=self.compacting(),
+            deleted=parts.store.compactor.bytes_deleted - self._defragmented,
+            defragmenting=parts.backend.defragmenting,
+            finished_ticket=self._finished_ticket,
+            error=self._error,
+        )
+
+    def compacting(self) -> bool:
+        """Return whether a compaction is running, or its deletions are not committed yet."""
+        compactor = self._parts.store.compactor
+        if compactor.busy():
+            return True
+        if compactor.bytes_deleted != self._committed and not self._committing:
+            self._committing = True
+            self._parts.backend.commit(partial(self._note_commit, compactor.bytes_deleted))
+        return self._committing
+
+    def _note_commit(self, deleted: int) -> None:
+        self._committing, self._committed = False, deleted

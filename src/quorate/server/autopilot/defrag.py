@@ -1,0 +1,112 @@
+"""Rolling defragmentation: chooses one member at a time, the leader last, and follows the outcome in its reports."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.base.units import MINUTE, SECOND, human_bytes
+from quorate.proto.autopilot_pb2 import AutopilotAction
+from quorate.proto.autopilot_peer_pb2 import MemberReport
+from quorate.server.autopilot import policy
+from quorate.server.autopilot.journal import Journal
+from quorate.server.autopilot.poll import Round
+from quorate.server.shared.parts import ServerParts
+
+BACKOFF_NS: Final = 5 * SECOND  # after a defragmentation that failed or gained nothing; doubles each time
+BACKOFF_MAX_NS: Final = 10 * MINUTE
+UNHEALTHY_NS: Final = 5 * SECOND  # a shorter wait for a healthy cluster is not worth a warning
+
+
+@dataclass
+class _Running:
+    before: MemberReport  # its ticket is the command
+    action: AutopilotAction
+
+
+class RollingDefrag:
+    """The leader's state of the automatic defragmentations."""
+
+    def __init__(self, parts: ServerParts, journal: Journal) -> None:
+        self.running: _Running | None = None
+        self._parts = parts
+        self._journal = journal
+        self._done: set[int] = set()  # the members that have had their turn in this pass over the cluster
+        self._backoff: dict[int, tuple[int, int]] = {}  # by member ID: its length, and when it ends
+        self._healthy_ns = parts.loop.monotonic_ns()  # when no defragmentation last waited for an unhealthy member
+
+    def reset(self) -> None:
+        """Forget the pass, because the leader has changed."""
+        if self.running is not None:
+            self._journal.end(self.running.action, "unknown", "the leader changed")
+        self.running = None
+        self._done.clear()
+        self._healthy_ns = self._parts.loop.monotonic_ns()
+
+    def follow(self, current: Round) -> None:
+        """Record the outcome of the running defragmentation, if it has ended."""
+        if self.running is None:
+            return
+        before, action = self.running.before, self.running.action
+        member_id, report = before.member_id, current.reports.get(before.member_id)
+        if self._parts.cluster.member(member_id) is None or member_id in current.upstream:
+            self._journal.end(action, "unknown", "the member was removed or replaced")
+        elif report is None or (report.defragmenting and report.finished_ticket != before.ticket):
+            return
+        elif report.finished_ticket != before.ticket or report.error:
+            lost = "the member restarted or did not get the command"
+            self._journal.end(action, "failed", report.error if report.finished_ticket == before.ticket else lost)
+            self._back_off(member_id)
+        else:
+            self._journal.end(action, "done", f"now {human_bytes(report.size)}")
+            if before.size - report.size < policy.GAIN_MIN_BYTES:
+                self._back_off(member_id)
+            else:
+                self._backoff.pop(member_id, None)
+        self.running = None
+
+    def _back_off(self, member_id: int) -> None:
+        self._backoff = {known: each for known, each in self._backoff.items() if self._parts.cluster.member(known)}
+        length_ns = min(BACKOFF_MAX_NS, 2 * self._backoff.get(member_id, (0, 0))[0] or BACKOFF_NS)
+        self._backoff[member_id] = (length_ns, self._parts.loop.monotonic_ns() + length_ns)
+
+    def due(self, current: Round, growth: float, unhealthy: list[int]) -> list[MemberReport]:
+        """Return the members that should and may be defragmented. Warn about those that may not."""
+        journal, now_ns = self._journal, self._parts.loop.monotonic_ns()
+        due = []
+        for member_id, report in sorted(current.reports.items()):
+            if not report.enabled or report.defragmenting:
+                continue
+            if not policy.defrag_reason(report, growth, bool(current.alarms)):
+                continue
+            if report.disk_free < policy.disk_needed(report):
+                text = (
+                    f"cannot defragment {journal.name(member_id)}: it needs {human_bytes(policy.disk_needed(report))} "
+                    f"of free disk space and has {human_bytes(report.disk_free)}. Free some disk space."
+                )
+                journal.warn("disk-space", member_id, text)
+            elif now_ns >= self._backoff.get(member_id, (0, 0))[1] and policy.outlasts_defrag(report, growth):
+                due.append(report)
+        if not due or not unhealthy:
+            self._healthy_ns = now_ns
+            return due
+        if now_ns - self._healthy_ns >= UNHEALTHY_NS:
+            text = f"defragmentation waits for {journal.name(unhealthy[0])}, which is down, lagging or corrupt."
+            journal.warn("unhealthy", unhealthy[0], f"{text} Run `quorate doctor`.")
+        return []
+
+    def choose(self, current: Round, growth: float, due: list[MemberReport]) -> dict[int, int]:
+        """Begin the next defragmentation, unless one is running. Return the tickets to send with the next poll."""
+        if self.running is not None or any(each.defragmenting for each in current.reports.values()):
+            return {}
+        if all(each.member_id in self._done for each in due):
+            self._done.clear()
+        waiting = [each for each in due if each.member_id not in self._done]
+        if not waiting:
+            return {}
+        report = min(waiting, key=lambda each: each.member_id == self._parts.member_id)
+        self._done.add(report.member_id)
+        reason = policy.defrag_reason(report, growth, bool(current.alarms))
+        detail = f"{human_bytes(report.size)} with {human_bytes(report.in_use)} in use"
+        self.running = _Running(report, self._journal.begin("defragment", reason, report.member_id, detail))
+        return {report.member_id: report.ticket}

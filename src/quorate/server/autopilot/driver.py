@@ -1,0 +1,193 @@
+"""Runs autopilot: while this member leads, it polls all members and acts on each round of reports."""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+from typing import Final
+
+from quorate import errors
+from quorate.base.units import MILLISECOND, SECOND
+from quorate.errors import RpcError
+from quorate.interfaces import Callback
+from quorate.membership.member import wants_promotion
+from quorate.proto.autopilot_pb2 import AutopilotAction
+from quorate.server.apply.applier import Applier
+from quorate.server.autopilot import policy
+from quorate.server.autopilot.agent import Agent
+from quorate.server.autopilot.alarms import Disarmer
+from quorate.server.autopilot.defrag import RollingDefrag
+from quorate.server.autopilot.journal import NOT_ENABLED, Journal
+from quorate.server.autopilot.poll import Poller, Round
+from quorate.server.autopilot.space import Space
+from quorate.server.cluster.members import Members
+from quorate.server.consensus.proposer import Proposer
+from quorate.server.consensus.raft_loop import RaftLoop
+from quorate.server.kv.quota import Quota
+from quorate.server.shared.alarm import CORRUPT
+from quorate.server.shared.parts import ServerParts
+
+POLL_NS: Final = 1 * SECOND
+BUSY_POLL_NS: Final = 100 * MILLISECOND  # while an action is in progress, or the database grows quickly
+LAG_NS: Final = 1 * SECOND  # a healthy member has applied what was committed this long ago
+GROWTH_NS: Final = 2 * SECOND  # the growth rate is averaged over about this time
+PROMOTE_RETRY_NS: Final = 5 * SECOND
+
+
+class Delayed:
+    """Follows an increasing number, and returns the value that it had `delay_ns` ago, or earlier; at first 0."""
+
+    def __init__(self, delay_ns: int) -> None:
+        self.value = 0
+        self._delay_ns = delay_ns
+        self._samples: deque[tuple[int, int]] = deque()
+
+    def note(self, now_ns: int, value: int) -> None:
+        self._samples.append((now_ns, value))
+        while self._samples and now_ns - self._samples[0][0] >= self._delay_ns:
+            self.value = self._samples.popleft()[1]
+
+
+class Autopilot:
+    """One member's autopilot. Without --autopilot, only `agent` does anything."""
+
+    def __init__(
+        self, parts: ServerParts, raft: RaftLoop, applier: Applier, proposer: Proposer, members: Members, quota: Quota
+    ) -> None:
+        self.enabled = parts.config.autopilot
+        self.journal = Journal(parts)
+        self.agent = Agent(parts, applier, quota)
+        self._parts = parts
+        self._raft = raft
+        self._members = members
+        self._poller = Poller(parts, self.agent, self._act)
+        self._defrag = RollingDefrag(parts, self.journal)
+        self._space = Space(parts, proposer, self.journal)
+        self._disarmer = Disarmer(parts, proposer, self.journal)
+        self._old_rev = Delayed(parts.config.autopilot_keep_ns)
+        self._old_commit = Delayed(LAG_NS)
+        self._growth = 0.0  # of the data in bytes per second, not counting compactions
+        self._size = parts.backend.size_of_data()
+        self._sized_ns = parts.loop.monotonic_ns()
+        self._term = 0  # in which this member polls; 0 if it does not lead
+        self._poll_ns = 0  # when the next round is due
+        self._promoting = False
+        self._promote_ns = 0  # no promotion is tried before this time
+
+    # -- Alarms that must be gone before a client's next write
+
+    def start(self) -> None:
+        """Queue the disarming of alarms from a restored snapshot, ahead of any client's request."""
+        if self.enabled:
+            self._disarmer.at_start(self.agent.report())
+
+    def after_removal(self, member_id: int, then: Callback) -> Callback:
+        """Wrap the callback of a member's removal, so that the member's NOSPACE alarm is disarmed first."""
+
+        def removed(error: RpcError | None) -> None:
+            wanted = self.enabled and error is None and member_id != self._parts.member_id
+            if wanted and policy.has_room(self.agent.report()):
+                self._disarmer.disarm(member_id, None, partial(then, None))
+            else:
+                then(error)
+
+        return removed
+
+    # -- Rounds
+
+    def tick(self) -> None:
+        if not self.enabled:
+            return
+        now_ns = self._parts.loop.monotonic_ns()
+        self._old_rev.note(now_ns, self._parts.store.current_rev)
+        self._old_commit.note(now_ns, self._raft.committed_index)
+        self._measure_growth(now_ns)
+        term = self._leading_term()
+        if term != self._term:
+            self._term, self._poll_ns = term, now_ns
+            self._poller.round = None
+            self._defrag.reset()
+            self._space.reset()
+            self.journal.end_round()
+        current = self._poller.round
+        if current is not None:
+            if now_ns - current.began_ns >= self._parts.config.election_ns // 2:
+                self._poller.end()
+        elif term and now_ns >= self._poll_ns:
+            self._poller.begin(term, {})
+
+    def _leading_term(self) -> int:
+        raft = self._raft
+        return raft.term if raft.leads_now() and raft.term_begun and not raft.stopping else 0
+
+    def _measure_growth(self, now_ns: int) -> None:
+        size, took_ns = self._parts.backend.size_of_data(), now_ns - self._sized_ns
+        if took_ns > 0 and size >= self._size and not self._parts.store.compactor.busy():
+            rate = (size - self._size) * SECOND / took_ns
+            self._growth += (rate - self._growth) * min(1.0, took_ns / GROWTH_NS)
+            if self._growth < 1:
+                self._growth = 0.0
+        self._size, self._sized_ns = size, now_ns
+
+    def _act(self, current: Round) -> None:
+        """Act on a round that has ended."""
+        if current.term != self._leading_term():
+            return
+        # While NOSPACE is raised, the data cannot grow.
+        growth = 0.0 if current.alarms else self._growth
+        healthy = self._healthy(current)
+        members = [each.id for each in self._parts.cluster.member_list()]
+        unhealthy = [each for each in members if each not in healthy]
+        unhealthy += [member_id for _, member_id in self._parts.alarms.list(CORRUPT)]
+        self._defrag.follow(current)
+        self._disarmer.after_round(current)
+        self._promote(healthy)
+        self._warn_not_enabled(current)
+        self._space.warn(current)
+        due = self._defrag.due(current, growth, unhealthy)
+        defragmenting = bool(due) or any(each.defragmenting for each in current.reports.values())
+        compacting = self._space.compact(current, growth, self._old_rev.value, defragmenting)
+        tickets = {} if compacting else self._defrag.choose(current, growth, due)
+        self.journal.end_round()
+        growing = any(policy.fills_within(each, growth, policy.GROWING_S) for each in current.reports.values())
+        busy = compacting or defragmenting or growing
+        self._poll_ns = current.began_ns + (BUSY_POLL_NS if busy else POLL_NS)
+        if tickets:
+            self._poller.begin(current.term, tickets)
+
+    def _healthy(self, current: Round) -> list[int]:
+        """Return the members that have responded and keep up with the Raft log."""
+        wanted = self._old_commit.value or self._raft.committed_index
+        progress = self._parts.node.status().progress
+        upstream = [each for each in current.upstream if each in progress and progress[each].match >= wanted]
+        return upstream + [each.member_id for each in current.reports.values() if each.applied_index >= wanted]
+
+    def _warn_not_enabled(self, current: Round) -> None:
+        for member_id in current.upstream + [each.member_id for each in current.reports.values() if not each.enabled]:
+            text = (
+                f"{self.journal.name(member_id)} runs upstream etcd or lacks --autopilot, so it is not defragmented "
+                "automatically. Run `quorate maintain` regularly."
+            )
+            self.journal.warn(NOT_ENABLED, member_id, text)
+
+    # -- Learners
+
+    def _promote(self, healthy: list[int]) -> None:
+        """Promote a learner that was added for promotion, has published its name and has caught up."""
+        if self._promoting or self._parts.loop.monotonic_ns() < self._promote_ns:
+            return
+        for member in self._parts.cluster.member_list():
+            if member.is_learner and wants_promotion(member.id) and member.name and member.id in healthy:
+                self._promoting = True
+                action = self.journal.begin("promote", "caught-up", member.id, f"learner {member.name}")
+                self._members.promote(member.id, partial(self._promoted, action))
+                return
+
+    def _promoted(self, action: AutopilotAction, error: RpcError | None) -> None:
+        self._promoting = False
+        if error is errors.MEMBER_NOT_LEARNER:
+            self.journal.end(action, "done", "a client promoted it first")
+            return
+        if error is not None:
+            self._promote_ns = self._parts.loop.monotonic_ns() + PROMOTE_RETRY_NS
+        self.journal.proposed(action, error)

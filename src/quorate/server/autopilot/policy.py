@@ -1,0 +1,90 @@
+"""Autopilot's thresholds, as pure functions of a member's report. `growth` is in bytes per second.
+
+The quota limits the size of the file, and only a defragmentation reduces that. But a compaction stops the file from
+growing, because new writes reuse the pages that it frees. During a defragmentation no further pages become free. Under
+load, autopilot therefore compacts first, and defragments only if the free pages last until the copy is complete.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.proto.autopilot_peer_pb2 import MemberReport
+from quorate.storage.defrag import RESERVED_BYTES
+
+# Percentages of the quota.
+WARN_PERCENT: Final = 80
+FULL_PERCENT: Final = 90
+TARGET_PERCENT: Final = 60  # in use after a compaction
+ROOM_PERCENT: Final = 5  # must be left before NOSPACE is disarmed
+DEFRAG_GAIN_PERCENT: Final = 5  # the smallest gain that is worth a defragmentation
+COMPACT_GAIN_PERCENT: Final = 1  # the smallest gain that is worth a compaction
+
+FRAGMENTED_PERCENT: Final = 45  # of the file is free,
+FRAGMENTED_BYTES: Final = 100_000_000  # and the file has this size, or DEFRAG_GAIN_PERCENT of a small quota
+GAIN_MIN_BYTES: Final = 64 << 10  # ordinary commits leave about this much free, even in a new file
+
+URGENT_S: Final = 3  # compact before FULL_PERCENT if the quota would be reached within this time
+GROWING_S: Final = 60  # compact before defragmenting if the quota would be reached within this time
+DEFRAG_BYTES_PER_S: Final = 50_000_000  # a low estimate
+
+FRAGMENTED: Final = "fragmented"
+QUOTA: Final = "quota"
+
+
+def share(report: MemberReport, percent: int) -> int:
+    """Return a percentage of the member's quota in bytes. Without a quota, no database reaches the result."""
+    return report.quota * percent // 100 if report.quota > 0 else 1 << 62
+
+
+def fills_within(report: MemberReport, growth: float, seconds: float) -> bool:
+    """Return whether the data would reach the quota within this time."""
+    return growth > 0 and report.in_use + growth * seconds >= share(report, 100)
+
+
+def room_limit(report: MemberReport) -> int:
+    """Return the size below which a member has room: ROOM_PERCENT is left, and the last refused write would fit."""
+    needed = max(share(report, ROOM_PERCENT), min(report.refused_cost, share(report, 50)))
+    return report.quota - needed if report.quota > 0 else share(report, 100)
+
+
+def has_room(report: MemberReport) -> bool:
+    return report.size < room_limit(report)
+
+
+def excess(report: MemberReport) -> int:
+    """Return how many bytes a compaction should free."""
+    target = min(share(report, TARGET_PERCENT), room_limit(report) - report.quota * DEFRAG_GAIN_PERCENT // 100)
+    return max(0, report.in_use - target)
+
+
+def needs_compaction(report: MemberReport, growth: float, alarm: bool) -> bool:
+    """Return whether a member is so full that a defragmentation alone would not help for long."""
+    full = report.size >= share(report, FULL_PERCENT) and report.in_use >= share(report, WARN_PERCENT)
+    blocked = alarm and report.in_use >= room_limit(report)
+    return excess(report) > 0 and (full or blocked or fills_within(report, growth, URGENT_S))
+
+
+def defrag_reason(report: MemberReport, growth: float, alarm: bool) -> str:
+    """Return why a member should be defragmented now, or ""."""
+    free = report.size - report.in_use
+    blocked = alarm and not has_room(report)
+    if blocked or report.size >= share(report, FULL_PERCENT):
+        # Scattered deletions leave pages partly filled. Those count as in use, but a defragmentation merges them.
+        gain = free if fills_within(report, growth, GROWING_S) else max(free, report.deleted)
+        if gain >= max(GAIN_MIN_BYTES, share(report, COMPACT_GAIN_PERCENT if blocked else DEFRAG_GAIN_PERCENT)):
+            return QUOTA
+    large = report.size >= min(FRAGMENTED_BYTES, share(report, DEFRAG_GAIN_PERCENT))
+    fragmented = free >= max(GAIN_MIN_BYTES, report.size * FRAGMENTED_PERCENT // 100)
+    return FRAGMENTED if large and fragmented else ""
+
+
+def outlasts_defrag(report: MemberReport, growth: float) -> bool:
+    """Return whether the writes during a defragmentation would fit the quota."""
+    return not fills_within(report, growth, 1 + report.in_use / DEFRAG_BYTES_PER_S)
+
+
+def disk_needed(report: MemberReport) -> int:
+    """Return the free disk space that a defragmentation needs: the copy, and what `storage.defrag` leaves free."""
+    copy = report.in_use * 11 // 10
+    return copy + min(RESERVED_BYTES, copy)

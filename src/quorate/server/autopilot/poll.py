@@ -1,0 +1,89 @@
+"""The leader's side of the protocol in `agent`: one round of polls to all members.
+
+A round ends when all members have responded, or at its deadline. Later responses are dropped. A member whose previous
+poll is still in flight is skipped, so an unreachable member does not slow down the rounds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+from google.protobuf.message import DecodeError
+
+from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
+from quorate.server.autopilot.agent import Agent
+from quorate.server.shared.alarm import NOSPACE
+from quorate.server.shared.parts import ServerParts
+
+
+@dataclass
+class Round:
+    """The members' responses to one round of polls."""
+
+    term: int
+    began_ns: int
+    alarms: list[int]  # the IDs in the NOSPACE alarms that were raised before the round began
+    reports: dict[int, MemberReport] = field(default_factory=dict)
+    upstream: list[int] = field(default_factory=list)  # the members that do not know the route
+    waiting: set[int] = field(default_factory=set)
+
+    def responded(self, member_id: int) -> bool:
+        return member_id in self.reports or member_id in self.upstream
+
+    def compacting(self, compact_rev: int) -> bool:
+        """Return whether some member's sizes do not show the effect of the compaction at `compact_rev` yet."""
+        return any(each.compacting or each.compact_revision < compact_rev for each in self.reports.values())
+
+
+class Poller:
+    """Runs one round at a time, and passes it to `then` when it ends."""
+
+    def __init__(self, parts: ServerParts, agent: Agent, then: Callable[[Round], None]) -> None:
+        self.round: Round | None = None  # in progress
+        self._parts = parts
+        self._agent = agent
+        self._then = then
+        self._in_flight: set[int] = set()
+
+    def begin(self, term: int, tickets: dict[int, int]) -> None:
+        """Poll all members. Those with a ticket, given by member ID, are commanded to defragment."""
+        parts = self._parts
+        alarms = [member_id for _, member_id in parts.alarms.list(NOSPACE)]
+        members = [each.id for each in parts.cluster.member_list() if each.id not in self._in_flight]
+        current = self.round = Round(term, parts.loop.monotonic_ns(), alarms, waiting=set(members))
+        for member_id in members:
+            ticket = tickets.get(member_id, 0)
+            poll = Poll(cluster_id=parts.cluster.cluster_id, member_id=member_id, term=term, ticket=ticket)
+            if member_id == parts.member_id:
+                self._note(current, member_id, self._agent.respond(poll))
+            else:
+                self._in_flight.add(member_id)
+                then = partial(self._responded, current, member_id)
+                parts.transport.poll_member(member_id, poll.SerializeToString(), parts.config.request_timeout_ns, then)
+
+    def _responded(self, current: Round, member_id: int, status: int, body: bytes) -> None:
+        self._in_flight.discard(member_id)
+        if status == 404:
+            current.upstream.append(member_id)
+        try:
+            report = MemberReport.FromString(body) if status == 200 else None
+        except DecodeError:
+            report = None
+        self._note(current, member_id, report)
+
+    def _note(self, current: Round, member_id: int, report: MemberReport | None) -> None:
+        if current is not self.round:
+            return
+        if report is not None and report.member_id == member_id:
+            current.reports[member_id] = report
+        current.waiting.discard(member_id)
+        if not current.waiting:
+            self.end()
+
+    def end(self) -> None:
+        """End the round in progress, if any."""
+        current, self.round = self.round, None
+        if current is not None:
+            self._then(current)

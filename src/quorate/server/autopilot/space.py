@@ -1,0 +1,163 @@
+"""Keeps the database under the quota: warns, and compacts the oldest history.
+
+All members have the same history, so the leader scans its own to find the lowest revision that frees enough on the
+fullest member. The scan begins with the warning, so that little is left to read when the compaction is due.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from quorate.base.gotext import quote
+from quorate.base.units import MINUTE, SECOND, human_bytes
+from quorate.errors import RpcError
+from quorate.mvcc.history_scan import RecentWrites, Reclaimable
+from quorate.proto.autopilot_pb2 import AutopilotAction
+from quorate.proto.autopilot_peer_pb2 import MemberReport
+from quorate.proto.rpc_pb2 import CompactionRequest
+from quorate.sched.scheduler import BACKGROUND
+from quorate.server.autopilot import policy
+from quorate.server.autopilot.journal import Journal
+from quorate.server.autopilot.poll import Round
+from quorate.server.consensus.proposer import Proposer
+from quorate.server.shared.entry import COMPACTION
+from quorate.server.shared.parts import ServerParts
+
+RESAMPLE_NS: Final = 1 * MINUTE  # how long the prefix in the warning is kept
+RETRY_NS: Final = 2 * SECOND  # after a failed compaction
+
+
+class Space:
+    """The leader's quota warnings and compactions."""
+
+    def __init__(self, parts: ServerParts, proposer: Proposer, journal: Journal) -> None:
+        self._parts = parts
+        self._proposer = proposer
+        self._journal = journal
+        self._scan: Reclaimable | None = None
+        self._scanning = False
+        self._wanted = 0  # bytes that the scan looks for,
+        self._last_rev = 0  # up to this revision
+        self._proposing = False
+        self._retry_ns = 0
+        self._stuck_ns = 0  # since when a member is full with nothing to compact; 0 if none is
+        self._writes: RecentWrites | None = None  # being sampled
+        self._prefix = ""  # the sentence of the warning that names it
+        self._sampled_ns = 0
+
+    def reset(self) -> None:
+        """Stop the scans, because the leader has changed or the member is stopping."""
+        self._scan = self._writes = None
+        self._stuck_ns = 0
+
+    # -- The warning
+
+    def warn(self, current: Round) -> None:
+        """Warn about the fullest member, if it has reached WARN_PERCENT."""
+        high = [each for each in current.reports.values() if each.size >= policy.share(each, policy.WARN_PERCENT)]
+        if not high:
+            self._sampled_ns = 0
+            return
+        if self._writes is None and (not self._sampled_ns or current.began_ns - self._sampled_ns > RESAMPLE_NS):
+            self._writes = RecentWrites(self._parts.store)
+            self._sample(self._writes)
+        if self._sampled_ns:
+            report = min(high, key=lambda each: (each.quota, each.member_id))
+            text = f"{self._journal.name(report.member_id)} uses {_usage(report.size, report)}.{self._prefix}"
+            self._journal.warn("quota", report.member_id, text)
+
+    def _sample(self, writes: RecentWrites) -> None:
+        if writes is not self._writes:
+            return
+        if writes.step():
+            self._parts.loop.scheduler.submit(BACKGROUND, partial(self._sample, writes))
+            return
+        name, percent = writes.top()
+        self._prefix = f" {percent}% of the recently written bytes went to {quote(name)}." if name else ""
+        self._writes, self._sampled_ns = None, self._parts.loop.monotonic_ns()
+
+    # -- Compaction
+
+    def compact(self, current: Round, growth: float, last_rev: int, defrag_first: bool) -> bool:
+        """Compact if necessary, at most to `last_rev`. Return whether a compaction is being prepared or is running.
+
+        `defrag_first` says that a defragmentation is due or running, which may make a compaction unnecessary.
+        """
+        if self._proposing or current.compacting(self._parts.store.compact_rev):
+            return True
+        reports = list(current.reports.values())
+        full = [each for each in reports if policy.needs_compaction(each, growth, bool(current.alarms))]
+        if defrag_first:
+            full = [each for each in full if policy.fills_within(each, growth, policy.GROWING_S)]
+        high = full or [each for each in reports if each.in_use >= policy.share(each, policy.WARN_PERCENT)]
+        report = max(high, key=policy.excess, default=None)
+        if report is None:
+            self._stuck_ns = 0
+            return False
+        scan = self._continue_scan(policy.excess(report), last_rev)
+        if not full:
+            self._stuck_ns = 0
+            return False
+        # Under load, what is wanted grows with every round. What the scan has found so far is then enough.
+        enough = scan.size >= policy.excess(report) * 3 // 4 and policy.fills_within(report, growth, policy.GROWING_S)
+        if self._scanning and not enough:
+            return True
+        if scan.size < max(1, policy.share(report, policy.COMPACT_GAIN_PERCENT)):
+            self._nothing_to_compact(current, report)
+            return False
+        self._stuck_ns = 0
+        if current.began_ns < self._retry_ns:
+            return False
+        detail = (
+            f"to revision {scan.revision}, which frees {human_bytes(scan.size)}; "
+            f"{self._journal.name(report.member_id)} uses {_usage(report.size, report)}"
+        )
+        action = self._journal.begin("compact", policy.QUOTA, 0, detail)
+        self._proposing = True
+        request = CompactionRequest(revision=scan.revision)
+        self._proposer.propose_leading(COMPACTION, request, partial(self._compacted, action))
+        return True
+
+    def _compacted(self, action: AutopilotAction, error: RpcError | None) -> None:
+        self._proposing = False
+        if error is not None:
+            self._retry_ns = self._parts.loop.monotonic_ns() + RETRY_NS
+        self._journal.proposed(action, error)
+
+    def _nothing_to_compact(self, current: Round, report: MemberReport) -> None:
+        """Warn that live keys fill the quota, once even the history that was too recent has proved too small."""
+        self._stuck_ns = self._stuck_ns or current.began_ns
+        full = report.in_use >= min(policy.share(report, policy.FULL_PERCENT), policy.room_limit(report))
+        if full and current.began_ns - self._stuck_ns > self._parts.config.autopilot_keep_ns + SECOND:
+            text = (
+                f"live keys fill {_usage(report.in_use, report)} on {self._journal.name(report.member_id)}, and "
+                "autopilot never deletes keys. Find them with `quorate du` and delete some, or raise "
+                "--quota-backend-bytes."
+            )
+            self._journal.warn("live-data", report.member_id, text)
+
+    def _continue_scan(self, wanted: int, last_rev: int) -> Reclaimable:
+        scan = self._scan
+        # A scan that an earlier, fuller state has driven too far would compact more than needed.
+        if scan is None or scan.stale() or wanted < self._wanted * 3 // 4:
+            scan = self._scan = Reclaimable(self._parts.store)
+            self._wanted = 0
+        self._wanted, self._last_rev = max(wanted, self._wanted), last_rev
+        if not self._scanning:
+            self._scan_step()
+        return scan
+
+    def _scan_step(self) -> None:
+        scan = self._scan
+        self._scanning = False
+        if scan is None or scan.stale() or scan.done(self._wanted, self._last_rev):
+            return
+        scan.step(self._wanted, self._last_rev)
+        if not scan.done(self._wanted, self._last_rev):
+            self._scanning = True
+            self._parts.loop.scheduler.submit(BACKGROUND, self._scan_step)
+
+
+def _usage(size: int, report: MemberReport) -> str:
+    return f"{100 * size // report.quota}% of the quota ({human_bytes(size)} of {human_bytes(report.quota)})"
