@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from quorate.api.auth import AuthService
+from quorate.api.autopilot import AutopilotService
 from quorate.api.check import Guard
 from quorate.api.cluster import ClusterService
 from quorate.api.election import ElectionService
@@ -28,6 +29,7 @@ class Services:
         self.cluster = ClusterService(server)
         self.maintenance = MaintenanceService(server)
         self.auth = AuthService(server)
+        self.autopilot = AutopilotService(server)
         self.lock = LockService(server, self.kv)
         self.election = ElectionService(server, self.kv)
         self.health = HealthService()
@@ -47,6 +49,7 @@ class Services:
         self.cluster.register(router, guard)
         self.maintenance.register(router, guard)
         self.auth.register(router, guard)
+        self.autopilot.register(router, guard)
         self.lock.register(router, guard)
         self.election.register(router, guard)
         self.health.register(router, guard)

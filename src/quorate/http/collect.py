@@ -34,6 +34,10 @@ PROXY_FAMILIES = (
 
 FAMILIES = {
     **metrics.FAMILIES,
+    "quorate_autopilot_actions_total": (
+        "counter",
+        "The total number of actions that this member's autopilot has started, by 'action' and 'reason'.",
+    ),
     "quorate_log_dropped_lines_total": (
         "counter",
         "The total number of log lines dropped because a log output was blocked or failing.",
@@ -257,6 +261,8 @@ def _server(out: Exposition, server: Server) -> None:
     out.add("quorate_server_entries_total", stats.entries_total)
     out.add("quorate_server_syncs_total", stats.syncs_inline_total, (("where", "inline"),))
     out.add("quorate_server_syncs_total", stats.syncs_worker_total, (("where", "worker"),))
+    for (action, cause), count in server.autopilot.journal.counts.items():
+        out.add("quorate_autopilot_actions_total", count, (("action", action), ("reason", cause)))
     for budget in server.budgets.all:
         named = (("budget", budget.name),)
         out.add("quorate_memory_budget_limit_bytes", budget.limit, named)

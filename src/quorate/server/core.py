@@ -30,6 +30,7 @@ from quorate.server.apply.applier import Applier
 from quorate.server.apply.auth import AuthApplier
 from quorate.server.apply.proposals import Proposals
 from quorate.server.apply.state_machine import StateMachine
+from quorate.server.autopilot.driver import Autopilot
 from quorate.server.cluster.leasing import Leasing
 from quorate.server.cluster.members import Members
 from quorate.server.cluster.versions import MONITOR_NS, Versions
@@ -117,6 +118,7 @@ class Server(RaftEvents):
         self.versions = Versions(parts, self.raft, self.applier, self.snapshots, self.proposer, self.reads)
         self.transfers = Transfers(parts, self.raft)
         self._auto_compaction = AutoCompaction(parts, self.proposer)
+        self.autopilot = Autopilot(parts, self.raft, self.applier, self.proposer, self.members, quota)
         self._corruption = Corruption(parts, self.proposer, self.reads)
         self._notes = RevisionNotes(parts, self.raft, self.reads)
         self.times = self._notes.times
@@ -158,6 +160,7 @@ class Server(RaftEvents):
         else:
             fields: dict[str, object] = {"election-ticks": self.config.election_ticks}
             self.log.info(_CALLER, "skip initial election tick advance", **fields)
+        self.autopilot.start()
         self.members.publish()
         now_ns = self.loop.monotonic_ns()
         self.leasing.last_tick_ns = now_ns
@@ -209,6 +212,7 @@ class Server(RaftEvents):
         self.transfers.tick()
         self.access.tick(config.request_timeout_ticks)
         self._auto_compaction.tick(self.store.current_rev, not self.raft.leading)
+        self.autopilot.tick()
         self._notes.tick(late_ns)
         self._corruption.tick(self.raft.leading)
         if self._drain_until_ns > 0:
@@ -258,6 +262,7 @@ class Server(RaftEvents):
         self._then_stopped = then
         self._drain_until_ns = self.loop.monotonic_ns() + DRAIN_NS
         self._corruption.stop()
+        self.autopilot.tick()  # stops its scans
         self.transfers.hand_over()
         self._maybe_stop()
 

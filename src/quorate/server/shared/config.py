@@ -78,6 +78,12 @@ class ServerConfig:
     auto_compaction_retention: int = 0
     """Nanoseconds in periodic mode, revisions in revision mode; 0: off."""
 
+    autopilot: bool = flag("autopilot", "bool", False,
+        "Maintain the cluster automatically: defragment one member at a time, compact the oldest history at 90% of the "
+        "quota, disarm NOSPACE when there is room, and promote the learners of 'quorate member replace'.")
+    autopilot_keep_ns: int = 5 * SECOND
+    """Autopilot never compacts history that is more recent than this."""
+
     lease_checkpoint: bool = False
     lease_checkpoint_persist: bool = False
     fast_lease_keep_alive: bool = True
