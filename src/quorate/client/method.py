@@ -23,9 +23,17 @@ Answer = TypeVar("Answer")
 
 
 class Method(Generic[Answer]):
-    """One RPC."""
+    """One RPC. The asyncio client sends `metadata` with each unary call."""
 
-    def __init__(self, path: str, decode: Callable[[bytes], Answer], read: bool = False, pieces: bool = False) -> None:
+    def __init__(
+        self,
+        path: str,
+        decode: Callable[[bytes], Answer],
+        read: bool = False,
+        pieces: bool = False,
+        metadata: tuple[tuple[bytes, bytes], ...] = (),
+    ) -> None:
+        self.metadata = metadata
         self.path = path.encode()
         self.decode = decode
         self.read = read

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
@@ -21,14 +22,30 @@ def show_key(key: bytes) -> str:
 
 def undo_command(context: Context, flags: Iterable[tuple[str, str | None]]) -> str:
     """Return a `quorate undo` command line with `flags` and this run's connection flags, except for secrets."""
-    given = list(flags)
+    return command_line(context, ["undo"], flags)
+
+
+def command_line(
+    context: Context, args: Iterable[str], flags: Iterable[tuple[str, str | None]], endpoints: Sequence[str] = ()
+) -> str:
+    """Return a `quorate` command line with `flags` and this run's connection flags, except for secrets.
+
+    `endpoints` replace this run's. They are set as a variable if it is in use, because a flag would conflict with it.
+    """
+    given, start = list(flags), []
+    if endpoints and os.environ.get("ETCDCTL_ENDPOINTS"):
+        start = [f"ETCDCTL_ENDPOINTS={_shell_word(','.join(endpoints))}"]
+    elif endpoints:
+        given.append(("endpoints", ",".join(endpoints)))
     for flag in context.path[0].flags:
         if flag.name in context.changed and flag.name not in _NOT_REPEATED:
+            if flag.name == "endpoints" and endpoints:
+                continue
             value = context.value(flag.name)
             text = ",".join(value) if isinstance(value, list) else flag.show(value)
             given.append((flag.name, text.partition(":")[0] if flag.name == "user" else text))
     words = [f"--{name}" if text is None else f"--{name}={_shell_word(text)}" for name, text in given]
-    return " ".join(["quorate", "undo", *words])
+    return " ".join([*start, "quorate", *map(_shell_word, args), *words])
 
 
 def _shell_word(text: str) -> str:
