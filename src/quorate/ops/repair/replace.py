@@ -103,7 +103,7 @@ class Replacement:
             except EtcdError as error:
                 if not _is_temporary(error):
                     raise
-                problem = _explain(error, view)
+                problem = _explain(error, view, self._plan.remove)
             if self._session.now_s() >= until_s:
                 raise RepairError(f"failed to {what}: {problem}")
             self._reporter.waiting(f"Waiting to {what}: {problem}")
@@ -204,9 +204,9 @@ def _is_temporary(error: EtcdError) -> bool:
     return error.code in (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED) or error.text in _RETRIED
 
 
-def _explain(error: EtcdError, view: View) -> str:
+def _explain(error: EtcdError, view: View, leaving: Node | None) -> str:
     if error.text not in (errors.UNHEALTHY.text, errors.MEMBER_NOT_ENOUGH_STARTED.text):
         return error.text
-    if down := [each for each in view.voters() if not each.healthy]:
+    if down := [each for each in view.voters() if not each.healthy and not (leaving and leaving.id == each.id)]:
         return f"{error.text}. If this lasts, bring back {reasons(down)}, or use `etcdctl member remove {down[0].id:x}`"
     return "etcd requires that the members have been connected for 5 seconds"

@@ -1,0 +1,1 @@
+"""`quorate member replace` and `quorate maintain`, against Quorate and upstream members."""

@@ -1,0 +1,86 @@
+"""`quorate maintain`. tests/unit/repair has the remaining cases."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable
+
+import pytest
+
+from quorate.client import BlockingClient
+from quorate.client.errors import CompactedError, EtcdError
+from tests.e2e.cluster.harness import cluster
+from tests.e2e.repair.support import KINDS, SLOW_KINDS, quorate, writing
+
+pytestmark = pytest.mark.process
+
+QUOTA = "--quota-backend-bytes=8388608"
+
+
+def fill(client: BlockingClient, key_of: Callable[[int], str]) -> None:
+    for number in range(1000):
+        try:
+            client.put(key_of(number), "x" * 100_000)
+        except EtcdError as error:
+            if "space exceeded" in error.text:
+                return
+            raise
+        time.sleep(0.01)  # the quota counts only what has been committed to the file
+    raise AssertionError("the quota was not reached")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_one_command_recovers_from_nospace(kind: str) -> None:
+    with cluster([kind] * 3, [QUOTA]) as made, BlockingClient(made.members[0].endpoint, timeout_s=20) as client:
+        at, leader = made.members[0], made.leader()
+        client.put("kept", "yes")
+        fill(client, lambda _: "filler")
+        assert "Would compact" in quorate(at, "maintain", "--dry-run").stdout
+        assert client.alarms()
+        assert client.range("kept", revision=2).kvs
+
+        report = json.loads(quorate(at, "maintain", "-w", "json").stdout)
+        defragmented = [each["member"] for each in report["events"] if each["action"] == "defragment"]
+        assert sorted(defragmented) == ["m1", "m2", "m3"]
+        assert defragmented[-1] == leader.name
+        assert all(each["size_bytes"] < 0.8 * each["quota_bytes"] for each in report["members"])
+        assert not client.alarms()
+        revision = client.put("after", "yes").header.revision
+        assert client.range("kept", revision=revision - 5).kvs  # no more was compacted than necessary
+        quiet = quorate(at, "maintain", "--quiet")
+        assert quiet.stdout + quiet.stderr == ""
+
+
+@pytest.mark.parametrize("kind", SLOW_KINDS)
+def test_live_keys_fill_the_quota(kind: str) -> None:
+    with cluster([kind], [QUOTA]) as made, BlockingClient(made.members[0].endpoint, timeout_s=20) as client:
+        fill(client, lambda number: f"live/{number}")
+        count = client.range("live/", prefix=True, count_only=True).count
+        assert "Live keys fill the quota of m1" in quorate(made.members[0], "maintain", "--quiet", status=1).stderr
+        assert client.alarms()
+        assert client.range("live/", prefix=True, count_only=True).count == count
+        client.delete("live/", prefix=True)
+        assert "Disarmed NOSPACE of m1" in quorate(made.members[0], "maintain").stdout
+        client.put("after", "yes")
+
+
+@pytest.mark.parametrize("kind", SLOW_KINDS)
+def test_defragmentation_waits_for_all_members_and_loses_no_write(kind: str) -> None:
+    with cluster([kind] * 3, ["--quota-backend-bytes=200000000"]) as made, writing(made):
+        at, down = made.leader(), made.followers()[0]
+        with BlockingClient(at.endpoint, timeout_s=20) as client:
+            for number in range(48):
+                revision = client.put(f"k{number % 12}", "x" * 1_000_000).header.revision
+            down.stop()
+            done = quorate(at, "maintain", "--keep-revisions=0", status=1)
+            assert f"not all members are healthy: {down.name}" in done.stderr
+            assert "Defragmented" not in done.stdout
+            with pytest.raises(CompactedError):
+                client.range("k0", revision=revision - 1)
+        down.start()
+        output = quorate(at, "maintain", "--keep=5s").stdout
+        assert output.count("Defragmented") == 3
+        assert ("Moved leadership" in output) == (kind == "real")
+        done = quorate(at, "maintain", "--keep=1h", status=int(kind == "real"))
+        assert "no revision of that age" in done.stdout + done.stderr
