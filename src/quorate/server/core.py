@@ -93,7 +93,7 @@ class Server(RaftEvents):
         parts.loop.scheduler.syncing = durable_log.syncing
         ids = RequestIds(parts.member_id, parts.loop.time_ns())
         self._headers = Headers(self.cluster_id, parts.member_id)
-        quota = Quota(parts.backend, config.quota_bytes)
+        quota = self.quota = Quota(parts.backend, config.quota_bytes)
         machine = StateMachine(
             parts.loop, config, parts.store, parts.lessor, parts.alarms, quota, self._headers, self.auth
         )
