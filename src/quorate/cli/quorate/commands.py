@@ -12,6 +12,7 @@ from quorate.cli.framework.command import COMPLETION, Command
 from quorate.cli.quorate.backup.commands import BACKUP, RESTORE
 from quorate.cli.quorate.backup.undo_command import UNDO
 from quorate.cli.quorate.flags import GLOBAL_FLAGS
+from quorate.cli.quorate.repair.commands import MAINTAIN, MEMBER
 
 
 class Passthrough(Command):
@@ -77,6 +78,7 @@ ROOT = Command(
     flags=GLOBAL_FLAGS,
     sections={
         "Inspect a cluster:": ("doctor", "top", "du", "history", "console"),
+        "Maintain and repair:": ("maintain", "member"),
         "Back up and restore:": ("backup", "restore", "undo"),
         "Set up and test a cluster:": ("certs", "benchmark"),
         "Run Quorate's etcd programs:": ("server", "ctl", "utl"),
@@ -84,6 +86,8 @@ ROOT = Command(
     },
     commands=[
         *QUORATE_COMMANDS,
+        MAINTAIN,
+        MEMBER,
         BACKUP,
         RESTORE,
         UNDO,
