@@ -76,10 +76,12 @@ class ClusterService:
             response = pb.MemberAddResponse(member=new, members=self._members())
             call.complete(self._server.header(0) + response.SerializeToString())
 
-        self._server.members.add(urls, request.isLearner, call.guarded(then))
+        auto_promote = call.metadata(b"quorate-promote") == b"auto"
+        self._server.members.add(urls, request.isLearner, call.guarded(then), auto_promote)
 
     def remove(self, call: ServerCall, request: pb.MemberRemoveRequest) -> None:
-        self._server.members.remove(request.ID, answer(call, self._list))
+        then = self._server.autopilot.after_removal(request.ID, answer(call, self._list))
+        self._server.members.remove(request.ID, then)
 
     def update(self, call: ServerCall, request: pb.MemberUpdateRequest) -> None:
         try:

@@ -1,10 +1,11 @@
-"""HTTP handler for the peer port's endpoints other than Raft: leases, promotion, hashes and the downgrade status.
+"""HTTP handler for the peer port's endpoints other than Raft: leases, promotion, hashes, downgrade and autopilot.
 
     POST /leases             LeaseKeepAliveRequest -> LeaseKeepAliveResponse, on the leader only
     POST /leases/internal    LeaseInternalRequest -> LeaseInternalResponse, on the leader only
     POST /members/promote/<decimal id>   -> the members as JSON
     GET  /members/hashkv     {"revision":N} in the body -> the hash at that revision as JSON
     GET  /downgrade/enabled  -> true or false
+    POST /autopilot          Poll -> MemberReport; upstream etcd has no such route
     anything else            passed to the next handler (/members, /version, /raft/probing, 404)
 
 Source: etcd server/lease/leasehttp/http.go, server/etcdserver/{corrupt.go,api/etcdhttp/peer.go}.
@@ -25,6 +26,7 @@ from quorate.base.units import SECOND
 from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
 from quorate.interfaces import Loop
 from quorate.peer.versions import CLUSTER_ID, MISMATCH, Identity, value_of
+from quorate.proto.autopilot_peer_pb2 import Poll
 from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader
 from quorate.server.cluster.members import MEMBERSHIP_TEXTS
@@ -68,6 +70,8 @@ class PeerWeb(HttpHandler):
             self._hash_kv(request, reply)
         elif path == b"/downgrade/enabled":
             self._downgrade_enabled(request, reply)
+        elif path == b"/autopilot":
+            self._autopilot(request, reply)
         else:
             self._others.handle(request, reply)
 
@@ -189,6 +193,21 @@ class PeerWeb(HttpHandler):
         except RpcError as error:
             error.__traceback__ = None
             reply.error(400, error.text.replace("etcdserver: ", "", 1))
+
+    def _autopilot(self, request: HttpRequest, reply: HttpReply) -> None:
+        if not self._allow(request, reply, b"POST"):
+            return
+        try:
+            poll = Poll.FromString(request.body)
+        except DecodeError:
+            reply.error(400, "error unmarshalling request")
+            return
+        raft = self._server.raft
+        report = None if raft.stopping or raft.dead else self._server.autopilot.agent.respond(poll)
+        if report is None:
+            reply.error(412, "the poll is for another member or term, or this member is stopping")
+        else:
+            reply.respond(200, _PROTOBUF, report.SerializeToString())
 
     def _downgrade_enabled(self, request: HttpRequest, reply: HttpReply) -> None:
         if not self._allow(request, reply, b"GET"):

@@ -49,6 +49,7 @@ def room_limit(report: MemberReport) -> int:
 
 
 def has_room(report: MemberReport) -> bool:
+    """Return whether a member's NOSPACE alarm may be disarmed."""
     return report.size < room_limit(report)
 
 
