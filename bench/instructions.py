@@ -1,6 +1,7 @@
 """Count the instructions that Quorate builds execute for benchmark rows, to see whether a change costs speed.
 
     python -m bench.instructions OLD/.venv/bin/etcd NEW/.venv/bin/etcd [--rows put-distinct,txn] [--scale 0.05]
+    python -m bench.instructions .venv/bin/etcd --audit     # each build without and then with --audit-log
 
 On a shared machine, timings of one build vary by 15% between runs, and these counts by 2%. Each build runs under
 callgrind with a clock that is slowed down as much as the program, so the number of commits and ticks per request stays
@@ -42,7 +43,7 @@ def fill_uncounted(member: Member, keys: int, value: bytes = rows.VALUE, fill=ro
     control(member, "-i", "on")
 
 
-def count(etcd: str, row: str, scale: float) -> int:
+def count(etcd: str, row: str, scale: float, audit: bool = False) -> int:
     """Return how many instructions a build takes for a row."""
     with tempfile.TemporaryDirectory() as folder:
         wrapper = Path(folder, "etcd")
@@ -50,7 +51,7 @@ def count(etcd: str, row: str, scale: float) -> int:
         wrapper.write_text(WRAPPER.format(speed=1 / SLOWER, folder=folder, python=python, etcd=etcd))
         wrapper.chmod(0o755)
         os.environ["QUORATE_ETCD"] = str(wrapper)
-        with running("ours") as member:
+        with running("ours", flags=[f"--audit-log={folder}/audit.log"] if audit else []) as member:
             rows.put_h2load(10, 20, 200)(member, 1)  # what is done once is done
             control(member, "-i", "on")
             rows.ROWS[row][2](member, scale)
@@ -67,10 +68,12 @@ def main() -> None:
     parser.add_argument("builds", nargs="+", metavar="ETCD", help="path of a build's etcd command")
     parser.add_argument("--rows", default=",".join(name for name in rows.ROWS if name not in ("restart", "memory")))
     parser.add_argument("--scale", type=float, default=0.05, help="fraction of the benchmark's requests to send")
+    parser.add_argument("--audit", action="store_true", help="count each build a second time, with an audit log")
     options = parser.parse_args()
     rows.fill = fill_uncounted
     for row in options.rows.split(","):
-        counts = [count(etcd, row, options.scale) for etcd in options.builds]
+        audits = (False, True) if options.audit else (False,)
+        counts = [count(etcd, row, options.scale, audit) for etcd in options.builds for audit in audits]
         print(f"{row:14}", *(f"{each / 1e6:9.1f} M {each / counts[0]:.3f}" for each in counts), flush=True)
 
 

@@ -21,6 +21,7 @@ from quorate.ops.backup.status import METRICS  # noqa: E402
 from quorate.ops.doctor.runbooks import RUNBOOKS  # noqa: E402
 from quorate.ops.doctor.runbooks.model import CONVENTIONS, Step  # noqa: E402
 from quorate.ops.doctor.runbooks.text import wrap  # noqa: E402
+from quorate.runtime.audit import sink as audit  # noqa: E402
 
 PAGE = ROOT / "docs" / "monitoring.md"
 ALERTS = ROOT / "deploy" / "prometheus" / "etcd-alerts.yaml"
@@ -46,7 +47,7 @@ def numbered(steps: Sequence[Step]) -> str:
 
 
 def metrics() -> list[str]:
-    families = {**FAMILIES, **{name: (kind, text) for _, name, kind, text in METRICS}}
+    families = {**FAMILIES, **audit.FAMILIES, **{name: (kind, text) for _, name, kind, text in METRICS}}
     own = sorted(name for name in families if name.startswith("quorate_"))
     rows = [f"| `{name}` | {' | '.join(families[name])} |" for name in own]
     return ["\n".join(["| Metric | Type | Meaning |", "|---|---|---|", *rows])]

@@ -26,9 +26,9 @@ from quorate.api.check import Guard, add_raw, add_unary, answer
 from quorate.auth.access import ANONYMOUS, NEEDS_ROOT
 from quorate.auth.password import MAX_BYTES
 from quorate.errors import RpcError
-from quorate.interfaces import Completion
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest
+from quorate.server.audit.origin import OnBehalf
 from quorate.server.core import Server
 from quorate.server.shared import entry as kinds
 from quorate.wire.rpc import Router, ServerCall
@@ -182,12 +182,12 @@ class AuthService:
             raise error
 
 
-class _Login(Completion):
+class _Login(OnBehalf):
     """An Authenticate call in progress."""
 
     def __init__(self, server: Server, call: ServerCall, request: pb.AuthenticateRequest) -> None:
+        super().__init__(call)
         self._server = server
-        self._call = call
         self._name = request.name
         self._password = request.password[:MAX_BYTES]  # bcrypt ignores the rest
         self._revision = 0
@@ -195,7 +195,7 @@ class _Login(Completion):
 
     def check(self, error: RpcError | None) -> None:
         """Check the password against the user's current hash."""
-        if self._call.ended:
+        if self.call.ended:
             return
         auth = self._server.auth
         try:
@@ -206,22 +206,25 @@ class _Login(Completion):
             refusal.__traceback__ = None
             if refusal is not errors.AUTH_NOT_ENABLED:
                 self._warn(refusal)
-            self._call.fail(refusal)
+            self.call.fail(refusal)
             return
         self._revision = auth.revision
         self._tries += 1
-        self._server.passwords.check(self._password, hashed, self._call, self._call.guarded(self._checked))
+        self._server.passwords.check(self._password, hashed, self.call, self.call.guarded(self._checked))
 
     def _warn(self, error: RpcError) -> None:
         fields = {"user": self._name, "error": error.text}
         self._server.log.warn(_CALLER, "invalid authentication was requested", **fields)
+        audit = self._server.applier.audit
+        if audit is not None:
+            audit.failed_login(self.call, self._name, error)
 
     def _checked(self, right: bool, error: RpcError | None) -> None:
         if error is None and not right:
             error = errors.AUTH_FAILED
             self._warn(error)
         if error is not None:
-            self._call.fail(error)
+            self.call.fail(error)
             return
         prefix = self._server.tokens.new_prefix()
         request = InternalAuthenticateRequest(name=self._name, simple_token=prefix)
@@ -230,13 +233,10 @@ class _Login(Completion):
     def complete(self, response: bytes) -> None:
         """Respond with the token, unless users or roles have changed since the password was checked."""
         if self._revision == self._server.auth.revision or self._tries >= _TRIES:
-            self._call.complete(response)
+            self.call.complete(response)
         else:
             self._server.log.info(_CALLER, "revision when password checked became stale; retrying")
             self.check(None)
 
     def fail(self, error: RpcError) -> None:
-        self._call.fail(error)
-
-    def on_exception(self, error: Exception) -> None:
-        self._call.on_exception(error)
+        self.call.fail(error)

@@ -34,6 +34,7 @@ from quorate.mvcc.watch.watcher import WatchSink
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.limits import BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
 from quorate.sched.scheduler import BLOCKED, DONE
+from quorate.server.audit.origin import OnBehalf
 from quorate.server.core import Server
 from quorate.server.kv.quota import LEASE_COST
 from quorate.wire.pieces import Piece
@@ -150,11 +151,11 @@ def as_client_error(error: RpcError) -> RpcError:
     return RpcError(errors.UNKNOWN, error.text)
 
 
-class Detached(Completion):
+class Detached(OnBehalf):
     """Completes a request that uses a call's credentials but does not respond to it. Calls `then` on any outcome."""
 
     def __init__(self, call: ServerCall, then: Callable[[], None]) -> None:
-        self._call = call
+        super().__init__(call)
         self._then = then
 
     def complete(self, response: bytes) -> None:  # noqa: ARG002
@@ -162,15 +163,6 @@ class Detached(Completion):
 
     def fail(self, error: RpcError) -> None:  # noqa: ARG002
         self._then()
-
-    def on_exception(self, error: Exception) -> None:
-        self._call.on_exception(error)
-
-    def metadata(self, name: bytes) -> bytes | None:
-        return self._call.metadata(name)
-
-    def common_name(self) -> str | None:
-        return self._call.common_name()
 
 
 class Ask(Step, Generic[M]):

@@ -43,6 +43,8 @@ from quorate.server.apply.auth import AuthApplier
 from quorate.server.apply.membership import MembershipApplier
 from quorate.server.apply.proposals import Pending, Proposals
 from quorate.server.apply.state_machine import StateMachine
+from quorate.server.audit.lines import Position
+from quorate.server.audit.recorder import Recorder
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.encode import Parts
@@ -70,6 +72,7 @@ class Applier:
         self._loop = parts.loop
         self._backend = parts.backend
         self._cluster = parts.cluster
+        self._store = parts.store
         self._stats = parts.stats
         self._auth = auth
         self._auth_applier = auth_applier
@@ -78,6 +81,7 @@ class Applier:
         self._deliver = deliver
         self.machine = machine
         self.membership = MembershipApplier(parts)
+        self.audit: Recorder | None = None
         self.applied_index = 0
         self.applied_term = 0
         self.consistent_index = 0
@@ -107,6 +111,16 @@ class Applier:
         self.membership.start(snapshot, self.consistent_index, self.consistent_term)
         self._auth.recover()
 
+    def start_audit(self, audit: Recorder) -> None:
+        """Record entries from now on, and add their origin to proposals. Call this before the first entry."""
+        self.audit = audit
+        self.machine.changes = audit.changes
+        self._proposals.origins = audit.origins
+
+    def position(self) -> Position:
+        """Return the last entry whose effects are in the state."""
+        return Position(self.consistent_term, self.consistent_index, self._store.current_rev)
+
     def behind(self) -> bool:
         """Return whether the backend already holds the effects of entries that are still to be delivered."""
         return self.applied_index < self.consistent_index
@@ -117,6 +131,8 @@ class Applier:
         if self.consistent_index == self._stored_index:
             return
         self._stored_index = self.consistent_index
+        if self.audit is not None:
+            self.audit.before_commit()
         backend = self._backend
         backend.put(schema.META, schema.CONSISTENT_INDEX, schema.encode_u64(self.consistent_index))
         if self.consistent_term > 0:
@@ -142,29 +158,16 @@ class Applier:
                 raise CorruptError("raft log", -1, f"entry {index} follows applied entry {self.applied_index}")
             data = entry.data
             if entry.type != ENTRY_NORMAL:
-                self.membership.change(entry, index > consistent, self.consistent_term)
+                self.membership.change(entry, index > consistent, self.consistent_term, self.audit)
             elif data and index > consistent:
                 pending = proposals.take(data)
                 if pending is not None:
-                    kind = pending.kind
-                    if self._auth.enabled or kind >= kinds.AUTH_FIRST:
-                        self.machine.info = pending.info
-                    if kind == kinds.COMPACTION:
-                        answer = self._compact(pending)
-                    else:
-                        answer = self._answer_of(kind, pending.request)
-                        if self.machine.unfinished is not None:
-                            self._unfinished = _Unfinished(entry, kind, pending.request, pending, begin_ns)
-                            self._waiting = entries[place + 1 :]
-                            break
-                        self._dones.append(pending.done)
-                        self._answers.append(answer)
-                    begin_ns = self._executed(kind, pending.request, data, answer, pending, begin_ns)
+                    begin_ns = self._apply_own(entry, data, pending, begin_ns)
                 else:
                     begin_ns = self._apply_remote(entry, data, begin_ns)
-                    if self._unfinished is not None:
-                        self._waiting = entries[place + 1 :]
-                        break
+                if self._unfinished is not None:
+                    self._waiting = entries[place + 1 :]
+                    break
             self.applied_index = index
             self.applied_term = entry.term
             if data:
@@ -203,6 +206,9 @@ class Applier:
         try:
             answer = self.machine.resume()
             if answer is None:
+                write = self.machine.unfinished
+                if self.audit is not None and write is not None and write.txn.changed:
+                    self.audit.progress(unfinished.kind, unfinished.request)
                 return False
         except RpcError as error:
             error.__traceback__ = None
@@ -225,6 +231,14 @@ class Applier:
         self, kind: int, request: object, data: bytes, answer: object, pending: Pending | None, begin_ns: int
     ) -> int:
         """Record how long an entry took since `begin_ns`, and return the current time."""
+        audit = self.audit
+        if audit is not None:
+            if isinstance(answer, RpcError):
+                audit.applied(kind, request, answer)
+            elif kind == kinds.PUT:
+                audit.put(self.machine.put_key, self.machine.put_lease)
+            else:
+                audit.applied(kind, request, None)
         end_ns = self._loop.monotonic_ns()
         self._note(kind, request, data, answer, end_ns - begin_ns)
         if pending is not None:
@@ -286,6 +300,24 @@ class Applier:
         self._answers.append(answer)
         return answer
 
+    def _apply_own(self, entry: Entry, data: bytes, pending: Pending, begin_ns: int) -> int:
+        """Apply an entry that this process proposed. Returns the time as `_apply_remote` does."""
+        kind = pending.kind
+        if self._auth.enabled or kind >= kinds.AUTH_FIRST:
+            self.machine.info = pending.info
+        if self.audit is not None:
+            self.audit.begin(entry, pending.info.username, pending.origin, pending.unix_ms)
+        if kind == kinds.COMPACTION:
+            answer = self._compact(pending)
+        else:
+            answer = self._answer_of(kind, pending.request)
+            if self.machine.unfinished is not None:
+                self._unfinished = _Unfinished(entry, kind, pending.request, pending, begin_ns)
+                return begin_ns
+            self._dones.append(pending.done)
+            self._answers.append(answer)
+        return self._executed(kind, pending.request, data, answer, pending, begin_ns)
+
     def _apply_remote(self, entry: Entry, data: bytes, begin_ns: int) -> int:
         """Apply an entry proposed by another member or before a restart. Its request has already been validated.
 
@@ -295,6 +327,8 @@ class Applier:
         answer: object = None
         if self._auth.enabled or parsed.kind >= kinds.AUTH_FIRST:
             self.machine.info = AuthInfo(parsed.username, parsed.auth_revision)
+        if self.audit is not None:
+            self.audit.begin_remote(entry, parsed.username, parsed.header)
         try:
             self._execute(parsed.kind, parsed.request, False)
         except RpcError as error:

@@ -34,6 +34,7 @@ from quorate.raft.types import (
     Entry,
     Snapshot,
 )
+from quorate.server.audit.recorder import Recorder
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.parts import ServerParts
 from quorate.storage import schema
@@ -127,7 +128,7 @@ class MembershipApplier:
 
     # -- Configuration changes, and entries that the database already contains
 
-    def change(self, entry: Entry, new: bool, term: int) -> None:
+    def change(self, entry: Entry, new: bool, term: int, audit: Recorder | None = None) -> None:
         """Apply a configuration change. `new` is True if the database does not contain it. `term` is as in `start`."""
         if entry.type != ENTRY_CONF_CHANGE:
             raise CorruptError("raft log", -1, f"entry {entry.index}: unsupported type of configuration change")
@@ -144,6 +145,8 @@ class MembershipApplier:
         refused = MEMBER_NOT_FOUND if node_id == 0 or known else cluster.validate(kind, node_id, context)
         if not new and refused is None and kind in additions and not self._cluster.has_seen(node_id):
             refused = PEER_URL_EXIST  # or too many learners; the shadow may no longer show the reason
+        if new and audit is not None:
+            audit.conf_change(entry, change, refused)
         if refused is not None:
             change.node_id = 0
             self.conf_state = self._node.apply_conf_change(change)

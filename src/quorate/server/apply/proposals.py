@@ -21,6 +21,7 @@ from quorate.raft.core import ProposalDropped
 from quorate.raft.node import RawNode
 from quorate.sched.budget import Budget
 from quorate.sched.limits import PROPOSALS_MAX
+from quorate.server.audit.origin import Origin, Origins
 from quorate.server.shared.entry import RequestIds, entry_data
 from quorate.server.shared.timeouts import Ticks
 
@@ -51,6 +52,8 @@ class Pending:
         self.tick = tick
         self.info = info
         self.begun_ns = begun_ns
+        self.origin: Origin | None = None  # with `unix_ms`, set if the member has an audit log
+        self.unix_ms = 0
 
 
 class Proposals:
@@ -64,6 +67,7 @@ class Proposals:
         self._pending: dict[bytes, Pending] = {}
         self.queue: list[bytes] = []
         self.leading: list[bytes] = []
+        self.origins: Origins | None = None  # set if the member has an audit log
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -121,12 +125,23 @@ class Proposals:
         """Queue a proposal. Returns False, and queues nothing, if the entry would be longer than `max_bytes`.
 
         A `leading` proposal is valid only while this member is the leader, and is never forwarded to another leader.
+        The origin does not count toward `max_bytes`, so that an audit log does not change which requests fit.
         """
         suffix = self._ids.next_suffix()
-        data = entry_data(kind, raw, suffix if info is NOBODY else info.header + suffix)
-        if len(data) > max_bytes:
+        header = suffix if info is NOBODY else info.header + suffix
+        origins = self.origins
+        origin: Origin | None = None
+        extra = unix_ms = 0
+        if origins is not None:
+            origins.update_time(begun_ns)
+            origin, unix_ms = origins.of_call(done), origins.unix_ms
+            extra = len(origin.header) + len(origins.time_header)
+            header = origin.header + origins.time_header + header
+        data = entry_data(kind, raw, header)
+        if len(data) - extra > max_bytes:
             return False
-        self._pending[suffix] = Pending(kind, request, done, data, self._ticks.now, info, begun_ns)
+        pending = self._pending[suffix] = Pending(kind, request, done, data, self._ticks.now, info, begun_ns)
+        pending.origin, pending.unix_ms = origin, unix_ms
         self.budget.used += len(data)
         if leading:
             self.leading.append(data)

@@ -27,7 +27,7 @@ from quorate.server.kv.permissions import Permissions
 from quorate.server.kv.quota import LEASE_COST, Quota, cost_of_put, cost_of_txn
 from quorate.server.kv.ranges import run_range
 from quorate.server.kv.txn import Execution, put_in
-from quorate.server.kv.writes import LeaseRevocation, RangeDeletion, Write
+from quorate.server.kv.writes import Change, LeaseRevocation, RangeDeletion, Write
 from quorate.server.shared.alarm import NONE, Alarms
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.encode import MESSAGE_MAX, Headers, put_fields
@@ -63,6 +63,10 @@ class StateMachine:
         self._permissions = Permissions(auth, lessor)
         self.info = NOBODY
         self.unfinished: _Unfinished | None = None
+        # For the audit log: the key and lease of the last put and, if a list is set, the operations of other writes.
+        self.put_key = b""
+        self.put_lease = 0
+        self.changes: list[Change] | None = None
         self.part_keys = config.write_part_keys
         self._request_max = config.max_request_bytes
         self._response_max = min(MESSAGE_MAX, max(WHOLE_BYTES, config.budgets().responses.limit))
@@ -76,11 +80,12 @@ class StateMachine:
             raise NO_SPACE
         if self._auth.enabled:
             _refuse(self._permissions.put_error(self.info, request))
-        lease = request.lease
+        lease = self.put_lease = request.lease
         if lease != 0 and not self._lessor.exists(lease):
             raise LEASE_NOT_FOUND
         fits = self._quota.available(cost_of_put(request))
         store = self._store
+        key = self.put_key = request.key
         if request.ignore_value or request.ignore_lease:
             txn = store.begin()
             try:
@@ -88,7 +93,7 @@ class StateMachine:
             finally:
                 txn.end()
         else:
-            prev = store.put(request.key, request.value, lease, request.prev_kv)
+            prev = store.put(key, request.value, lease, request.prev_kv)
         if not fits:
             self.on_full()
             raise NO_SPACE
@@ -103,6 +108,8 @@ class StateMachine:
             _refuse(self._permissions.delete_error(self.info, request))
         txn = self._store.begin()
         deletion = txn.deletion(request.key, request.range_end, request.prev_kv)
+        if self.changes is not None:
+            self.changes.append(Change(request.key, request.range_end, 0, deletion.count))
         return self._run(txn, RangeDeletion(deletion, self._response_max), True)
 
     def range(self, request: pb.RangeRequest) -> bytes:
@@ -125,6 +132,7 @@ class StateMachine:
 
     def _run(self, txn: WriteTxn, write: Write, fits: bool) -> object:
         """Execute a write, or its first chunk. Return the response, which may be `Parts`."""
+        write.changes = self.changes
         if write.step(self.part_keys):
             txn.pause()
             self.unfinished = _Unfinished(txn, write, fits)

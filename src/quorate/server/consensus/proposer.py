@@ -78,6 +78,8 @@ class Proposer:
             if self._auth.enabled and kind != kinds.AUTHENTICATE:
                 user = self._access.authenticated_user(done)
                 if isinstance(user, RpcError):
+                    if self._applier.audit is not None:
+                        self._applier.audit.refused(done, kind, request, user)
                     done.fail(user)
                     return
                 info = user

@@ -265,6 +265,8 @@ class Snapshots:
         index = parts.store.restore_from(backend, received.loading)
         shrink(self._loop, index, leases)
         parts.alarms.recover()
+        if self._applier.audit is not None:
+            self._applier.audit.snapshot_installed()
         if snapshot.data:
             self._cluster.adopt(stored_membership(snapshot))
         self._applier.membership.note_removal()

@@ -5,6 +5,8 @@ These checks need no Raft entry. Entries are checked when they are applied, by `
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from quorate import errors
 from quorate.auth.access import Access
 from quorate.auth.store import NOBODY, AuthInfo, AuthStore
@@ -22,6 +24,7 @@ class Authorizer:
         self._auth = auth
         self._access = access
         self._permissions = Permissions(auth, lessor)
+        self.on_refused: Callable[[Completion, RpcError], None] | None = None  # called by `call_error`
 
     def _user(self, call: Completion) -> AuthInfo | RpcError | None:
         """Return the call's user, an error if its credentials are invalid, or None if authentication is disabled."""
@@ -29,7 +32,10 @@ class Authorizer:
 
     def call_error(self, need: int, call: Completion) -> RpcError | None:
         """Check a call that needs a user or the root role (auth.access.NEEDS_...)."""
-        return self._access.refusal(need, call) if self._auth.enabled else None
+        error = self._access.refusal(need, call) if self._auth.enabled else None
+        if error is not None and self.on_refused is not None:
+            self.on_refused(call, error)
+        return error
 
     def read_error(self, call: Completion, key: bytes, end: bytes) -> RpcError | None:
         user = self._user(call)

@@ -31,7 +31,7 @@ from quorate.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, Range
 from quorate.server.kv.deleted_keys import DeletedKeys
 from quorate.server.kv.range_scan import PART_ROWS, RangeScan
 from quorate.server.kv.ranges import run_range
-from quorate.server.kv.writes import Write
+from quorate.server.kv.writes import Change, Write
 from quorate.server.shared.encode import kvs_fields, put_fields, range_end_fields, revision_header
 
 _EQUAL: Final = 0
@@ -382,7 +382,10 @@ class Execution(Write):
         """Execute an operation, or a chunk of it. Return the remaining limit."""
         if kind == _OP_PUT:
             before = self._txn.size
-            prev = put_in(self._txn, op.request_put)
+            put = op.request_put
+            prev = put_in(self._txn, put)
+            if self.changes is not None:
+                self.changes.append(Change(put.key, b"", put.lease, -1))
             if self._answer:
                 self._respond(message_field(2, revision_header(self._before + 1) + put_fields(prev)))
             return limit - 1 - (self._txn.size - before) // _RECORD_BYTES
@@ -443,6 +446,8 @@ class Execution(Write):
         deletion = self._deletion
         if deletion is None:
             deletion = self._txn.deletion(request.key, request.range_end, request.prev_kv and self._answer)
+            if self.changes is not None:
+                self.changes.append(Change(request.key, request.range_end, 0, deletion.count))
             if self._answer:
                 changes = self._txn.changed or deletion.count > 0
                 self.response.begin(3)

@@ -15,12 +15,23 @@ from quorate.server.shared.encode import Parts, prevs_fields
 _SORT_BATCH_SIZE: Final = 2_000  # keys
 
 
+class Change:
+    """An executed operation, for the audit log: a put if `deleted` is negative, else a deletion of that many keys."""
+
+    def __init__(self, key: bytes, end: bytes, lease: int, deleted: int) -> None:
+        self.key = key
+        self.end = end
+        self.lease = lease
+        self.deleted = deleted
+
+
 class Write:
     """One write. When it is done, `response` holds the response's fields after the header."""
 
     def __init__(self, response_max: int) -> None:
         """`response_max` is the maximum length of the response in bytes."""
         self.response = Parts(response_max)
+        self.changes: list[Change] | None = None  # if set, the write adds its operations
 
     def step(self, limit: int) -> int:
         """Process about `limit` keys. Return 0 when done. If this raises an RpcError, nothing has changed."""
@@ -69,6 +80,8 @@ class LeaseRevocation(Write):
             self._keys = merge(*self._runs)
         keys = list(islice(self._keys, limit))
         self._txn.delete_each(keys)
+        if self.changes is not None:
+            self.changes.extend([Change(key, b"", self._lease.id, 1) for key in keys])
         if len(keys) >= limit:
             return 1
         self._lessor.revoke(self._lease.id)

@@ -8,7 +8,8 @@ Example: PutRequest `0a 01 6b` (key "k") with ID 0x1234_0000_0000_0100 becomes
 An ID is (member ID & 0xFFFF) << 48 | counter. All IDs of a member encode to the same number of bytes, so the last bytes
 of an entry identify the request, and a member recognizes its own proposals without parsing. With authentication
 enabled, the user and the auth revision precede the ID in a separate field 100 (`a2 06 LEN 12 LEN <username> 18
-<revision>`). Decoders merge the two.
+<revision>`). Decoders merge the two. A member with an audit log adds the entry's origin in the same way (see
+`audit.origin`).
 
 An entry without data is a leader's first entry. Data that is not an InternalRaftRequest may be a v2 Request, which etcd
 up to 3.5 wrote for member attributes and the cluster version. Strict decoding distinguishes the two, because the method
@@ -28,7 +29,7 @@ from quorate.base.protowire import BYTES, CONTINUED, GROUP, FieldScanner, text_o
 from quorate.errors import CorruptError
 from quorate.proto.etcdserver_pb2 import Request
 from quorate.proto.fields import is_repeated
-from quorate.proto.raft_internal_pb2 import InternalRaftRequest
+from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 
 # Kinds of request: the field numbers of InternalRaftRequest. EMPTY and V2 stand for entries without such a field.
 EMPTY: Final = 0
@@ -125,11 +126,12 @@ def entry_data(kind: int, raw: bytes, suffix: bytes) -> bytes:
 class ParsedEntry:
     """A parsed entry: its kind, its request message (None for EMPTY), and the user who proposed it."""
 
-    def __init__(self, kind: int, request: object, username: str = "", auth_revision: int = 0) -> None:
+    def __init__(self, kind: int, request: object, header: RequestHeader | None = None) -> None:
         self.kind = kind
         self.request = request
-        self.username = username
-        self.auth_revision = auth_revision
+        self.header = header
+        self.username = "" if header is None else header.username
+        self.auth_revision = 0 if header is None else header.auth_revision
 
 
 def parse_entry(data: bytes, index: int) -> ParsedEntry:
@@ -149,8 +151,7 @@ def parse_entry(data: bytes, index: int) -> ParsedEntry:
             raise CorruptError("raft log", -1, f"entry {index}: not a valid v3 or v2 request: {error}") from error
     for descriptor, value in internal.ListFields():
         if descriptor.number not in (1, _HEADER_FIELD):
-            header = internal.header
-            return ParsedEntry(descriptor.number, value, header.username, header.auth_revision)
+            return ParsedEntry(descriptor.number, value, internal.header)
     raise CorruptError("raft log", -1, f"entry {index}: request of an unknown kind, probably written by a newer etcd")
 
 

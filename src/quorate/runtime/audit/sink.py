@@ -1,0 +1,266 @@
+"""Writes the audit log in one thread and searches it in another, so that its disk never blocks the member.
+
+Batches wait in a bounded queue. If the queue is full or a write fails, the lines are dropped and counted, and a gap line
+takes their place as soon as the file can be written again.
+
+The database commits only after the lines of its entries are written, so that a restart can make any lost line again
+from the Raft log. A commit waits for this at most COMMIT_WAIT_S, and not at all while the file is stuck.
+"""
+
+from __future__ import annotations
+
+import errno
+import queue
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from quorate.base.start_error import StartError
+from quorate.errors import INTERNAL, RESOURCE_EXHAUSTED, RpcError, reason_of
+from quorate.interfaces import Log
+from quorate.proto.audit_pb2 import AuditSearchRequest
+from quorate.runtime.audit.files import AuditFiles
+from quorate.runtime.audit.search import newest, search
+from quorate.runtime.loop import UvLoop
+from quorate.runtime.settings import MemberSettings
+from quorate.server.audit.lines import Position, gap_line
+from quorate.server.audit.recorder import Batch, Recorder, Sink
+from quorate.server.audit.rules import Rule, parse_rules
+from quorate.server.core import Server
+from quorate.server.shared.parts import ServerParts
+
+QUEUE_BYTES = 32 << 20
+COMMIT_WAIT_S = 0.05
+RETRY_S = 1.0  # between attempts to write a gap line
+SEARCHES_MAX: Final = 16  # waiting
+TOTAL_BYTES_MIN: Final = 4 << 20
+
+FAMILIES: Final = {
+    "quorate_audit_records_total": ("counter", "Lines written to the audit log."),
+    "quorate_audit_dropped_total": ("counter", "Lines dropped because the audit log's disk was full, failed or slow."),
+    "quorate_audit_queued_bytes": ("gauge", "Bytes that wait to be written to the audit log."),
+}
+
+_CALLER: Final = "audit/sink.py"
+_DRAIN_S: Final = 1.0  # how long a search or a shutdown waits for the queue
+_TOO_SLOW: Final = "the file could not be written fast enough"
+_BUSY: Final = RpcError(RESOURCE_EXHAUSTED, "quorate: too many searches of the audit log are waiting; try again later")
+
+
+class AuditStartError(StartError):
+    """The audit log cannot be used with these settings."""
+
+    headline = "failed to open the audit log"
+
+
+@dataclass
+class _Loss:
+    """Consecutive lines that were dropped."""
+
+    count: int
+    first_revision: int
+    last: Position
+    reason: str
+
+    def extend(self, later: Batch | _Loss) -> None:
+        self.count += later.count
+        self.first_revision = min(self.first_revision, later.first_revision)
+        self.last = later.last
+
+
+class FileSink(Sink):
+    """The queue and the threads of an audit log. Its public methods are called on the loop."""
+
+    def __init__(self, files: AuditFiles, loop: UvLoop, log: Log) -> None:
+        self._files = files
+        self._loop = loop
+        self._log = log
+        self._changed = threading.Condition()  # guards the following, and is never held during I/O
+        self._queue: deque[Batch | _Loss] = deque()
+        self._queued_bytes = 0
+        self._accepted = 0  # batches
+        self._finished = 0  # batches, whether written or dropped
+        self._overdue = 0  # a commit has stopped waiting for this batch
+        self._written = 0  # lines
+        self._dropped = 0  # lines
+        self._closing = False
+        self._searches: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._writer = threading.Thread(target=self._write_all, name="audit", daemon=True)
+        self._writer.start()
+        threading.Thread(target=self._search_all, name="audit search", daemon=True).start()
+
+    def metrics(self) -> dict[str, float]:
+        """Return the values of FAMILIES."""
+        return dict(zip(FAMILIES, (self._written, self._dropped, self._queued_bytes), strict=True))
+
+    def write(self, batch: Batch) -> None:
+        with self._changed:
+            if self._queued_bytes < QUEUE_BYTES:
+                self._queue.append(batch)
+                self._queued_bytes += len(batch.data) + 256  # with the objects that hold it
+                self._accepted += 1
+            else:
+                self._dropped += batch.count
+                if self._queue and isinstance(self._queue[-1], _Loss):
+                    self._queue[-1].extend(batch)
+                else:
+                    self._queue.append(_Loss(batch.count, batch.first_revision, batch.last, _TOO_SLOW))
+                    self._warn(_TOO_SLOW)
+            self._changed.notify_all()
+
+    def before_commit(self) -> None:
+        if self._overdue <= self._finished < self._accepted:
+            # The storage thread runs its jobs in order, and the commit is the next one.
+            self._loop.work(partial(self._delay_commit, self._accepted), lambda _result, _error: None)
+
+    def search(self, request: AuditSearchRequest, done: Callable[[object], None]) -> None:
+        if self._searches.qsize() >= SEARCHES_MAX:
+            done(_BUSY)
+        else:
+            self._searches.put(partial(self._search, request, self._accepted, done))
+
+    def close(self) -> None:
+        """Write what is queued, unless the file is stuck, and end the threads."""
+        with self._changed:
+            self._closing = True
+            self._changed.notify_all()
+        self._searches.put(None)
+        self._writer.join(_DRAIN_S)
+
+    def _warn(self, reason: str) -> None:
+        text = "dropping audit records; free space on the audit log's disk, or move --audit-log to a faster one"
+        self._log.warn(_CALLER, text, path=self._files.path, error=reason)
+
+    # -- In other threads
+
+    def _on_loop(self, call: Callable[[], None]) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.aio.call_soon_threadsafe(self._loop.soon, call)
+
+    def _wait_for(self, batches: int, timeout_s: float) -> bool:
+        with self._changed:
+            return self._changed.wait_for(lambda: self._finished >= batches, timeout_s)
+
+    def _delay_commit(self, batches: int) -> None:
+        if not self._wait_for(batches, COMMIT_WAIT_S):
+            self._overdue = batches
+
+    def _write_all(self) -> None:
+        loss: _Loss | None = None  # the gap that the file does not have yet
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._queue or self._closing, RETRY_S if loss else None)
+                item = self._queue.popleft() if self._queue else None
+                closing = self._closing
+            if isinstance(item, _Loss):
+                if loss is not None:
+                    loss.extend(item)
+                loss, item = loss or item, None
+            elif item is None and closing:
+                self._append(None, loss)
+                self._files.close(sync=True)
+                return
+            loss = self._append(item, loss)
+            if item is not None:
+                with self._changed:
+                    self._queued_bytes -= len(item.data) + 256
+                    self._finished += 1
+                    if loss is None:
+                        self._written += item.count
+                    else:
+                        self._dropped += item.count
+                    self._changed.notify_all()
+
+    def _append(self, batch: Batch | None, loss: _Loss | None) -> _Loss | None:
+        """Write a gap line and a batch, of which either may be missing. Return the loss that remains to be written."""
+        data = b"" if batch is None else batch.data
+        if loss is not None:
+            data = gap_line(time.time_ns() // 1_000_000, loss.first_revision, loss.last, loss.reason, loss.count) + data
+        try:
+            if data:
+                self._files.append(data)
+        except OSError as error:
+            if batch is not None and loss is not None:
+                loss.extend(batch)
+            elif batch is not None:
+                loss = _Loss(batch.count, batch.first_revision, batch.last, reason_of(error))
+                self._on_loop(partial(self._warn, loss.reason))
+            return loss
+        if loss is not None:
+            self._on_loop(partial(self._log.info, _CALLER, "writing audit records again", dropped=loss.count))
+        return None
+
+    def _search_all(self) -> None:
+        for job in iter(self._searches.get, None):
+            job()
+
+    def _search(self, request: AuditSearchRequest, batches: int, done: Callable[[object], None]) -> None:
+        self._wait_for(batches, _DRAIN_S)
+        answer: object
+        try:
+            answer = search(self._files, request)
+        except Exception as error:
+            reason = reason_of(error) if isinstance(error, OSError) else repr(error)
+            answer = RpcError(INTERNAL, f"quorate: failed to read the audit log: {reason}")
+        self._on_loop(partial(done, answer))
+
+
+class AuditLog:
+    """The audit log of a member that starts. It is opened first, so that wrong settings leave no data directory."""
+
+    def __init__(self, settings: MemberSettings, loop: UvLoop, log: Log) -> None:
+        """Check the settings and open the file. Raises StartError."""
+        self._rules = _checked_rules(settings)
+        self._recorder: Recorder | None = None
+        self._newest: tuple[Position | None, int] = (None, 0)
+        files = AuditFiles(settings.audit_log, settings.audit_log_max_bytes)
+        try:
+            try:
+                files.open()
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT):  # each write tries again
+                    raise
+            with suppress(FileNotFoundError):
+                self._newest = newest(files)
+        except OSError as error:
+            files.close()
+            raise AuditStartError(f"--audit-log={settings.audit_log}: {reason_of(error)}") from None
+        self.sink = FileSink(files, loop, log)
+
+    def attach(self, parts: ServerParts, server: Server) -> None:
+        """Start recording. Call this before the server starts."""
+        recorder = Recorder(parts, server.auth, server.access, server.applier.position, self._rules, self.sink)
+        recorder.start(*self._newest)
+        server.applier.start_audit(recorder)
+        server.authorizer.on_refused = recorder.refused_call
+        self._recorder = recorder
+
+    def close(self) -> None:
+        if self._recorder is not None:
+            self._recorder.stop()
+        self.sink.close()
+
+
+def open_audit_log(settings: MemberSettings, loop: UvLoop, log: Log) -> AuditLog | None:
+    """Return the member's audit log, or None if it has none. Raises StartError."""
+    if settings.audit_log:
+        return AuditLog(settings, loop, log)
+    if settings.audit_log_rules:
+        raise AuditStartError("--audit-log-rules requires --audit-log; without it, nothing is recorded")
+    return None
+
+
+def _checked_rules(settings: MemberSettings) -> list[Rule]:
+    if settings.audit_log_max_bytes < TOTAL_BYTES_MIN:
+        raise AuditStartError(f"--audit-log-max-bytes must be at least {TOTAL_BYTES_MIN}")
+    if settings.audit_log in ("-", "stdout", "stderr"):
+        raise AuditStartError(f"--audit-log={settings.audit_log}: give the path of a file, which blame can search")
+    try:
+        return parse_rules(settings.audit_log_rules)
+    except ValueError as error:
+        raise AuditStartError(f"invalid --audit-log-rules: {error}") from None

@@ -1,0 +1,122 @@
+"""Encodes the lines of the audit log. The format is released: see docs/audit.md before changing it.
+
+A line is one JSON object in printable ASCII, so no key or name can end a line or reach a terminal as a control
+sequence. Each function returns fields with a leading comma, ready to be joined.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import time
+from typing import Final
+
+VERSION: Final = 1
+END: Final = b"}\n"
+
+# Outcomes.
+OK: Final = "ok"
+DENIED: Final = "denied"
+FAILED: Final = "failed"
+
+# Events: lines about the log itself.
+START: Final = "start"
+STOP: Final = "stop"
+GAP: Final = "gap"
+NEW_HISTORY: Final = "new_history"
+
+# Changes exactly the bytes that need an escape in JSON.
+_PLAIN: Final = bytes([byte if 0x20 <= byte < 0x7F and byte not in b'"\\' else 0x3F for byte in range(256)])
+_UNPADDED: Final = [b"%d" % number for number in range(1000)]
+_PADDED: Final = [b"%03d" % number for number in range(1000)]
+_MILLISECONDS: Final = [b'%03dZ"' % number for number in range(1000)]
+
+
+def is_plain(data: bytes) -> bool:
+    """Return whether bytes can be put between quotes as they are."""
+    return data.translate(_PLAIN) == data
+
+
+def text_field(name: str, text: str) -> bytes:
+    """Encode a string, or nothing if it is empty."""
+    return f',"{name}":{json.dumps(text)}'.encode().replace(b"\x7f", b"\\u007f") if text else b""
+
+
+def key_field(name: str, key: bytes) -> bytes:
+    """Encode a key as text if it is UTF-8, and otherwise in the field NAME_base64."""
+    if key and is_plain(key):
+        return b"".join((b',"', name.encode(), b'":"', key, b'"'))
+    try:
+        return text_field(name, key.decode())
+    except UnicodeDecodeError:
+        return text_field(name + "_base64", base64.b64encode(key).decode())
+
+
+def lease_field(lease: int) -> bytes:
+    """Encode a lease ID in hex, as etcdctl prints it."""
+    return b',"lease":"%016x"' % lease if lease else b""
+
+
+class Counter:
+    """Encodes a slowly growing number as `head` plus three digits from a table, which is faster than formatting it."""
+
+    def __init__(self, prefix: bytes) -> None:
+        self.head = prefix
+        self._prefix = prefix
+        self._base = 0
+        self._tails = _UNPADDED
+
+    def tail(self, number: int) -> bytes:
+        """Update `head`, and return the bytes that follow it."""
+        low = number - self._base
+        if low < 0 or low >= 1000:
+            low = number % 1000
+            self._base = number - low
+            self.head = self._prefix + b"%d" % (number // 1000) if self._base else self._prefix
+            self._tails = _PADDED if self._base else _UNPADDED
+        return self._tails[low]
+
+
+class Clock:
+    """Like `Counter`, for the start of a line up to its time. The date is formatted once per second."""
+
+    def __init__(self) -> None:
+        self.head = b""
+        self._base = -1000
+
+    def tail(self, unix_ms: int) -> bytes:
+        """Update `head`, and return the bytes that follow it."""
+        low = unix_ms - self._base
+        if low < 0 or low >= 1000:
+            low = unix_ms % 1000
+            self._base = unix_ms - low
+            second = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(unix_ms // 1000))
+            self.head = f'{{"v":{VERSION},"time":"{second}.'.encode()
+        return _MILLISECONDS[low]
+
+
+class Position:
+    """A place in a member's history: a Raft entry, and the revision after it."""
+
+    def __init__(self, term: int, index: int, revision: int) -> None:
+        self.term = term
+        self.index = index
+        self.revision = revision
+
+
+def local_line(unix_ms: int, who: bytes, after: Position, fields: bytes) -> bytes:
+    """Return a line that no Raft entry caused. `after` is the last entry that the member had applied."""
+    clock = Clock()
+    tail = clock.tail(unix_ms)
+    position = b',"term":%d,"index":%d,"revision":%d,"local":true' % (after.term, after.index, after.revision)
+    return b"".join((clock.head, tail, who, position, fields, END))
+
+
+def event_line(unix_ms: int, after: Position, event: str) -> bytes:
+    return local_line(unix_ms, b"", after, text_field("event", event))
+
+
+def gap_line(unix_ms: int, first_revision: int, last: Position, reason: str, dropped: int = 0) -> bytes:
+    """Return a line that says that records from `first_revision` up to `last` may be missing."""
+    fields = text_field("event", GAP) + b',"first_revision":%d' % first_revision + text_field("reason", reason)
+    return local_line(unix_ms, b"", last, fields + (b',"dropped":%d' % dropped if dropped else b""))

@@ -1,0 +1,354 @@
+"""Turns applied entries and refused calls into lines of the audit log, and passes them to a `Sink` in batches.
+
+Contract: a line has at most one key or range, so a transaction or a lease revocation gives several lines, numbered by
+`part`. (index, part) therefore names a line on every member. After a restart, the lines that the file already has are
+not made again. No failure in here stops the member.
+
+`put` is on the hot path: it only joins cached bytes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from mypy_extensions import mypyc_attr
+
+from quorate import errors
+from quorate.auth.access import Access
+from quorate.auth.store import AuthStore
+from quorate.base.units import MILLISECOND
+from quorate.errors import RpcError
+from quorate.interfaces import Completion
+from quorate.proto.audit_pb2 import AuditSearchRequest
+from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest, RequestHeader
+from quorate.raft.types import ConfChange, Entry
+from quorate.server.audit import describe, lines
+from quorate.server.audit.lines import Clock, Counter, Position, is_plain, key_field, lease_field, text_field
+from quorate.server.audit.origin import Origin, Origins
+from quorate.server.audit.rules import Rule, is_selected
+from quorate.server.kv.writes import Change
+from quorate.server.shared import entry as kinds
+from quorate.server.shared.parts import ServerParts
+from quorate.wire.rpc import ServerCall
+
+FLUSH_NS: Final = 100 * MILLISECOND
+BATCH_BYTES: Final = 256 << 10
+ALL_PARTS: Final = 1 << 60
+UNTRUSTED_MAX: Final = 1024  # a refused request's key or name is cut to this length, so that it cannot flush the log
+
+_CALLER: Final = "audit/recorder.py"
+_UNIX_MS_MAX: Final = 1 << 47
+_PUT: Final = b',"method":"Put","op":"put","key":"'
+_PUT_END: Final = b'","outcome":"ok"}\n'
+_OK: Final = b',"outcome":"ok"'
+_DENIALS: Final = (errors.PERMISSION_DENIED_ERROR, errors.USER_EMPTY, errors.INVALID_AUTH_TOKEN, errors.AUTH_FAILED)
+
+
+class Batch:
+    """`count` lines, about the revisions from `first_revision` up to `last`."""
+
+    def __init__(self, data: bytes, count: int, first_revision: int, last: Position) -> None:
+        self.data = data
+        self.count = count
+        self.first_revision = first_revision
+        self.last = last
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Sink:
+    """Stores the lines. No method blocks or raises."""
+
+    def write(self, batch: Batch) -> None:
+        raise NotImplementedError
+
+    def before_commit(self) -> None:
+        """Try to store the batches so far before the database's next commit, after which no replay makes them again."""
+        raise NotImplementedError
+
+    def search(self, request: AuditSearchRequest, done: Callable[[object], None]) -> None:
+        """Search all batches so far, and call `done` on the loop with an AuditSearchResponse or an RpcError."""
+        raise NotImplementedError
+
+
+class Recorder:
+    """The audit log of one member. For each entry, the applier calls `begin`, maybe `progress`, and then `applied`."""
+
+    def __init__(
+        self,
+        parts: ServerParts,
+        auth: AuthStore,
+        access: Access,
+        position: Callable[[], Position],
+        rules: list[Rule],
+        sink: Sink,
+    ) -> None:
+        """`position` returns the last entry whose effects are in the state."""
+        self.origins = Origins(parts.loop, parts.member_id)
+        self.rules = rules
+        self.sink = sink
+        self.changes: list[Change] = []  # the state machine adds to this list
+        self._loop = parts.loop
+        self._log = parts.log
+        self._store = parts.store
+        self._raft_storage = parts.raft_storage
+        self._auth = auth
+        self._access = access
+        self._position = position
+        self._lines: list[bytes] = []
+        self._bytes = 0
+        self._first_revision = 0  # of `_lines`
+        self._timer_set = False
+        self._recorded_index = 0  # the file has the lines up to this entry and part
+        self._recorded_part = 0
+        self._clock = Clock()
+        self._revisions = Counter(b',"revision":')
+        self._indexes = Counter(b',"term":0,"index":')
+        # The current entry, or the last one.
+        self._term = 0
+        self._index = 0
+        self._revision = parts.store.current_rev
+        self._before = self._revision  # the revision before the entry
+        self._part = 0
+        self._user = ""
+        self._origin = self.origins.unknown
+        self._unix_ms = 0
+
+    # -- The log as a whole
+
+    def start(self, last: Position | None, part: int) -> None:
+        """Continue a file whose newest record is `part` of the entry `last`, or begin an empty one."""
+        now = self._position()
+        if last is not None and not self._is_own(last):
+            self._add(lines.event_line(self._now_ms(), now, lines.NEW_HISTORY))
+        elif last is not None:
+            self._recorded_index, self._recorded_part = last.index, part
+            if last.revision < now.revision:
+                reason = "the member ran without --audit-log, or crashed before it wrote them"
+                self._add(lines.gap_line(self._now_ms(), last.revision + 1, now, reason))
+        self._add(lines.event_line(self._now_ms(), now, lines.START))
+
+    def _is_own(self, last: Position) -> bool:
+        """Return whether an entry belongs to this member's history. An entry is in the WAL before it is recorded."""
+        storage = self._raft_storage
+        if last.index > storage.last_index():
+            return False
+        if last.index < storage.first_index():
+            return last.term <= storage.snapshot().term and last.revision <= self._store.current_rev
+        return last.term in (0, storage.term(last.index))
+
+    def snapshot_installed(self) -> None:
+        """Record that a snapshot has replaced entries, which this member therefore never applies."""
+        reason = "the member received them in a snapshot"
+        self._add(lines.gap_line(self._now_ms(), self._revision + 1, self._position(), reason))
+        self._revision = self._store.current_rev
+
+    def stop(self) -> None:
+        self._add(lines.event_line(self._now_ms(), self._position(), lines.STOP))
+        self.flush()
+
+    def before_commit(self) -> None:
+        self.flush()
+        self.sink.before_commit()
+
+    def flush(self) -> None:
+        """Pass the buffered lines to the sink."""
+        if self._lines:
+            last = self._position()
+            last.revision = max(last.revision, self._revision)  # includes an entry that is partly applied
+            batch = Batch(b"".join(self._lines), len(self._lines), self._first_revision, last)
+            self._lines = []
+            self._bytes = 0
+            self.sink.write(batch)
+
+    def _on_timer(self) -> None:
+        self._timer_set = False
+        self.flush()
+
+    def _add(self, line: bytes) -> None:
+        if self._bytes == 0:
+            self._first_revision = self._revision
+            if not self._timer_set:
+                self._timer_set = True
+                self._loop.later(FLUSH_NS, self._on_timer)
+        self._lines.append(line)
+        self._bytes += len(line)
+        if self._bytes >= BATCH_BYTES:
+            self.flush()
+
+    def _now_ms(self) -> int:
+        self.origins.update_time(self._loop.monotonic_ns())
+        return self.origins.unix_ms
+
+    # -- Entries
+
+    def begin(self, entry: Entry, user: str, origin: Origin | None, unix_ms: int) -> None:
+        """Note who proposed the entry that is applied next, and when."""
+        if entry.term != self._term:
+            self._term = entry.term
+            self._indexes = Counter(b',"term":%d,"index":' % entry.term)
+        self._index = entry.index
+        self._before = self._store.current_rev
+        self._part = 0
+        self._user = user
+        self._origin = self.origins.unknown if origin is None else origin
+        self._unix_ms = unix_ms if 0 < unix_ms < _UNIX_MS_MAX else self._now_ms()
+
+    def begin_remote(self, entry: Entry, user: str, header: RequestHeader | None) -> None:
+        """Like `begin`, for an entry that this process did not propose."""
+        if header is None:
+            self.begin(entry, user, None, 0)
+        else:
+            self.begin(entry, user, self.origins.of_header(header.quorate_origin), header.quorate_unix_ms)
+
+    def put(self, key: bytes, lease: int) -> None:
+        """Record a successful put."""
+        revision = self._revision = self._store.current_rev
+        if self._index <= self._recorded_index:
+            return
+        if self.rules and not is_selected(self.rules, "Put", self._user, self._origin.cert, key, b""):
+            return
+        if not is_plain(key):
+            self._add(self._head() + _fields("Put", Change(key, b"", lease, -1), True) + _OK + lines.END)
+            return
+        end = b'"' + lease_field(lease) + _OK + lines.END if lease else _PUT_END
+        clock, indexes, revisions = self._clock, self._indexes, self._revisions
+        ms, index, rev = clock.tail(self._unix_ms), indexes.tail(self._index), revisions.tail(revision)
+        who = self._origin.who(self._user)
+        self._add(b"".join([clock.head, ms, who, indexes.head, index, revisions.head, rev, _PUT, key, end]))
+
+    def progress(self, kind: int, request: object) -> None:
+        """Record the changes so far of an entry that is applied in chunks, and that will make a new revision."""
+        self._revision = self._before + 1
+        self._record_changes(self._method(kind, request), _OK)
+
+    def applied(self, kind: int, request: object, error: RpcError | None) -> None:
+        """Record an entry other than a successful put."""
+        self._revision = self._store.current_rev
+        try:
+            self._record(kind, request, error)
+        except Exception as problem:
+            self.changes.clear()
+            self._log.warn(_CALLER, "failed to make an audit record", index=self._index, error=repr(problem))
+            self._add(lines.gap_line(self._now_ms(), self._revision, self._position(), "internal error", 1))
+
+    def _record(self, kind: int, request: object, error: RpcError | None) -> None:
+        method = self._method(kind, request)
+        if not method:
+            return
+        # A write that exceeds the quota is executed, although its client gets an error.
+        ran = error is None or self._revision > self._before
+        outcome = _outcome(error, ran)
+        if kind == kinds.PUT or not ran:
+            self.changes[:] = describe.attempts_of(request)
+        if self.changes or self._part:
+            self._record_changes(method, outcome, ran)
+        elif kind != kinds.TXN:
+            if isinstance(request, InternalAuthenticateRequest):
+                self._user = request.name
+            fields = lease_field(describe.lease_of(request)) + _target(describe.target_of(kind, request), ran)
+            self._record_keyless(method, fields + outcome)
+
+    def _method(self, kind: int, request: object) -> str:
+        if kind == kinds.TXN:
+            return "Txn"
+        if kind == kinds.LEASE_REVOKE and self._origin.internal:
+            return describe.LEASE_EXPIRE
+        if kind == kinds.LEASE_REVOKE and not self._origin.member:
+            return describe.LEASE_END
+        return describe.method_of(kind, request)
+
+    def _record_changes(self, method: str, outcome: bytes, ran: bool = True) -> None:
+        head = self._head()
+        for change in self.changes:
+            if self._is_wanted(method, change.key, change.end):
+                part = b',"part":%d' % self._part if self._part else b""
+                self._add(b"".join([head, part, _fields(method, change, ran), outcome, lines.END]))
+            self._part += 1
+        self.changes.clear()
+
+    def _record_keyless(self, method: str, fields: bytes) -> None:
+        if self._is_wanted(method, b"", b""):
+            self._add(self._head() + text_field("method", method) + fields + lines.END)
+
+    def _is_wanted(self, method: str, key: bytes, end: bytes) -> bool:
+        if self._index <= self._recorded_index and (
+            self._index < self._recorded_index or self._part <= self._recorded_part
+        ):
+            return False
+        user = "" if self._origin.internal else self._user
+        return not self.rules or is_selected(self.rules, method, user, self._origin.cert, key, end)
+
+    def _head(self) -> bytes:
+        clock, indexes, revisions = self._clock, self._indexes, self._revisions
+        ms, index, rev = clock.tail(self._unix_ms), indexes.tail(self._index), revisions.tail(self._revision)
+        return b"".join([clock.head, ms, self._origin.who(self._user), indexes.head, index, revisions.head, rev])
+
+    def conf_change(self, entry: Entry, change: ConfChange, error: RpcError | None) -> None:
+        """Record an applied configuration change. Its entry has no header, so the caller is not known."""
+        self.begin(entry, "", None, 0)
+        method, target = describe.describe_change(change)
+        self._record_keyless(method, text_field("target", target) + _outcome(error, error is None))
+
+    # -- Calls that only this member knows of
+
+    def refused(self, done: Completion, kind: int, request: object, error: RpcError) -> None:
+        """Record a request that was refused before it reached the Raft log."""
+        method = describe.method_of(kind, request)
+        attempts = describe.attempts_of(request)
+        for change in attempts:
+            fields = _fields(method, change, False) + _outcome(error, False)
+            self._record_call(done, self._user_of(done), method, change, fields)
+        if method and not attempts:
+            self.call(done, method, describe.target_of(kind, request), error)
+
+    def refused_call(self, done: Completion, error: RpcError) -> None:
+        """Record a call that lacks a user or the root role, if its method is one that is recorded."""
+        method = done.path.decode().rpartition("/")[2] if isinstance(done, ServerCall) else ""
+        if method in describe.METHODS:
+            self.call(done, method, "", error)
+
+    def failed_login(self, done: Completion, name: str, error: RpcError) -> None:
+        cut = b',"truncated":true' if len(name) > UNTRUSTED_MAX else b""
+        fields = text_field("method", "Authenticate") + cut + _outcome(error, False)
+        self._record_call(done, name[:UNTRUSTED_MAX], "Authenticate", None, fields)
+
+    def call(self, done: Completion, method: str, target: str, error: RpcError | None) -> None:
+        """Record the outcome of a call without a key."""
+        fields = text_field("method", method) + _target(target, error is None) + _outcome(error, error is None)
+        self._record_call(done, self._user_of(done), method, None, fields)
+
+    def _user_of(self, done: Completion) -> str:
+        user = self._access.authenticated_user(done) if self._auth.enabled else None
+        return "" if user is None or isinstance(user, RpcError) else user.username
+
+    def _record_call(self, done: Completion, user: str, method: str, change: Change | None, fields: bytes) -> None:
+        origin = self.origins.of_call(done)
+        key, end = (b"", b"") if change is None else (change.key, change.end)
+        if is_selected(self.rules, method, user, origin.cert, key, end):
+            self._add(lines.local_line(self._now_ms(), origin.who(user), self._position(), fields))
+
+
+def _fields(method: str, change: Change, ran: bool) -> bytes:
+    """Encode the method and one operation."""
+    key, end, rest = change.key, change.end, lease_field(change.lease)
+    if not ran and max(len(key), len(end)) > UNTRUSTED_MAX:
+        key, end, rest = key[:UNTRUSTED_MAX], end[:UNTRUSTED_MAX], rest + b',"truncated":true'
+    if ran and change.deleted >= 0:
+        rest += b',"deleted":%d' % change.deleted
+    op = b'","op":"put"' if change.deleted < 0 else b'","op":"delete"'
+    span = key_field("key", key) + key_field("range_end", end) if end else key_field("key", key)
+    return b"".join([b',"method":"', method.encode(), op, span, rest])
+
+
+def _target(target: str, ran: bool) -> bytes:
+    if ran or len(target) <= UNTRUSTED_MAX:
+        return text_field("target", target)
+    return text_field("target", target[:UNTRUSTED_MAX]) + b',"truncated":true'
+
+
+def _outcome(error: RpcError | None, ran: bool) -> bytes:
+    if error is None:
+        return _OK
+    outcome = lines.OK if ran else lines.DENIED if error in _DENIALS else lines.FAILED
+    return text_field("outcome", outcome) + text_field("error", error.text)
