@@ -2,5 +2,6 @@
 
 Reading order: `space` (usage by prefix), `writes` (current write rates by prefix), `history` (the revisions of a key),
 `changes` (the revisions under a prefix), `times` (revisions to and from wall-clock times), `rendering` (values for
-display) with `linediff`, then `kubernetes` and `kubectl` (decoding of Kubernetes objects).
+display) with `linediff`, then `kubernetes` and `kubectl` (decoding of Kubernetes objects). `audit` searches the
+members' audit logs.
 """

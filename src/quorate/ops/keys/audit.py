@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.method import Method
 from quorate.client.methods import MEMBER_LIST
-from quorate.errors import UNIMPLEMENTED
+from quorate.errors import INVALID_ARGUMENT, UNIMPLEMENTED
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.audit_pb2 import AuditGap, AuditRecord, AuditSearchRequest, AuditSearchResponse
@@ -41,6 +41,7 @@ class MemberLog:
     records: list[AuditRecord] = field(default_factory=list)
     gaps: list[AuditGap] = field(default_factory=list)
     cursor: str = ""  # where its search stopped; empty at the end of its log
+    timed_out: bool = False  # its search stopped after SEARCH_S
 
 
 @dataclass
@@ -109,7 +110,7 @@ async def _find_members(access: Access) -> list[MemberLog]:
 
 
 async def _search_member(access: Access, member: MemberLog, request: AuditSearchRequest, limit: int) -> None:
-    """Page through a member's log until `limit` records are found. Raises PermissionDeniedError."""
+    """Page through a member's log until `limit` records are found. Raises EtcdError if the request is refused."""
     if member.state != ON:
         return
     until_s = time.monotonic() + SEARCH_S
@@ -122,11 +123,14 @@ async def _search_member(access: Access, member: MemberLog, request: AuditSearch
                 member.records += answer.records
                 member.gaps += answer.gaps
                 member.cursor = request.cursor = answer.cursor
-                if not answer.cursor or len(member.records) >= limit or time.monotonic() > until_s:
+                if not answer.cursor or len(member.records) >= limit:
                     return
-    except PermissionDeniedError:
-        raise
+                if time.monotonic() > until_s:
+                    member.timed_out = True
+                    return
     except EtcdError as error:
+        if isinstance(error, PermissionDeniedError) or error.code == INVALID_ARGUMENT:
+            raise
         member.state = UPSTREAM if error.code == UNIMPLEMENTED else UNREACHABLE
         member.error = error.text if member.state == UNREACHABLE else ""
 

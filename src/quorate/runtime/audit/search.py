@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import re
 import time
 from collections.abc import Iterator
 from datetime import datetime
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, Final
 
 from quorate.errors import INVALID_ARGUMENT, RpcError
@@ -31,6 +30,7 @@ RESPONSE_BYTES = 1 << 20
 _PAUSE_S: Final = 0.0002
 _LINES_PER_PAUSE: Final = 50
 _TAIL_BLOCKS: Final = 2
+_NEEDLE_MAX: Final = 256
 _CURSOR: Final = re.compile(r"([0-9]{1,9}):([0-9]{1,18}):([0-9]{1,9})")
 _BAD_CURSOR: Final = RpcError(INVALID_ARGUMENT, "quorate: invalid cursor; pass one that this member has returned")
 _TEXTS: Final = ("user", "cert", "client", "member", "method", "op", "lease", "target", "outcome", "error")
@@ -73,7 +73,9 @@ def _key_of(fields: dict[str, Any], name: str) -> bytes:
 
 
 def _record_of(fields: dict[str, Any]) -> AuditRecord:
-    values = {name: fields[name].encode(errors="backslashreplace").decode() for name in _TEXTS if name in fields}
+    values: dict[str, Any] = {
+        name: fields[name].encode(errors="backslashreplace").decode() for name in _TEXTS if name in fields
+    }
     values |= {name: fields[name] for name in _AS_THEY_ARE if name in fields}
     unix_nanos = round(datetime.fromisoformat(fields["time"]).timestamp() * 1000) * 1_000_000
     key, end = _key_of(fields, "key"), _key_of(fields, "range_end")
@@ -92,10 +94,11 @@ def overlaps(key: bytes, end: bytes, other_key: bytes, other_end: bytes) -> bool
 def _needles(request: AuditSearchRequest) -> list[bytes]:
     """Return substrings of which every line of interest contains at least one."""
     key, end = request.key, request.range_end
-    shared = key if not end else b"" if end == b"\0" else os.path.commonprefix([key, end])[:256]
-    plain = next(
-        (shared[:at] for at in range(min(len(shared), 256)) if not is_plain(shared[at : at + 1])), shared[:256]
+    last = end or key
+    same = takewhile(
+        lambda at: key[at : at + 1] == last[at : at + 1] and is_plain(key[at : at + 1]), range(_NEEDLE_MAX)
     )
+    plain = key[: len(list(same))]  # every key in the range begins with this
     if plain:
         whole = b'"' if not end and plain == key else b""
         needles = [b'"key":"' + plain + whole, b'"range_end', *([] if whole else [b'"key_base64"'])]
