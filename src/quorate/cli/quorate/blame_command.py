@@ -18,7 +18,8 @@ BLAME = Command(
     ],
     long="List the writes and deletions of a key, newest first, each with its user and client address. This includes "
     "range deletions, transactions, expired leases and refused writes. The records come from the audit logs of all "
-    "reachable members, so at least one must be a Quorate member with --audit-log. You need permission to read the key.",
+    "reachable members, so at least one must be a Quorate member with --audit-log. You need permission to read the "
+    "key.",
     example="""\
 # Who deleted this key?
 quorate blame /config/app
