@@ -15,6 +15,7 @@ Source: etcd's server/etcdserver/api/v3rpc/member.go.
 from __future__ import annotations
 
 from quorate import errors
+from quorate.api.audit import audited, record_member_call
 from quorate.api.check import Guard, add_unary, answer
 from quorate.auth.access import NEEDS_ROOT, NEEDS_USER, token_of
 from quorate.errors import RpcError
@@ -68,6 +69,7 @@ class ClusterService:
             return
 
         def then(member: Member | None, error: RpcError | None) -> None:
+            record_member_call(self._server, call, 0 if member is None else member.id, urls, error)
             if error is not None or member is None:
                 call.fail(error or errors.MEMBER_NOT_FOUND)
                 return
@@ -81,7 +83,7 @@ class ClusterService:
 
     def remove(self, call: ServerCall, request: pb.MemberRemoveRequest) -> None:
         then = self._server.autopilot.after_removal(request.ID, answer(call, self._list))
-        self._server.members.remove(request.ID, then)
+        self._server.members.remove(request.ID, audited(self._server, call, request.ID, [], then))
 
     def update(self, call: ServerCall, request: pb.MemberUpdateRequest) -> None:
         try:
@@ -89,10 +91,13 @@ class ClusterService:
         except ValueError:
             call.fail(errors.MEMBER_BAD_URLS)
             return
-        self._server.members.update(request.ID, list(request.peerURLs), answer(call, self._list))
+        urls = list(request.peerURLs)
+        then = audited(self._server, call, request.ID, urls, answer(call, self._list))
+        self._server.members.update(request.ID, urls, then)
 
     def promote(self, call: ServerCall, request: pb.MemberPromoteRequest) -> None:
-        self._server.members.promote(request.ID, answer(call, self._list), token_of(call) or b"")
+        then = audited(self._server, call, request.ID, [], answer(call, self._list))
+        self._server.members.promote(request.ID, then, token_of(call) or b"")
 
     def member_list(self, call: ServerCall, request: pb.MemberListRequest) -> None:
         def listed() -> bytes:

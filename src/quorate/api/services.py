@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate.api.audit import AuditService
 from quorate.api.auth import AuthService
 from quorate.api.autopilot import AutopilotService
 from quorate.api.check import Guard
@@ -28,6 +29,7 @@ class Services:
         self.lease = LeaseService(server)
         self.cluster = ClusterService(server)
         self.maintenance = MaintenanceService(server)
+        self.audit = AuditService(server)
         self.auth = AuthService(server)
         self.autopilot = AutopilotService(server)
         self.lock = LockService(server, self.kv)
@@ -49,6 +51,7 @@ class Services:
         self.cluster.register(router, guard)
         self.maintenance.register(router, guard)
         self.auth.register(router, guard)
+        self.audit.register(router, guard)
         self.autopilot.register(router, guard)
         self.lock.register(router, guard)
         self.election.register(router, guard)

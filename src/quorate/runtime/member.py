@@ -29,6 +29,8 @@ from quorate.interfaces import Disk
 from quorate.membership.member import hex_id
 from quorate.peer.network import Network
 from quorate.peer.versions import Identity
+from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
+from quorate.runtime.audit.sink import open_audit_log
 from quorate.runtime.backup import FAMILIES, BackupAgent
 from quorate.runtime.boot import boot
 from quorate.runtime.handlers import Handlers
@@ -92,6 +94,9 @@ class Member:
             self._start_tracing()
             self._open.callback(self.listeners.close)
             self.listeners.bind()
+            audit = open_audit_log(self.settings, self.loop, self.log)
+            if audit is not None:
+                self._open.callback(audit.close)
             parts = boot(self.settings, self.loop, self._disk, self.log, self._security)
             failed.callback(parts.close)
             network = self._connect_peers(parts)
@@ -104,6 +109,9 @@ class Member:
         services.register(self.router)
         handlers = Handlers(self.settings, self.loop, self.log, self.router, self.listeners, server)
         handlers.metrics.client_requests = services.requests
+        if audit is not None:
+            audit.attach(parts, server)
+            handlers.metrics.add_families(AUDIT_FAMILIES, audit.sink.metrics)
         if self.settings.backup_url:
             self._backup = BackupAgent(self.settings, self.log, self.loop, self.router, server)
             handlers.metrics.add_families(FAMILIES, self._backup.metrics)

@@ -140,6 +140,13 @@ class MemberSettings:
     backup_identity: str = flag("backup-identity", "string", "",
         "Path to the age secret key with which --backup-restore-if-empty reads an encrypted archive.")
 
+    audit_log: str = flag("audit-log", "string", "",
+        "Path of a file in which to record who wrote, logged in, or changed users or members. Set it on all members.")
+    audit_log_max_bytes: int = flag("audit-log-max-bytes", "int64", 1 << 30,
+        "Maximum total size (in bytes, at least 4194304) of the audit log and its rotated files.")
+    audit_log_rules: str = flag("audit-log-rules", "string", "",
+        "Rules that select audit records, such as 'skip prefix=/events/; skip user=monitor method=Put,Txn'.")
+
     client_tls: TlsInfo = field(default_factory=_no_tls)
     """For the client and metrics listeners."""
 

@@ -11,6 +11,7 @@ from quorate.cli.etcdctl.commands import QUORATE_COMMANDS
 from quorate.cli.framework.command import COMPLETION, Command
 from quorate.cli.quorate.backup.commands import BACKUP, RESTORE
 from quorate.cli.quorate.backup.undo_command import UNDO
+from quorate.cli.quorate.blame_command import BLAME
 from quorate.cli.quorate.flags import GLOBAL_FLAGS
 from quorate.cli.quorate.repair.commands import MAINTAIN, MEMBER
 
@@ -77,7 +78,7 @@ ROOT = Command(
     example=_EXAMPLES,
     flags=GLOBAL_FLAGS,
     sections={
-        "Inspect a cluster:": ("doctor", "top", "du", "history", "console"),
+        "Inspect a cluster:": ("doctor", "top", "du", "history", "blame", "console"),
         "Maintain and repair:": ("maintain", "member"),
         "Back up and restore:": ("backup", "restore", "undo"),
         "Set up and test a cluster:": ("certs", "benchmark"),
@@ -91,6 +92,7 @@ ROOT = Command(
         BACKUP,
         RESTORE,
         UNDO,
+        BLAME,
         Passthrough("certs", "Create or renew TLS certificates for a cluster", "quorate certs", "certs.command"),
         Passthrough("benchmark", "Measure throughput and latency", "quorate benchmark", "benchmark.subcommand"),
         Passthrough("server", "Start a member (etcd)", "etcd", "etcd", "quorate.server_declaration"),
