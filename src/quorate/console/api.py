@@ -20,7 +20,7 @@ from starlette.responses import JSONResponse, Response
 
 from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.ranges import span
-from quorate.console import browse, change, leases
+from quorate.console import audit, browse, change, clients, leases
 from quorate.console import users as accounts
 from quorate.console.backups import Backups
 from quorate.console.browse import EVERYTHING, Entry, Ranges
@@ -287,6 +287,24 @@ async def outage(request: Request) -> Response:
     """Return the members that are down, for the banner on every page."""
     health: Health = request.state.session.health
     return JSONResponse(await health.outage())
+
+
+async def autopilot(request: Request) -> Response:
+    health: Health = request.state.session.health
+    return JSONResponse(await health.autopilot())
+
+
+async def connections(request: Request) -> Response:
+    order = query(request).get("order", b"sent").decode()
+    return JSONResponse(await clients.connections(request.state.session.access, order))
+
+
+async def slow_requests(request: Request) -> Response:
+    return JSONResponse(await clients.slow_requests(request.state.session.access))
+
+
+async def audit_records(request: Request) -> Response:
+    return JSONResponse(await audit.page(request.state.session.access, query(request)))
 
 
 async def lease_list(request: Request) -> Response:

@@ -8,9 +8,11 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any
 
+from quorate.console.autopilot import Autopilot
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import ClusterState, fetch_state
+from quorate.ops.probe.quorum import QUORUM_ADVICE
 from quorate.ops.probe.recorder import Moment, Recorder
 from quorate.ops.probe.sampler import Reading
 
@@ -29,6 +31,7 @@ class Health:
     def __init__(self, access: Access, *, lasting: bool = False) -> None:
         self._access = access
         self._lasting = lasting
+        self._autopilot = Autopilot(access)
         self._recorder: Recorder
         self._recording: asyncio.Task[None] | None = None
         self._last_request_s = 0.0
@@ -48,6 +51,7 @@ class Health:
             moment = await self._recorder.next()  # a request may be waiting for the first sample
             while self._lasting or time.monotonic() < self._last_request_s + IDLE_TIMEOUT_S:
                 moment = await self._recorder.next(moment)
+            await self._autopilot.close()
 
     async def close(self) -> None:
         tasks = {task for task in (self._check_task, self._recording) if task is not None}
@@ -55,6 +59,7 @@ class Health:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
+        await self._autopilot.close()
 
     async def state(self, again: bool = False, fresh_s: float | None = None) -> ClusterState:
         """Return the cluster's state, which is cached for `fresh_s` or FRESH_S. Raises EtcdError.
@@ -83,8 +88,13 @@ class Health:
         moment = self._recorder.moments[-1] if self._recorder.moments else None
         return moment and [(each.endpoint, bool(each.error), each is moment.leader) for each in moment.members]
 
+    async def autopilot(self) -> dict[str, Any]:
+        """Return the actions and warnings of autopilot, for JSON."""
+        self.wake()
+        return await self._autopilot.as_json(await self._recorder.next())
+
     async def outage(self) -> dict[str, Any]:
-        """Return the members that are down and the number of voters that are up, for JSON."""
+        """Return the members that are down and whether quorum is lost, for JSON."""
         self.wake()
         moment = await self._recorder.next()
         return {
@@ -93,8 +103,8 @@ class Health:
                 for each in moment.members
                 if each.down
             ],
-            "voters": len(moment.voters),
-            "up": sum(not each.down for each in moment.voters),
+            "quorum_lost": moment.quorum_lost,
+            "advice": QUORUM_ADVICE,
             "silent": all(each.down for each in moment.members),
         }
 

@@ -8,9 +8,8 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from quorate.client import Client, EtcdError
-from quorate.client.ranges import prefix_end
 from quorate.console.browse import Ranges, joined
-from quorate.console.urls import quote_key
+from quorate.console.urls import range_json
 from quorate.errors import USER_NOT_FOUND
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.certificates import Validity
@@ -79,11 +78,5 @@ def _certified(access: Access) -> str:
 
 
 def _as_json(permission: Permission) -> dict[str, str]:
-    key, end = permission.key, permission.range_end
-    if not end:
-        scope = "key"
-    elif end == b"\0" and key in (b"", b"\0"):
-        scope = "all"
-    else:
-        scope = "prefix" if end == prefix_end(key) else "range"
-    return {"kind": KINDS[permission.permType], "scope": scope, "key": quote_key(key), "end": quote_key(end)}
+    keys = range_json(permission.key, permission.range_end) or {"scope": "key", "key": "", "end": ""}
+    return {"kind": KINDS[permission.permType], **keys}

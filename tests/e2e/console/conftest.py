@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from quorate.client import BlockingClient
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.serving import Console, console
 from tests.support.oracle import Member
@@ -21,3 +22,15 @@ def browser() -> Iterator[Browser]:
 def served(member: Member) -> Iterator[Console]:
     with console(member.endpoint, "--write") as served:
         yield served
+
+
+@pytest.fixture
+def page(browser: Browser, served: Console, client: BlockingClient) -> Iterator[Browser]:
+    """The console, entered, with nothing of earlier tests; it may not complain of anything."""
+    browser.open(f"http://127.0.0.1:{served.port}/")
+    if browser.until("document.querySelector('nav') ? 'in' : document.body.innerText") != "in":
+        browser.open(served.next_address())
+        browser.until("document.querySelector('nav')")
+    browser.problems.clear()
+    yield browser
+    assert browser.problems == []

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import signal
 import webbrowser
-from collections.abc import Iterator
 from pathlib import Path
 from queue import Queue
 
@@ -17,7 +16,7 @@ from quorate.client.ops import put
 from tests.e2e.cluster.harness import NOWHERE, cluster
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.kubernetes import objects
-from tests.e2e.console.serving import Console, console
+from tests.e2e.console.serving import ON_DEMAND, console
 from tests.support.oracle import Member, free_port, running
 from tests.support.waiting import until
 
@@ -25,18 +24,6 @@ pytestmark = [pytest.mark.process, pytest.mark.long]
 
 HTML = "<img src=x onerror=document.title='hurt'>"
 TEXT = "document.querySelector('main').innerText"
-
-
-@pytest.fixture
-def page(browser: Browser, served: Console, client: BlockingClient) -> Iterator[Browser]:
-    """The console, entered, with nothing of earlier tests; it may not complain of anything."""
-    browser.open(f"http://127.0.0.1:{served.port}/")
-    if browser.until("document.querySelector('nav') ? 'in' : document.body.innerText") != "in":
-        browser.open(served.next_address())
-        browser.until("document.querySelector('nav')")
-    browser.problems.clear()
-    yield browser
-    assert browser.problems == []
 
 
 def at(page: Browser, place: str) -> None:
@@ -112,6 +99,50 @@ def test_the_overview_says_how_the_cluster_is(page: Browser) -> None:
     assert "1 member" in page.run(TEXT)
 
 
+def test_charts_have_axes_and_hovering_moves_nothing(page: Browser) -> None:
+    at(page, "#/overview")
+    database = "document.querySelector('svg[aria-label=\"Database in use\"]')"
+    page.until(database)
+    assert page.run(f"[...{database}.querySelectorAll('text.y')].map(each => each.textContent)")[::4] == [
+        "0 B",
+        "2.0 GB",
+    ]
+    assert page.run(f"{database}.querySelectorAll('text.x').length") == 3
+    legend = page.run(f"[...{database}.closest('figure').lastChild.children].map(each => each.textContent)")
+    assert legend == ["m1", "file size", "quota 2.1 GB"]
+    parts = f"[{database}, ...{database}.querySelectorAll('.quota, path')]"
+    top, quota, used = page.run(f"{parts}.map(each => each.getBoundingClientRect().y)")[:3]
+    assert top < quota < top + 15 < top + 90 < used  # a nearly empty database does not look full
+    page.until(f"{TEXT}.includes('No problems found')")
+    try:
+        for width in (1280, 360):
+            page.size(width, 2400)
+            x, y = page.run(f"(box => [box.x + 20, box.y + 20])({database}.getBoundingClientRect())")
+            # Measure before and after one event, because a new sample may change the page at any other time.
+            page.run("""{
+                const parts = () => [...document.querySelectorAll('figure, figcaption > *, .plot, .facts > *, table')];
+                const measure = () => measured.push(parts().map(each => each.getBoundingClientRect().toJSON()));
+                window.measured = [];
+                for (const capture of [true, false]) addEventListener('pointermove', measure, {capture, once: true});
+            }""")
+            page.hover(x, y)
+            before, after = page.until("measured.length === 2 && measured")
+            assert before == after
+            tip = f"{database}.nextElementSibling"
+            assert "m1: " in page.until(f"{tip}.checkVisibility() && {tip}.innerText")
+            page.hover(0, 0)
+    finally:
+        page.size(1280, 800)
+
+
+def test_first_load_needs_no_on_demand_file(page: Browser) -> None:
+    at(page, "#/overview")
+    page.until(f"{TEXT}.includes('No problems found') && document.querySelector('.plot')")
+    assert page.run("document.querySelector('section .note').textContent").startswith(("Off.", "Upstream etcd has no"))
+    loaded = page.run("performance.getEntriesByType('resource').map(each => each.name)")
+    assert {Path(name).stem for name in loaded if name.endswith((".js", ".css"))}.isdisjoint(ON_DEMAND)
+
+
 def test_a_finding_shows_its_check_and_runbook_command(browser: Browser) -> None:
     with cluster(["ours"] * 3) as made, console(made.members[0].endpoint) as served:
         made.members[2].kill()
@@ -119,6 +150,35 @@ def test_a_finding_shows_its_check_and_runbook_command(browser: Browser) -> None
         check = browser.until("document.querySelector('.findings .check code')?.textContent", 60)
         assert check in [each["check"] for each in served.get("findings")["findings"]]
         assert f"quorate doctor --explain {check}" in browser.run(TEXT)
+
+
+def test_every_page_names_dead_members_and_lost_quorum(browser: Browser) -> None:
+    banner = "document.querySelector('.outage').innerText"
+    with cluster(["ours"] * 3) as made:
+        survivor, second, third = made.members
+        with BlockingClient(survivor.endpoint) as client:
+            ids = {each.name: f"{each.ID:x}" for each in client.members()}
+        third.kill()
+        with console(survivor.endpoint) as served:
+            browser.open(served.next_address())
+            browser.until(f"{banner}.includes('1 member down: m3 (ID {ids['m3']})')", 60)
+            for place in browser.run("[...document.querySelectorAll('nav a:not(.brand)')].map(each => each.hash)"):
+                browser.run(f"location.hash = {place!r}")
+                browser.until(f"document.querySelector('page-{place[2:]}')")
+                nav, note, main = browser.run(
+                    "[...document.body.children].map(each => each.getBoundingClientRect().toJSON())"
+                )[:3]
+                assert nav["right"] <= note["left"] == main["left"], place
+                assert 0 == note["top"] < note["bottom"] <= main["top"], place
+        second.kill()
+        survivor.kill()
+        survivor.start(wait=False)  # without quorum
+        with BlockingClient(survivor.endpoint) as client:
+            client.status(timeout_s=60)
+        with console(survivor.endpoint) as served:
+            browser.open(served.next_address())
+            text = browser.until(f"{banner}.includes('Quorum lost: 1 of 3 members up') && {banner}", 60)
+            assert all(each in text for each in (ids["m2"], ids["m3"], "Start the other members", "quorate recover"))
 
 
 def test_a_key_is_found_in_the_tree_by_keyboard(page: Browser, client: BlockingClient) -> None:
@@ -515,9 +575,14 @@ def test_members_that_others_reach_are_not_down(browser: Browser) -> None:
 def test_narrow_windows_have_it_all(page: Browser) -> None:
     page.size(360, 700)
     try:
-        for what in ("nav .user", "nav button[title^=Switch]", "nav button[title^=Keyboard]"):
-            box = page.run(f"(box => [box.left, box.right])(document.querySelector('{what}').getBoundingClientRect())")
-            assert 0 <= box[0] < box[1] <= 360, what
+        boxes = page.run("""[...document.querySelectorAll('nav a:not(.brand), nav button')].map(
+            each => each.getBoundingClientRect().toJSON()
+        )""")
+        assert len(boxes) == 10 + 3  # the pages, the user, the theme and the help
+        top = page.run("document.querySelector('main').getBoundingClientRect().top")
+        for box in boxes:
+            assert 0 <= box["left"] < box["right"] <= 360
+            assert 0 <= box["top"] < box["bottom"] <= top < 120
     finally:
         page.size(1280, 800)
 
@@ -544,6 +609,25 @@ def test_space_shows_what_is_large(page: Browser, client: BlockingClient) -> Non
     sizes = "[...document.querySelectorAll('.tile')].map(each => each.offsetWidth * each.offsetHeight)"
     page.until(f"((sizes) => sizes.length === 2 && 3.5 < sizes[0] / sizes[1] && sizes[0] / sizes[1] < 4.5)({sizes})")
     assert page.run("document.querySelector('tbody').innerText").split()[:4] == ["/big/", "8.0", "kB", "80%"]
+
+
+def test_space_areas_agree_with_their_labels(page: Browser, client: BlockingClient) -> None:
+    """With history, with nested prefixes, and with keys that are under no listed prefix."""
+    client.compact(client.put("/start", "").header.revision, physical=True)
+    for key, size_kb in [*[("/rewritten/k", 50)] * 4, ("/nested/a/k", 150), ("/nested/b/k", 90), ("/nested/k", 60)]:
+        client.put(key, "x" * 1000 * size_kb)
+    client.put("top", "x" * 120_000)
+    at(page, "#/space")
+    page.click("Rescan")
+    page.until("document.querySelector('.tile[title^=\"/nested/b/\"]') && !document.querySelector('progress')")
+    tiles = page.run("""[...document.querySelectorAll('.tile:has(small)')].map(tile => {
+        const {width, height} = tile.getBoundingClientRect(), map = tile.parentElement.getBoundingClientRect();
+        return [tile.lastChild.textContent, width * height / (map.width * map.height)];
+    })""")
+    sizes = [int(label.removesuffix(" kB")) for label, _ in tiles]
+    assert {150, 90, 60, 120} < set(sizes)
+    assert sum(sizes) in (470, 620)  # upstream etcd does not report the history
+    assert [share for _, share in tiles] == pytest.approx([size / sum(sizes) for size in sizes], rel=0.01)
 
 
 def test_space_parts_what_has_nearly_all(page: Browser, client: BlockingClient) -> None:

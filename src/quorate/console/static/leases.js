@@ -12,6 +12,8 @@ class Leases extends Report {
 
 	denied = () => "Listing leases requires permission to read all keys that are attached to any lease. You can still enter the ID of a lease, or follow the link on the page of one of your keys.";
 
+	unavailable = "Only the leader knows the remaining TTLs, so this page needs quorum.";
+
 	filters = ({ id = "" }) => filters("Show", (values) => go("leases", { id: encode(values.id.trim()) }), field("Lease ID", "id", readable(id), "In hexadecimal"));
 
 	async load({ id, from }) {

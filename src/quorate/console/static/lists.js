@@ -1,12 +1,12 @@
-// Parts that the Leases, Clients and Audit pages share.
+// Parts that the Leases, Clients and Audit pages and the autopilot list share.
 
-import { empty, failure, h, readable, sentence, stylesheet } from "./dom.js";
+import { empty, failure, h, readable, stylesheet } from "./dom.js";
 import { head, link } from "./main.js";
 
 await stylesheet("lists.css");
 
 // A page that loads once, and again on Refresh. A subclass has `heading`, `command`, `load` and `denied`,
-// and may have `filters`.
+// and may have `filters`, and `unavailable` as a hint for when the cluster does not respond.
 export class Report extends HTMLElement {
 	async show(params) {
 		const request = (this.request = {});
@@ -17,7 +17,7 @@ export class Report extends HTMLElement {
 		try {
 			parts = await this.load(params);
 		} catch (error) {
-			parts = [error.answer?.denied ? empty("Permission denied", this.denied(params)) : failure(error, again)];
+			parts = [error.answer?.denied ? empty("Permission denied", this.denied(params)) : failure(error, again), error.status === 502 && this.unavailable && h("p.note.hint", this.unavailable)];
 		}
 		if (this.request === request) body.replaceChildren(...parts.flat().filter(Boolean));
 	}
@@ -49,4 +49,26 @@ export function filters(button, apply, ...fields) {
 // A name that the server has shortened links to the keys that start with it.
 export const keyLink = ({ name, level }) => h("a.key", { href: link("keys", level ? { in: name } : { key: name }) }, readable(name), level && "…");
 
-export const problems = (texts) => texts.map((text) => h("p.problem", sentence(text)));
+export function range(keys) {
+	if (!keys) return null;
+	const { scope, key, end } = keys;
+	if (scope === "all") return "all keys";
+	if (scope !== "range") return keyLink({ name: key, level: scope === "prefix" });
+	return h("span", h("span.key", readable(key)), ...(end === "%00" ? [" and all later keys"] : [" up to ", h("span.key", readable(end))]));
+}
+
+// A name that a client chose. Control characters are escaped, and it cannot reorder the text around it.
+export const text = (name) => h("bdi", readable(encodeURIComponent(name)));
+
+export function caller({ user, cert, address }) {
+	const name = user || cert;
+	return h("div", name && h("div", text(name), cert && cert !== user && h("span.note", user ? [" with certificate ", text(cert)] : " (certificate)")), h(name ? "div.note" : "div", address || (!name && "–")));
+}
+
+export const when = (time) => new Date(time * 1000).toLocaleString("sv"); // 2026-12-21 14:05:30
+
+// Notes about the members that contributed nothing.
+export const missing = ({ upstream, failed }) => [
+	...(upstream.length ? [h("p.note", `Not included: ${upstream.join(", ")} (upstream etcd or an older Quorate).`)] : []),
+	...failed.map(({ name, error }) => h("p.problem", "No response from ", text(name), `: ${error}`)),
+];

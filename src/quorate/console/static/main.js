@@ -1,6 +1,6 @@
 // The application shell.
 
-import { Refused, dialog, empty, failure, get, h, parent, post, readable, request, sentence, svg, table, toast, withCode } from "./dom.js";
+import { Refused, dialog, empty, failure, get, h, parent, plural, post, readable, request, sentence, svg, table, toast, withCode } from "./dom.js";
 
 const PAGES = {
 	overview: ["Overview", "M2 9h3l2-5 3 9 2-4h2"],
@@ -11,6 +11,8 @@ const PAGES = {
 	users: ["Users", "M8 8a2.7 2.7 0 1 0 0-5.4A2.7 2.7 0 0 0 8 8ZM2.8 13.6a5.3 5.3 0 0 1 10.4 0"],
 	backups: ["Backups", "M2.5 8a5.5 5.5 0 1 0 2-4.2L2.5 6V3M8 5v3l2 1.5"],
 	leases: ["Leases", "M4 2h8L4 14h8Z"],
+	clients: ["Clients", "M2.5 3h11v7.5h-11zM8 10.5V13M5.5 13h5"],
+	audit: ["Audit", "M3.5 2h9v12h-9zM6 5.5h4M6 8h4M6 10.5h2"],
 };
 
 const SHORTCUTS = [
@@ -97,18 +99,14 @@ function help() {
 
 async function watchMembers(banner, before) {
 	const found = await request("outage", { quiet: true }).catch(() => ({ down: [] }));
-	const { down, voters, up, silent } = found;
+	const { down, quorum_lost: lost, advice, silent } = found;
 	const now = JSON.stringify(found);
 	if (now !== before) {
-		const lost = voters > 0 && 2 * up <= voters;
 		const names = down.map(({ name, id, learner }) => `${learner ? "learner " : ""}${name}${id && ` (ID ${id})`}`).join(", ");
-		const [title, advice] = silent
-			? ["No member responds.", "Check that the members are running, and the network path to them."]
-			: lost
-				? [`Quorum lost: ${up} of ${voters} members up.`, "Writes fail. Start the members that are down. If they are permanently lost, use `quorate recover`."]
-				: [`${down.length} ${down.length > 1 ? "members are" : "member is"} down:`];
-		const parts = [h("b", title), advice ? ` Down: ${names}. ` : ` ${names}. `, ...(advice ? withCode(advice) : []), " ", h("a", { href: "#/" }, "Details")];
-		banner.replaceChildren(...(down.length ? parts : []));
+		const title = silent ? "No member responds." : lost ? sentence(lost) : `${plural(down.length, "member")} down:`;
+		const help = silent ? "Check the members and the network path to them." : lost && `All writes fail. ${advice}`;
+		const text = h("p", h("b", title), help && " Down:", ` ${names}. `, help && withCode(help), " ", h("a", { href: "#/" }, "Details"));
+		banner.replaceChildren(down.length ? text : "");
 	}
 	setTimeout(watchMembers, 5000, banner, now);
 }
@@ -183,7 +181,7 @@ function commandButton(command) {
 	const copy = async () => {
 		const words = command();
 		// Upstream's etcdctl lacks these commands.
-		const program = /^(backup|doctor|du|history|top)\b/.test(words) ? "quorate" : "etcdctl";
+		const program = /^(backup|blame|clients|doctor|du|history|slow|top)\b/.test(words) ? "quorate" : "etcdctl";
 		const code = h("code", `${session.command.replace("etcdctl", program)} ${words}`);
 		// If copying is denied, the text can still be selected.
 		const copied = await navigator.clipboard?.writeText(code.textContent).then(() => "Copied ", () => "");

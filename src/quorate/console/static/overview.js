@@ -1,9 +1,16 @@
 // The Overview page: doctor findings and charts.
 
-import { bytes, count, facts, get, h, plural, seconds, withCode } from "./dom.js";
+import { bytes, count, facts, get, h, plural, request, seconds, withCode } from "./dom.js";
 import { chart } from "./chart.js";
 import { head } from "./main.js";
 import { POLL_MS, follow, members } from "./members.js";
+
+const NO_AUTOPILOT = {
+	off: "Off. With `--autopilot`, members defragment, compact and disarm NOSPACE by themselves.",
+	upstream: "Upstream etcd has no autopilot. Run `quorate maintain` regularly instead.",
+	denied: "You do not have permission to see its actions.",
+	unknown: "No member reported its status.",
+};
 
 class Overview extends HTMLElement {
 	connectedCallback() {
@@ -14,7 +21,8 @@ class Overview extends HTMLElement {
 		this.span = h("h2");
 		this.charts = h("div.charts");
 		this.members = h("div.wide");
-		this.append(head(this.verdict, () => "doctor", this.again), this.facts, this.findings, this.span, this.charts, this.members);
+		this.autopilot = h("section");
+		this.append(head(this.verdict, () => "doctor", this.again), this.facts, this.findings, this.span, this.charts, this.members, this.autopilot);
 		follow(this.charts, (metrics) => {
 			this.facts.replaceChildren(summary(metrics));
 			this.members.replaceChildren(members(metrics.members));
@@ -32,8 +40,8 @@ class Overview extends HTMLElement {
 		let title = "Cluster status unknown";
 		let all;
 		try {
-			const found = await get("findings", { again });
-			all = found.findings;
+			const [found, warnings] = await Promise.all([get("findings", { again }), this.showAutopilot()]);
+			all = [...found.findings, ...warnings.map((text) => ({ severity: "warning", text: `Autopilot: ${text}` }))];
 			title = verdict(all);
 			this.again.title = `${found.checks} checks; ${found.unknown.length ? `not checked: ${found.unknown.join("; ")}` : "none skipped"}`;
 		} catch (error) {
@@ -49,6 +57,15 @@ class Overview extends HTMLElement {
 		this.again.disabled = false;
 		clearTimeout(this.next);
 		this.next = setTimeout(() => this.isConnected && this.check(), POLL_MS);
+	}
+
+	// Return its warnings.
+	async showAutopilot() {
+		const found = await request("autopilot", { quiet: true });
+		const parts = found.state === "on" ? (await import("./autopilot.js")).actions(found) : h("p.note", withCode(NO_AUTOPILOT[found.state]));
+		const section = h("section", h("h2", "Autopilot"), parts);
+		if (!section.isEqualNode(this.autopilot)) this.autopilot.replaceWith((this.autopilot = section));
+		return found.warnings;
 	}
 }
 

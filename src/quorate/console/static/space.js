@@ -4,7 +4,7 @@ import { bytes, clock, count, facts, failure, get, h, plural, quoted, readable, 
 import { head, link, path } from "./main.js";
 
 const POLL_MS = 400;
-const PARTS_MAX = 12; // a prefix with more children stays one tile
+const LABELED_AREA = 12000; // square pixels
 
 await stylesheet("space.css");
 
@@ -56,7 +56,7 @@ class Space extends HTMLElement {
 		this.replaceChildren(this.head(), sum, map, h("p.note", `Each area is the size of the keys and values under a prefix${history ? ", including their history" : ""}.`), this.table(top));
 		const { width, height } = map.getBoundingClientRect();
 		const all = squarify(parts(top), 0, 0, width, height);
-		map.append(...all.flatMap((each, place) => split(each).map((part) => tinted(tile(top, ...part), place))));
+		map.append(...all.flatMap((each, place) => split(each, (width * height) / 3).map((part) => tinted(tile(top, ...part), place))));
 	}
 
 	table(top) {
@@ -90,11 +90,13 @@ function parts(level) {
 	return [...level.below, other].sort((one, another) => totalSize(another) - totalSize(one));
 }
 
-// Replace a large tile with its parts. They fill it completely, so all tiles have the same scale.
-function split(whole) {
+// Replace a tile with its parts if the largest part can be labeled, and again for parts that are larger than `large`.
+// The parts fill the tile completely, so all tiles have the same scale.
+function split(whole, large) {
 	const [level, x, y, width, height] = whole;
-	const { length } = level.below;
-	return length > 1 && length <= PARTS_MAX && width * height > 8000 * length ? squarify(parts(level), x, y, width, height) : [whole];
+	const [first, second] = level.below;
+	if (!(second || first?.below.length) || (width * height * totalSize(first)) / totalSize(level) < LABELED_AREA) return [whole];
+	return squarify(parts(level), x, y, width, height).flatMap((part) => (part[3] * part[4] > large ? split(part, large) : [part]));
 }
 
 function tile(top, level, x, y, width, height) {

@@ -24,7 +24,7 @@ class KeyValue extends HTMLElement {
 	head(...tools) {
 		const name = this.key ?? this.level;
 		const title = [h("a.back", { href: "#/keys" }, "← Keys"), path(name, "keys")];
-		return head(title, () => `get ${this.key ? "" : "--prefix --keys-only "}${quoted(name)}`, tools);
+		return head(title, () => `get ${this.key ? "" : "--prefix --keys-only "}${quoted(name)}`, tools, h("a.button", { href: link("audit", { key: name, prefix: !this.key && 1 }) }, "Audit log"));
 	}
 
 	async showKey(options) {

@@ -1,0 +1,61 @@
+"""Data for the Audit page: one page of the members' merged audit logs. The members check the user's permissions."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from quorate.client.ranges import span
+from quorate.console.urls import range_json
+from quorate.ops.keys.audit import OFF, ON, UNREACHABLE, UPSTREAM, search
+from quorate.ops.probe.access import Access
+from quorate.proto.audit_pb2 import AuditRecord
+
+PAGE = 100
+GAPS = 5  # the newest
+_FIELDS = ("revision", "user", "cert", "method", "op", "deleted", "lease", "target", "outcome", "error", "history")
+
+
+async def page(access: Access, params: Mapping[str, bytes]) -> dict[str, Any]:
+    """Return the newest records that match `key` (with `prefix`), `user` and `method`, for JSON.
+
+    `older` in the result continues the search when it is passed as a parameter. Raises EtcdError or ValueError.
+    """
+    key, end = params.get("key", b""), b""
+    if key and params.get("prefix"):
+        key, end = span(key, None, prefix=True)
+    user, method = [params.get(name, b"").decode() for name in ("user", "method")]
+    found = await search(access, key, end, user=user, method=method, limit=PAGE, cursors=_cursors(params.get("older")))
+    names = {each.id: each.name for each in found.members}
+    return {
+        "rows": [_as_json(each, names.get(each.member) or each.member) for each in found.records],
+        "older": json.dumps(found.cursors, separators=(",", ":")) if found.cursors else "",
+        "gaps": [
+            {"first": gap.first_revision, "last": gap.last_revision, "reason": gap.reason} for gap in found.gaps[:GAPS]
+        ],
+        "has_rules": any(each.has_rules for each in found.members),
+        "reporting": sum(each.state == ON for each in found.members),
+        "off": [each.name for each in found.members if each.state == OFF],
+        "upstream": [each.name for each in found.members if each.state == UPSTREAM],
+        "failed": [{"name": each.name, "error": each.error} for each in found.members if each.state == UNREACHABLE],
+    }
+
+
+def _cursors(text: bytes | None) -> dict[str, str]:
+    """Parse the `older` parameter. Raises ValueError."""
+    found = json.loads(text or b"{}")
+    if not isinstance(found, dict) or not all(isinstance(each, str) for each in found.values()):
+        raise ValueError("older")
+    return found
+
+
+def _as_json(record: AuditRecord, member: str) -> dict[str, Any]:
+    return {
+        **{name: getattr(record, name) for name in _FIELDS},
+        "at": record.unix_nanos / 1e9,
+        "address": record.client,
+        "member": member,
+        "range": range_json(record.key, record.range_end),
+        "truncated": record.truncated,
+    }
