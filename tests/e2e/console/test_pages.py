@@ -143,6 +143,12 @@ def test_first_load_needs_no_on_demand_file(page: Browser) -> None:
     assert {Path(name).stem for name in loaded if name.endswith((".js", ".css"))}.isdisjoint(ON_DEMAND)
 
 
+def test_pages_without_their_feature_say_why(page: Browser, member: Member) -> None:
+    for place, text in {"audit": "The audit log is off", "clients": "open connection"}.items():
+        at(page, f"#/{place}")
+        page.until(f"{TEXT}.includes({text if member.kind == 'ours' else 'This page needs Quorate members'!r})")
+
+
 def test_a_finding_shows_its_check_and_runbook_command(browser: Browser) -> None:
     with cluster(["ours"] * 3) as made, console(made.members[0].endpoint) as served:
         made.members[2].kill()

@@ -9,7 +9,10 @@ const METHODS = ["Put", "DeleteRange", "Txn", "LeaseRevoke", "LeaseExpire", "Com
 class Audit extends Report {
 	heading = "Audit";
 
-	command = ({ key = "", prefix }) => `blame ${prefix || !key ? "--prefix " : ""}${quoted(key)}`;
+	command({ key, prefix, user, method }) {
+		const flag = (name, value) => value && `--${name}=${quoted(value.replace(/^-/, "%2D"))}`;
+		return ["blame", flag("by", user), flag("method", method), key && prefix && "--prefix", key ? quoted(key) : "--all"].filter(Boolean).join(" ");
+	}
 
 	denied = ({ key }) => (key ? "You can see only the records of keys that you may read. Enter another key or prefix." : "Only users with the root role can see all records. Enter a key or a prefix that you may read.");
 
@@ -59,8 +62,8 @@ function unavailable(found) {
 	return [empty("This page needs Quorate members", "Upstream etcd has no audit log. The History tab of a key shows its changes, without the users.")];
 }
 
-function subject({ op, range: keys, truncated, deleted, lease, target }) {
-	const many = op === "delete" && keys?.scope !== "key" && deleted > 0;
+function subject({ op, outcome, range: keys, truncated, deleted, lease, target }) {
+	const many = op === "delete" && outcome === "ok" && (!deleted || (deleted > 0 && keys?.scope !== "key"));
 	const all = [
 		keys && h("div", op && h(op === "delete" ? "span.deleted" : "span", `${op} `), range(keys), truncated && " (shortened)", many && ` (${plural(deleted, "key")})`),
 		target && h("div", text(target)),
@@ -71,7 +74,7 @@ function subject({ op, range: keys, truncated, deleted, lease, target }) {
 
 const COLUMNS = [
 	["Time", "text", ({ at }) => when(at)],
-	["Revision", "number", ({ revision, history }) => [revision > 0 ? count(revision) : "–", history > 0 && h("div.note", "before a restore")]],
+	["Revision", "number", ({ outcome, op, deleted, revision, history }) => outcome === "ok" && (op === "put" || deleted) && [count(revision), history > 0 && h("div.note", "before a restore")]],
 	["Client", "text", caller],
 	["Method", "text", ({ method }) => method],
 	["Key or target", "long", subject],

@@ -8,7 +8,7 @@ import { POLL_MS, follow, members } from "./members.js";
 const NO_AUTOPILOT = {
 	off: "Off. With `--autopilot`, members defragment, compact and disarm NOSPACE by themselves.",
 	upstream: "Upstream etcd has no autopilot. Run `quorate maintain` regularly instead.",
-	denied: "You do not have permission to see its actions.",
+	denied: "Only users with the root role can see its actions.",
 	unknown: "No member reported its status.",
 };
 
