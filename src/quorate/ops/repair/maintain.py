@@ -160,9 +160,14 @@ class Round:
             return
         # Freed pages count as in use until the next commit. Under NOSPACE only a second compaction causes one.
         for each in range(max(revision - 1, self._compacted + 1), revision + 1):
-            with suppress(CompactedError):
-                request = pb.CompactionRequest(revision=each, physical=True)
-                await self._session.call(self.view.coordinator(), methods.COMPACT, request, self._options.timeout_s)
+            request = pb.CompactionRequest(revision=each, physical=True)
+            try:
+                with suppress(CompactedError):
+                    await self._session.call(self.view.coordinator(), methods.COMPACT, request, self._options.timeout_s)
+            except PermissionDeniedError:
+                raise
+            except EtcdError as error:
+                raise RepairError(f"failed to compact to revision {each}: {error}. Run the command again") from None
         self._compacted = revision
         # The response covers one member only. Wait until the others have stopped freeing pages too.
         until_s = self._session.now_s() + self._options.timeout_s

@@ -68,7 +68,7 @@ def make_plan(view: View, request: Request) -> Plan:
     """Return the remaining steps. Raises RepairError if the request is invalid or a step could lose quorum."""
     view.refuse_if_corrupt()
     node = find_target(view, request)
-    plan = _plan_addition(view, request) if node is None else _plan_replacement(view, request, node)
+    plan = _plan_addition(view, request) if node is None else _plan_replacement(request, node)
     if plan.is_done:
         return plan
     if not (_NAME.fullmatch(plan.name) and plan.name.isprintable()):
@@ -80,7 +80,7 @@ def make_plan(view: View, request: Request) -> Plan:
     return plan
 
 
-def _plan_replacement(view: View, request: Request, node: Node) -> Plan:
+def _plan_replacement(request: Request, node: Node) -> Plan:
     by_id = request.target != node.member.name and request.target.lower().lstrip("0") == f"{node.id:x}"
     if by_id and not node.member.name:
         raise RepairError(

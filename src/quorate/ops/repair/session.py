@@ -45,7 +45,8 @@ class _Reply:
 
     def is_split_from(self, other: _Reply) -> bool:
         """A member that merely lags behind a membership change follows the same leader."""
-        assert self.status is not None and other.status is not None
+        assert self.status is not None
+        assert other.status is not None
         return self.status.leader != other.status.leader and all(other.id != each.ID for each in self.members)
 
 
@@ -64,15 +65,19 @@ class Session:
         self._cluster_id = 0
 
     async def close(self) -> None:
+        """Close all connections."""
         await asyncio.gather(*[client.close() for client in self._clients.values()])
 
     def now_s(self) -> float:
+        """Return the monotonic time."""
         return time.monotonic()
 
     async def sleep(self, seconds: float = POLL_S) -> None:
+        """Wait, by default until the next poll."""
         await asyncio.sleep(seconds)
 
     def client(self, endpoint: str) -> Client:
+        """Return the client of one endpoint. Raises EtcdError if credentials may not be sent there."""
         if endpoint not in self._clients:
             self._clients[endpoint] = self._access.client(endpoint)
         return self._clients[endpoint]
@@ -89,6 +94,7 @@ class Session:
         return successor
 
     async def disarm(self, view: View, alarm: pb.AlarmMember) -> None:
+        """Clear one alarm. Raises EtcdError."""
         request = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm)
         await self.call(view.coordinator(), methods.ALARM, request)
 

@@ -34,34 +34,42 @@ class Node:
 
     @property
     def id(self) -> int:
+        """The member ID."""
         return self.member.ID
 
     @property
     def label(self) -> str:
+        """The name, or the hexadecimal ID of a member that has not published its name."""
         return self.member.name or f"{self.id:x}"
 
     @property
     def is_voter(self) -> bool:
+        """Whether the member counts for quorum."""
         return not self.member.isLearner
 
     @property
     def is_running(self) -> bool:
+        """Whether it responds, or the leader is connected to it."""
         return self.status is not None or bool(self.connected)
 
     @property
     def is_quorate(self) -> bool:
+        """Whether its metrics show that it runs Quorate."""
         return self.metrics is not None and self.metrics.has("quorate_info")
 
     @property
     def urls(self) -> tuple[str, ...]:
+        """The peer URLs, sorted."""
         return tuple(sorted(self.member.peerURLs))
 
     @property
     def size(self) -> int:
+        """The size of the database file in bytes, or 0 if unknown."""
         return self.status.dbSize if self.status else 0
 
     @property
     def in_use(self) -> int:
+        """The bytes of the database file that are in use, or 0 if unknown."""
         return self.status.dbSizeInUse if self.status else 0
 
     @property
@@ -85,9 +93,11 @@ class View:
     leader_id: int = 0
 
     def node(self, member_id: int) -> Node | None:
+        """Return the member with this ID, if it is listed."""
         return next((each for each in self.nodes if each.id == member_id), None)
 
     def voters(self) -> list[Node]:
+        """Return the members that count for quorum."""
         return [each for each in self.nodes if each.is_voter]
 
     def coordinator(self) -> Node:
@@ -95,6 +105,7 @@ class View:
         return max(self.voters(), key=lambda each: (each.healthy, each.id == self.leader_id))
 
     def alarms(self, kind: int) -> list[pb.AlarmMember]:
+        """Return the active alarms of one kind."""
         status = self.coordinator().status
         return [each for each in alarms_of([status] if status else []) if each.alarm == kind]
 
@@ -108,6 +119,7 @@ class View:
 
 
 def labels(nodes: Iterable[Node]) -> str:
+    """Name members, separated by commas."""
     return ", ".join([each.label for each in nodes])
 
 

@@ -1,0 +1,161 @@
+"""What `quorate maintain` sends, and when it stops."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from quorate import errors
+from quorate.ops.probe.metrics import Metrics
+from quorate.ops.repair.maintain import PROBLEM, RECENT_S, Event, Options, Round
+from quorate.ops.repair.view import RepairError
+from tests.unit.repair.fake import FIRST_ID, FakeSession, make_node
+
+NO_COMPACTION = Options(compacts=False)
+
+
+def maintain(session: FakeSession, options: Options = NO_COMPACTION) -> str:
+    """Run a round, and return its problems."""
+    events: list[Event] = []
+    asyncio.run(Round(session, options, events.append).run())
+    return " ".join([each.message for each in events if each.outcome == PROBLEM])
+
+
+def compacted(session: FakeSession) -> int:
+    return max([getattr(each, "revision", 0) for each in session.requests], default=0)
+
+
+@pytest.mark.parametrize(
+    ("options", "revision"),
+    [
+        (Options(), 40_000),
+        (Options(keep_revisions=0), 50_000),
+        (Options(keep_revisions=60_000), 0),
+        (Options(keep_s=3600), 30_000),
+        (Options(keep_s=3600, keep_revisions=45_000), 5_000),
+        (NO_COMPACTION, 0),
+    ],
+)
+def test_history_that_is_kept(options: Options, revision: int) -> None:
+    session = FakeSession("up")
+    session.old_revision = 30_000
+    assert not maintain(session, options)
+    assert compacted(session) == revision
+
+
+@pytest.mark.parametrize(("options", "age_s"), [(Options(keep_revisions=0), RECENT_S), (Options(keep_s=30), 30)])
+def test_recent_revisions_are_never_compacted(options: Options, age_s: float) -> None:
+    session, times = FakeSession("up"), []
+    session.on_sleep = lambda: setattr(session.statuses()[0].header, "revision", 90_000)
+    session.on_call = lambda *_: times.append(session.time_s)
+    maintain(session, options)
+    assert compacted(session) == 50_000
+    assert times[0] >= age_s
+
+
+def test_long_period_without_timestamps_compacts_nothing() -> None:
+    session = FakeSession("up")
+    assert "use --keep-revisions" in maintain(session, Options(keep_s=3600))
+    assert not session.calls
+
+
+def full(states: str) -> FakeSession:
+    session = FakeSession(states)
+    session.set_sizes(1000, 1000)
+    session.alarms = [(FIRST_ID + 1, "NOSPACE"), (99, "NOSPACE")]
+    return session
+
+
+def test_history_is_shortened_until_it_fits_and_all_nospace_alarms_are_disarmed() -> None:
+    session = full("up up up")
+    session.on_call = lambda name, request: (
+        name == "Compact" and request.revision > 47_000 and session.set_sizes(1000, 500)
+    )
+    assert not maintain(session, Options())
+    assert (compacted(session), session.alarms) == (47_500, [])
+
+
+@pytest.mark.parametrize(
+    ("options", "revision", "problem"),
+    [(Options(), 50_000, "Live keys fill"), (Options(keep_revisions=100), 49_900, "Keys and their history fill")],
+)
+def test_alarm_stays_without_room(options: Options, revision: int, problem: str) -> None:
+    session = full("up")
+    assert problem in maintain(session, options)
+    assert (compacted(session), len(session.alarms)) == (revision, 2)
+
+
+def test_nothing_is_defragmented_or_disarmed_while_a_member_is_down() -> None:
+    session = full("up up down")
+    session.set_sizes(900, 100)
+    problems = maintain(session)
+    assert "not all members are healthy: m3" in problems
+    assert "The size of m3 is unknown" in problems
+    assert not session.calls
+
+
+def test_dry_run_sends_nothing() -> None:
+    session = full("up up up")
+    maintain(session, Options(dry_run=True))
+    assert not session.calls
+
+
+def test_corrupt_or_diverged_cluster_is_left_alone() -> None:
+    corrupt, diverged = full("up up up"), full("up up up")
+    corrupt.alarms.append((0, "CORRUPT"))
+    for number, status in enumerate(diverged.statuses()):
+        status.header.member_id, status.header.revision = number, 50_000 + number
+    for session in (corrupt, diverged):
+        with pytest.raises(RepairError, match="--explain corrupt"):
+            maintain(session, Options())
+        assert not session.calls
+
+
+@pytest.mark.parametrize(
+    ("size", "in_use", "count"), [(200, 100, 1), (200, 120, 0), (40, 1, 0), (850, 790, 1), (850, 820, 0)]
+)
+def test_only_a_sufficient_gain_is_defragmented(size: int, in_use: int, count: int) -> None:
+    session = FakeSession("up")
+    session.set_sizes(size, in_use)
+    maintain(session)
+    assert len(session.calls) == count
+
+
+@pytest.mark.parametrize(("metrics", "handover"), [("quorate_info 1", []), ("", [("MoveLeader", "m1")])])
+def test_leader_is_last_and_hands_over_if_it_would_block(metrics: str, handover: list[tuple[str, str]]) -> None:
+    session = FakeSession("up up up learner")
+    session.set_sizes(500, 100)
+    session.state.nodes[0].metrics = Metrics(metrics)
+    maintain(session)
+    assert session.calls == [("Defragment", "m2"), ("Defragment", "m3"), *handover, ("Defragment", "m1")]
+
+
+def test_member_that_does_not_come_back_stops_the_round() -> None:
+    session = FakeSession("up up up")
+    session.set_sizes(500, 100)
+
+    def fail(*_: Any) -> None:
+        session.state.nodes[1] = make_node(2, "down")
+
+    session.on_call = fail
+    assert "not all members are healthy: m2" in maintain(session)
+    assert session.calls == [("Defragment", "m2")]
+
+
+def test_failed_defragmentation_stops_the_round() -> None:
+    session = FakeSession("up up up")
+    session.set_sizes(500, 100)
+    session.refusals["Defragment"] = [errors.TIMEOUT]
+    with pytest.raises(RepairError, match="failed to defragment m2"):
+        maintain(session)
+    assert not session.calls
+
+
+def test_defragmentation_by_another_command_is_waited_for() -> None:
+    session = FakeSession("up up up")
+    session.set_sizes(500, 100)
+    session.state.nodes[2].metrics = Metrics("etcd_disk_defrag_inflight 1")
+    assert "m3 is being defragmented" in maintain(session)
+    assert not session.calls
