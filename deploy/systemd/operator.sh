@@ -40,3 +40,23 @@ wait_member() {
     done
     echo "$NAME is ready"
 }
+
+# Reads the settings that `quorate member replace` prints, moves the member's old data aside, and starts it with them.
+# Changes nothing unless the settings are complete and are for this member.
+join_member() {
+    local line settings=
+    while read -r line; do
+        [[ $line == ETCD_* ]] && settings+=$line$'\n'
+        [[ $line == ETCD_INITIAL_CLUSTER_STATE=* ]] && break
+    done
+    [ -n "$settings" ] || return 0
+    if [[ $settings != "ETCD_NAME=\"$NAME\""$'\n'*ETCD_INITIAL_CLUSTER_STATE=* ]]; then
+        echo "these settings are incomplete, or are not for $NAME; nothing was changed on this machine" >&2
+        return 1
+    fi
+    stop_member || return
+    if [ -d "$DATA_DIR/member" ]; then
+        mv "$DATA_DIR/member" "$DATA_DIR.old-$(date +%s)" || return
+    fi
+    printf %s "$settings" >>"$CONF" && start_member
+}

@@ -5,7 +5,6 @@ The installation of Quorate itself is covered by tests/e2e/packaging. scp is rep
 
 from __future__ import annotations
 
-import re
 import shutil
 import time
 from collections.abc import Iterator
@@ -83,27 +82,26 @@ def test_rolling_restart_and_new_certificates(site: Site) -> None:
 
 
 def add_member(machine: Machine) -> str:
-    """Follow the procedure, and return the output of its final check."""
-    return [typed(machine, step) for step in commands("Add a member", "operations.md")][-1]
+    """Follow the procedure, and return the health of all members."""
+    (step,) = commands("Add a member", "operations.md")
+    typed(machine, step.replace("member replace", "member replace --yes"))
+    return typed(machine, "etcdctl endpoint health --cluster")
 
 
 def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
     (verify,) = commands("Verify a data directory", "snapshots.md")
     stop, restore, check = commands("Restore a snapshot", "snapshots.md")
-    position, force, _ = commands("Force a new cluster", "operations.md")
     first, second, third = site.machines.values()
     typed(first, "etcdctl put saved 1")
     typed(first, "".join(commands("Take a snapshot", "snapshots.md")))
 
     typed(third, verify)
-    for step in commands("Remove a member", "operations.md"):
-        typed(third, step)
+    typed(third, *commands("Remove a member", "operations.md"))
     assert healthy(add_member(third)) == SERVING
 
     for machine in (second, third):
         machine.run("systemctl stop etcd; rm -r /var/lib/etcd/member")
-    assert re.search(r"\d+.* term \d+", typed(first, position))
-    typed(first, force)
+    typed(first, 'stop_member; quorate recover --data-dir="$DATA_DIR" --yes; start_member; wait_member')
     assert len(typed(first, "etcdctl member list").splitlines()) == 1
     for machine in (second, third):
         add_member(machine)

@@ -61,8 +61,11 @@ def add_user(lab: Lab) -> None:
     assert output.endswith("Error: etcdserver: permission denied\n")
 
 
-def add_member(lab: Lab, member: str) -> str:
-    return [lab.run(step, member) for step in commands("Add a member", "operations.md")][-1]
+def add_member(lab: Lab, member: str, heading: str = "Add a member") -> str:
+    """Follow the procedure, and return the health of all members."""
+    (step,) = commands(heading, "operations.md")
+    assert f"Promoted {member}." in lab.run(step.replace("member replace", "member replace --yes"), member)
+    return lab.run("etcdctl endpoint health --cluster", member)
 
 
 def test_user_with_a_certificate(lab: Lab) -> None:
@@ -73,19 +76,20 @@ def test_user_with_a_certificate(lab: Lab) -> None:
 
 def test_nospace(lab: Lab) -> None:
     (fill,) = commands("Rehearse NOSPACE", "operations.md")
-    confirm, compact, defragment, disarm, check = commands("Recover from NOSPACE", "operations.md")
     assert "mvcc: database space exceeded" in lab.run(fill)
-    assert "alarm:NOSPACE" in lab.run(confirm)
-    assert "compacted revision" in lab.run(compact)
-    assert lab.run(defragment).count("Finished defragmenting etcd member") == 3
-    assert "alarm:NOSPACE" in lab.run(disarm)
-    assert lab.run(check) == "OK\n1\n"
+    output = lab.run(*commands("Recover from NOSPACE", "operations.md"))
+    assert output.count("Defragmented") == 3
+    assert "Disarmed NOSPACE" in output
+    assert lab.run("etcdctl put filler ok; etcdctl alarm list") == "OK\n"
+    revision = json.loads(lab.run("etcdctl del filler -w json"))["header"]["revision"]
+    lab.run(f"etcdctl compact --physical {revision}; etcdctl defrag --cluster")  # the other tests keep the small quota
 
 
 @pytest.mark.long
 def test_routine_procedures(lab: Lab) -> None:
     lab.doctor(*commands("Routine checks", "operations.md"))
-    assert lab.run(*commands("Defragmentation", "operations.md")).count("Finished defragmenting") == 3
+    assert "Nothing to compact" in lab.run(*commands("Maintain the database", "operations.md"))
+    assert "defragment" in lab.run(*commands("Defragmentation", "operations.md")).lower()
     (move,) = commands("Move the leader", "operations.md")
     assert "Leadership transferred" in lab.run(move, "etcd2")
     save, compare, check = commands("Members hold different data", "snapshots.md")
@@ -120,26 +124,23 @@ def test_passwords_jwt_renewal_and_revocation(lab: Lab) -> None:
 @pytest.mark.long
 def test_replace_add_and_remove_members(lab: Lab) -> None:
     lab.destroy("etcd3")
-    for step in commands("Remove a member", "operations.md"):
-        listed = lab.run(step, "etcd3")
-    assert "etcd3" not in listed
-    assert healthy_count(add_member(lab, "etcd3")) == 3
+    assert healthy_count(add_member(lab, "etcd3", "Replace a member")) == 3
+    settings = 'ETCD_NAME="etcd2"\nETCD_INITIAL_CLUSTER_STATE="existing"'
+    assert "are not for etcd3" in lab.attempt(f"echo '{settings}' | join_member", "etcd3")[1]
+    lab.run('join_member </dev/null; member_is_running; test -d "$DATA_DIR/member"', "etcd3")
 
     lab.run("quorate certs --client-cn=root etcd4; on etcd4; create_member")
     assert healthy_count(add_member(lab, "etcd4")) == 4
-    for step in commands("Remove a member", "operations.md"):
-        listed = lab.run(step, "etcd4")
-    assert len(listed.splitlines()) == 3
+    lab.run(*commands("Remove a member", "operations.md"), on="etcd4")
+    assert len(lab.run("etcdctl member list").splitlines()) == 3
 
 
 @pytest.mark.long
 def test_quorum_loss_with_a_surviving_disk(lab: Lab) -> None:
-    position, force, check = commands("Force a new cluster", "operations.md")
     lab.destroy("etcd1")
     lab.destroy("etcd3")
-    assert re.search(r"\d+.* term \d+", lab.run(position, "etcd2"))
-    lab.run(force, "etcd2")
-    assert lab.run(check, "etcd2").count(", started, ") == 1
+    lab.run('stop_member; quorate recover --data-dir="$DATA_DIR" --yes; start_member; wait_member', "etcd2")
+    assert lab.run("etcdctl member list", "etcd2").count(", started, ") == 1
     assert healthy_count(add_member(lab, "etcd1")) == 2
     assert healthy_count(add_member(lab, "etcd3")) == 3
     assert healthy_count(lab.run(*commands("Restart the members", "operations.md"), on="etcd2")) == 3

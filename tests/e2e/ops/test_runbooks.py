@@ -61,7 +61,7 @@ def test_explain_needs_no_cluster() -> None:
     assert done.stdout.startswith("no-space: The NOSPACE alarm is active\n")
     assert "Procedure: Reclaim space\n" in done.stdout
     found = json.loads(doctor("--explain=no-space", "-w", "json").stdout)
-    assert (found["check"], found["fix"][1]["commands"]) == ("no-space", ["etcdctl alarm disarm"])
+    assert (found["check"], found["fix"][0]["commands"]) == ("no-space", ["quorate maintain"])
 
 
 def test_unknown_check_suggests_the_nearest_and_lists_all() -> None:

@@ -17,10 +17,7 @@ HINTS = (
         "https:// with --cacert, --cert and --key. If the cluster is slow, raise --command-timeout",
     ),
     ("no available endpoints", "give a member's client URL with --endpoints"),
-    (
-        "database space exceeded",
-        "free space with `etcdctl compaction REVISION` and `etcdctl defrag --cluster`, then run `etcdctl alarm disarm`",
-    ),
+    ("database space exceeded", "run `quorate maintain`, which compacts, defragments and disarms the NOSPACE alarm"),
     ("required revision has been compacted", REVISION),
     ("required revision is a future revision", REVISION),
     ("user name is empty", USER),

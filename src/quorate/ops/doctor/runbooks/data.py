@@ -37,7 +37,7 @@ RUNBOOKS = {
         "The NOSPACE alarm is active",
         meaning="""
             A member's database reached `--quota-backend-bytes` and raised the NOSPACE alarm. The alarm stays active
-            until you disarm it. This is an error.
+            until it is disarmed. This is an error.
         """,
         impact="""
             All members reject puts and lease grants with `database space exceeded`. Reads, deletes, compaction and
@@ -49,15 +49,12 @@ RUNBOOKS = {
               $ etcdctl endpoint status --cluster -w table
         """,
         fix="""
-            - Follow "Reclaim space".
-            - When every member is below its quota, clear the alarm. This command clears all alarms, so do not run it
-              while a CORRUPT alarm is active.
-              $ etcdctl alarm disarm
-            - Check that writes work.
-              $ etcdctl put nospace-test ok
-              $ etcdctl del nospace-test
+            - Free space and disarm the alarm. Writes work again if this exits with status 0. "Reclaim space" has the
+              details.
+              $ quorate maintain
             - If history filled the database, enable automatic compaction on all members, for example with
-              `ETCD_AUTO_COMPACTION_RETENTION=1h`.
+              `ETCD_AUTO_COMPACTION_RETENTION=1h`. With `ETCD_AUTOPILOT=true`, Quorate members also defragment and
+              disarm the alarm on their own.
         """,
         procedures=(RECLAIM_SPACE,),
     ),
@@ -76,7 +73,7 @@ RUNBOOKS = {
         fix="""
             - If the quotas differ, set the same `--quota-backend-bytes` on all members and restart them one at a time.
             - If much of the file is not in use, defragmentation is enough. It keeps the history.
-              $ etcdctl --command-timeout=5m defrag --cluster
+              $ quorate maintain --no-compact
             - Otherwise follow "Reclaim space".
         """,
         procedures=(RECLAIM_SPACE,),
@@ -116,9 +113,10 @@ RUNBOOKS = {
               $ etcdctl endpoint status --cluster -w table
         """,
         fix="""
-            - Defragment one member at a time, the leader last. The member needs free disk space for a copy of its data.
-              An upstream etcd member serves no requests while it defragments.
-              $ ETCDCTL_ENDPOINTS=https://etcd2:2379 etcdctl --command-timeout=5m defrag
+            - Defragment one member at a time, the leader last. Each member needs free disk space for a copy of its
+              data. An upstream etcd member serves no requests while it defragments.
+              $ quorate maintain --no-compact
+            - To prevent a repeat, run that command from cron, or set `ETCD_AUTOPILOT=true` on Quorate members.
         """,
     ),
     "history": runbook(

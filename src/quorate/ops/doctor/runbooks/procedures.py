@@ -11,26 +11,15 @@ REPLACE_MEMBER = Procedure(
           `member-lists-differ`, `leaders-differ` or `clusters-differ`, do not remove any member. Resolve that finding
           first.
           $ quorate doctor
-        - Remove the member, here `etcd3`. If two of five members are lost, remove both before you add one, because
-          upstream etcd up to 3.6.10 refuses to add a member while another one is down.
-          $ etcdctl member list -w table
-          $ etcdctl member remove MEMBER_ID
-        - Add it as a learner, which does not count for quorum, and copy the printed settings to its machine. If the
-          command fails with `unhealthy cluster`, a member has been connected for less than 5 seconds or is
-          disconnected: wait and retry.
-          $ etcdctl member add etcd3 --peer-urls=https://etcd3:2380 --learner | grep ^ETCD_ > joining.txt
-          $ scp joining.txt root@etcd3:
-        - On `etcd3`, start the member with an empty data directory. If it uses `--wal-dir`, move the files in that
-          directory away too.
-          $ systemctl stop etcd
-          $ if [ -d /var/lib/etcd/member ]; then mv /var/lib/etcd/member /var/lib/etcd.old-$(date +%s); fi
-          $ cat joining.txt >> /etc/etcd/etcd.conf
-          $ systemctl start --no-block etcd
-        - Promote the learner to a voter. Send the request to the leader, and retry until the learner has caught up.
-          Check that all members are healthy before you add another one.
-          $ etcdctl endpoint status --cluster -w table
-          $ ETCDCTL_ENDPOINTS=LEADER_URL etcdctl member promote NEW_MEMBER_ID
-          $ etcdctl endpoint health --cluster
+        - On any machine, replace the member, here `etcd3`. The command shows its plan, removes the member, adds a
+          learner, prints its settings, and promotes it when it has caught up. It is safe to interrupt and to run
+          again. If two of five members are lost, replace one after the other.
+          $ quorate member replace etcd3 --peer-urls=https://etcd3:2380
+        - While the command waits, start `etcd3` with an empty data directory and the printed settings. On its machine,
+          run this function of `/etc/etcd/operator.sh` and paste the settings. It stops the member, moves the old data
+          aside, appends the settings to `/etc/etcd/etcd.conf`, and starts the member. If the member uses `--wal-dir`,
+          move the files in that directory away first.
+          $ . /etc/etcd/operator.sh && join_member
     """),
 )
 
@@ -40,20 +29,15 @@ RECOVER_QUORUM = Procedure(
         - Use this procedure only if a majority of the voters is permanently lost. Writes that were acknowledged shortly
           before the failure may be missing afterward. If no member has its data directory, follow "Restore a snapshot"
           instead.
-        - On every surviving machine, stop the member, copy its data directory, and print the index and term of its last
-          Raft log entry. A member that starts without quorum serves no requests, so this must be read from disk.
+        - Stop the member on every surviving machine. If there are several, write a report on each, and copy the reports
+          to all of them.
           $ systemctl stop etcd
-          $ cp -a /var/lib/etcd /var/lib/etcd.copy-$(date +%s)
-          $ quorate utl verify --data-dir=/var/lib/etcd | grep ^entries
-        - Choose the member with the highest term. If several have that term, choose the one with the highest index.
-          Keep all other members stopped. If they start with their old data, they can form a second cluster with the
-          same ID.
-        - On the chosen machine, start the member once with `--force-new-cluster`. It becomes a one-member cluster.
-          Remove the setting immediately, because a later start with it would remove all other members again.
-          $ systemctl set-environment ETCD_FORCE_NEW_CLUSTER=true
-          $ systemctl start etcd
-          $ systemctl unset-environment ETCD_FORCE_NEW_CLUSTER
-        - Point `ETCDCTL_ENDPOINTS` at that member. Add the others one at a time, with steps 3 to 5 of "Replace a
+          $ quorate recover --data-dir=/var/lib/etcd --write-report=$HOSTNAME.json
+        - Recover, with one `--report` for each other survivor. The command shows what may be lost, keeps a copy, and
+          turns the directory into a one-member cluster. If another survivor has a more complete log, it names that
+          machine instead. Then start only the recovered member, with its usual settings.
+          $ quorate recover --data-dir=/var/lib/etcd --report=etcd2.json && systemctl start etcd
+        - Point `ETCDCTL_ENDPOINTS` at that member. Add the others one at a time, with steps 2 and 3 of "Replace a
           member".
     """),
 )
@@ -111,20 +95,15 @@ RECLAIM_SPACE = Procedure(
         - If doctor reports `corrupt`, `member-lists-differ`, `leaders-differ` or `clusters-differ`, resolve that
           finding first. Compaction deletes the history that you need to compare the members.
           $ quorate doctor
-        - Find out what uses the space. If it is live keys rather than history, delete the keys that you do not need.
-          Deletes are accepted during a NOSPACE alarm.
+        - Compact, defragment one member at a time, and disarm NOSPACE if every member then has room. This permanently
+          deletes all but the last 10,000 revisions, or more if those nearly fill the quota. Each member needs free disk
+          space for a copy of its data, and an upstream etcd member serves no requests while it defragments.
+          $ quorate maintain
+        - If the command reports that live keys fill the quota, delete the keys that you do not need, and run it again.
+          Deletes are accepted during a NOSPACE alarm. If you need all keys, raise `--quota-backend-bytes` on all
+          members instead, for example with `ETCD_QUOTA_BACKEND_BYTES=8589934592`, and restart them one at a time.
           $ quorate du
           $ etcdctl del --prefix /UNNEEDED/PREFIX/
-        - Compact to the current revision. This permanently deletes all older revisions, and cancels watches that still
-          need them.
-          $ revision=$(etcdctl endpoint status -w fields | awk '/^"Revision"/ {print $3; exit}')
-          $ etcdctl --command-timeout=10m compact --physical $revision
-        - Defragment to shrink the database files. The command handles one member at a time. Each member needs free disk
-          space for a copy of its data, and an upstream etcd member serves no requests while it defragments.
-          $ etcdctl --command-timeout=10m defrag --cluster
-        - Check the database size of every member. If it is still close to the quota, raise `--quota-backend-bytes` on
-          all members, for example with `ETCD_QUOTA_BACKEND_BYTES=8589934592`, and restart them one at a time.
-          $ etcdctl endpoint status --cluster -w table
     """),
 )
 
