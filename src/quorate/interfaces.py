@@ -67,6 +67,20 @@ class Completion:
 
         return wrapper
 
+    # Progress, for `quorate slow`. By default it is not recorded.
+
+    def waits(self, now_ns: int) -> None:
+        """Note that the request starts to wait for Raft: it is proposed, or needs a read index."""
+
+    def runs(self, now_ns: int) -> None:
+        """Note that the member starts to execute the request, or continues to after `sends`."""
+
+    def sends(self, now_ns: int) -> None:
+        """Note that the response, or a part of it, is ready to be sent."""
+
+    def identified(self, user: str) -> None:
+        """Note the name of the authenticated user."""
+
     # The caller's identity. By default the caller is anonymous.
 
     def metadata(self, name: bytes) -> bytes | None:  # noqa: ARG002

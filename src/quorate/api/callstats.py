@@ -1,10 +1,11 @@
-"""Logs "request stats" for unary calls slower than --warning-unary-request-duration, or for all at level debug.
+"""Logs "request stats" for calls slower than --warning-unary-request-duration, or for all at level debug.
 
     {"msg":"request stats","start time":...,"time spent":"310ms","remote":"127.0.0.1:4000",
      "response type":"/etcdserverpb.KV/Put","request count":1,"request size":9,"response count":0,"response size":28,
      "request content":"key:\\"a\\" value_size:3"}
 
-Counts and sizes are -1 for methods outside the KV service.
+Only unary calls and RangeStream are logged. Counts and sizes are -1 for methods outside the KV service. Warnings are
+sampled before the request and the response are parsed.
 
 Source: etcd's server/etcdserver/api/v3rpc/interceptor.go.
 """
@@ -20,6 +21,7 @@ from quorate.base.protowire import FieldScanner
 from quorate.interfaces import Log, Loop, Moment
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.logs.prototext import Loggable
+from quorate.server.logs.sampling import Sampler
 from quorate.wire.rpc import CallObserver, Method, ServerCall
 
 _CALLER: Final = "v3rpc/interceptor.go"
@@ -27,6 +29,7 @@ _CALLER: Final = "v3rpc/interceptor.go"
 # For each method: request type, response type, and the response field at which parsing can stop (0: parse it all).
 _MESSAGES: Final[dict[bytes, tuple[type[Message], type[Message], int]]] = {
     b"/etcdserverpb.KV/Range": (pb.RangeRequest, pb.RangeResponse, 0),
+    b"/etcdserverpb.KV/RangeStream": (pb.RangeRequest, pb.RangeResponse, 0),
     b"/etcdserverpb.KV/Put": (pb.PutRequest, pb.PutResponse, 0),
     b"/etcdserverpb.KV/DeleteRange": (
         pb.DeleteRangeRequest,
@@ -44,19 +47,23 @@ class CallStats(CallObserver):
         self._loop = loop
         self._log = log
         self._debug = debug
+        self._sampler = Sampler()
 
     def slow(self, call: ServerCall, method: Method, request: bytes, response: bytes | None, took_ns: int) -> None:
-        if method.unary is None:
+        if method.unary is None and method.path not in _MESSAGES:
             return
+        if not self._debug and not self._sampler.accepts(call.start_ns + took_ns, took_ns):
+            return
+        in_parts = response is not None and (not response or method.unary is None)
         fields: dict[str, object] = {
             "start time": Moment(self._loop.time_ns() - took_ns),
             "time spent": format_duration(took_ns),
             "remote": call.peer(),
             "response type": method.path.decode(),
-            **count(method.path, request, response),
+            **count(method.path, request, call.summary if in_parts else response),
         }
-        if response is not None and call.streamed_bytes() and method.path in _MESSAGES:
-            fields["response size"] = call.streamed_bytes()
+        if method.path in _MESSAGES:
+            fields["response size"] = call.sent_bytes
         if self._debug:
             self._log.debug(_CALLER, "request stats", **fields)
         else:

@@ -22,6 +22,7 @@ Source: etcd's server/etcdserver/api/v3rpc/watch.go.
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -34,16 +35,18 @@ from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Timer
 from quorate.mvcc.watch.hub import WatchError, WatchStream
-from quorate.mvcc.watch.watcher import FROM_KEY, WatchSink
+from quorate.mvcc.watch.watcher import FROM_KEY, Watcher, WatchSink
 from quorate.proto.rpc_pb2 import WatchCreateRequest, WatchRequest
 from quorate.sched.limits import BACKLOG_BYTES, CONTROL_BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
 from quorate.server.core import Server
 from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Router, ServerCall
+from quorate.wire.traffic import StreamMeter
 
 MIN_PROGRESS_NS: Final = 100 * MILLISECOND
 DEFAULT_PROGRESS_NS: Final = 600 * SECOND
 _FILTERS_MAX: Final = 16  # later ones are ignored: only two exist, but a request can repeat them two million times
+_LAGGING_EXAMINED: Final = 64  # per stream; they take turns, so the first ones have waited longest
 
 _CREATED: Final = b"\x18\x01"
 _CANCELED: Final = b"\x20\x01"
@@ -81,6 +84,46 @@ class _Watch:
         self.quiet = True  # no event since the last tick
 
 
+class WatchMeter(StreamMeter):
+    """Measures how far the client of a Watch call is behind, for `quorate clients`."""
+
+    def __init__(self, server: Server, call: ServerCall, stream: WatchStream) -> None:
+        self.stream = stream
+        self.queued = 0  # unread bytes at the last poll
+        self._store = server.store
+        self._call = call
+        self._sent = 0  # bytes at the last poll
+        self._read_ns = 0  # the last poll that found the client reading, or first found a backlog
+
+    def poll(self, now_ns: int) -> None:
+        queued, sent = self._call.queued_bytes(), self._call.sent_bytes
+        if self.queued == 0 or queued < self.queued + sent - self._sent:
+            self._read_ns = now_ns
+        self.queued, self._sent = queued, sent
+
+    def stalled_ns(self, now_ns: int) -> int:
+        """Return for how long the client has had a backlog and read none of it; 0 if that is less than a second."""
+        stalled_ns = now_ns - self._read_ns
+        return stalled_ns if self.queued and stalled_ns >= SECOND else 0
+
+    def slowest(self) -> Watcher | None:
+        """Return the watcher that lags most, or any watcher if none lags."""
+        slowest: Watcher | None = None
+        for watcher in islice(self.stream.unsynced.values(), _LAGGING_EXAMINED):
+            if watcher.min_rev > 0 and (slowest is None or watcher.min_rev < slowest.min_rev):
+                slowest = watcher
+        if slowest is None and self.stream.watchers:
+            return next(iter(self.stream.watchers.values()))
+        return slowest
+
+    def lag(self) -> int:
+        """Return how many revisions the member has yet to send to the slowest watcher."""
+        slowest = self.slowest()
+        if slowest is None or slowest.watch_id not in self.stream.unsynced or slowest.min_rev <= 0:
+            return 0
+        return max(0, self._store.current_rev + 1 - slowest.min_rev)
+
+
 class _WatchCall(WatchSink):
     """One Watch call."""
 
@@ -99,6 +142,9 @@ class _WatchCall(WatchSink):
         # Up to a tenth more, so that the streams of a client that restarted do not all tick together.
         spread = service.progress_ns // 10
         self._period_ns = service.progress_ns + (server.loop.random_bits(32) * spread >> 32)
+        self._meter = WatchMeter(server, call, self._stream)
+        if call.traffic is not None:
+            call.traffic.streams[self._meter] = None
         call.on_message = self._on_message
         call.on_end = self._on_end
         call.on_drain = self._on_drain
@@ -125,6 +171,8 @@ class _WatchCall(WatchSink):
 
     def _on_end(self) -> None:
         self._stream.close()
+        if self._call.traffic is not None:
+            self._call.traffic.streams.pop(self._meter, None)
         self._hold(-self._held)
         if self._timer is not None:
             self._timer.cancel()

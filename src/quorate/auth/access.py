@@ -73,6 +73,7 @@ class Access:
         claim = self.tokens.claim(token)
         if claim is None:
             return INVALID_AUTH_TOKEN
+        call.identified(claim.username)
         return self._store.info(claim.username) if claim.revision < 0 else AuthInfo(claim.username, claim.revision)
 
     def _certified(self, call: Completion) -> AuthInfo:
@@ -80,7 +81,10 @@ class Access:
         if not self._client_cert_auth or call.metadata(b"grpcgateway-accept") is not None:
             return NOBODY
         name = call.common_name()
-        return NOBODY if name is None else self._store.info(name)
+        if name is None:
+            return NOBODY
+        call.identified(name)
+        return self._store.info(name)
 
     def refusal(self, need: int, call: Completion) -> RpcError | None:
         """Return the error for a call that needs a user (NEEDS_USER) or the root role (NEEDS_ROOT); None if allowed."""

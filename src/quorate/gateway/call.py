@@ -131,12 +131,10 @@ class GatewayCall(ServerCall):
         self._shared = shared
         self._began = False
         self._started = False
-        self._request = b""  # a unary call's
+        self._request = b""  # of a call that has only one
         self._list: ListWriter | None = None  # for a response that is sent in parts
         self._lines: LineWriter | None = None  # for a stream
         self._then: Callable[[], None] | None = None  # ends the stream when its lines are written
-        self._streamed_bytes = 0
-        self._start_ns = 0
         self._kept: list[Callable[[], None]] = []
         self._kept_bytes = 0
         reply.on_end = self.lost
@@ -167,6 +165,7 @@ class GatewayCall(ServerCall):
             return
         if len(response) > PORTION_BYTES:
             self._sent(len(response))
+            self.sends(self._shared.clock())
             self._begin()
             scheduler = self._shared.scheduler
             written = map(str.encode, pieces(self._route.response, response))
@@ -194,11 +193,8 @@ class GatewayCall(ServerCall):
     def send_part(self, fields: bytes) -> None:
         if not self.ended and self._list is not None:
             self._shared.stats.sent_bytes += len(fields)
-            self._streamed_bytes += len(fields)
+            self.count_sent(len(fields))
             self._reply.write(self._list.take(fields).encode())
-
-    def streamed_bytes(self) -> int:
-        return self._streamed_bytes
 
     def end_response(self) -> None:
         if not self.ended:
@@ -276,12 +272,13 @@ class GatewayCall(ServerCall):
     def _sent(self, size: int) -> None:
         self._method.sent += 1
         self._shared.stats.sent_bytes += size
+        self.count_sent(size)
 
     def over(self, code: int, response: bytes | None = None) -> None:
         """Record the end of the call and release its resources. The caller finishes the reply."""
         self.ended = True
         if self._started:
-            self._method.note_end(self, code, self._request, response, self._shared.clock() - self._start_ns)
+            self._method.note_end(self, code, self._request, response, self._shared.clock() - self.start_ns)
         if self.timer is not None:
             self.timer.cancel()
             self.timer = None
@@ -313,13 +310,12 @@ class GatewayCall(ServerCall):
         method = self._method
         method.started += 1
         self._started = True
-        self._start_ns = self._shared.clock()
+        self.start_ns = self._shared.clock()
         if method.traced and method.observer is not None:
             method.observer.began(self, method)
         if method.unary is not None:
             assert message is not None
             unary = method.unary
-            self._request = message
             self._received(message)
             self._guarded(lambda: unary(self, message))
         elif method.stream is not None:
@@ -375,6 +371,11 @@ class GatewayCall(ServerCall):
     def _received(self, message: bytes) -> None:
         self._method.received += 1
         self._shared.stats.received_bytes += len(message)
+        if self._method.kind != "bidi_stream":
+            self._request = message
+        if self.traffic is not None:
+            self.traffic.requests += 1
+            self.traffic.received += len(message)
 
     def _guarded(self, call: Callable[[], None]) -> None:
         """Run service code, and end the call if it raises. Only an RpcError is passed on to the client."""

@@ -83,6 +83,8 @@ class Gateway:
             redirect(request, reply, extra, "/v3/" if cleaned == "/v3" else cleaned)
             return
         streamed = is_websocket(request)
+        if request.traffic is not None:
+            request.traffic.gateway = "websocket" if streamed else "json"
         if streamed:
             from quorate.gateway.websocket import accept  # wsproto is loaded when it is first needed
 
@@ -116,6 +118,7 @@ class Gateway:
             refuse(reply, extra, error)
             return
         call = GatewayCall(route, method, reply, extra, metadata, request.peer, self._shared)
+        call.traffic = request.traffic
         if timeout_ns is not None:
             call.timer = self._loop.later(timeout_ns, call.guarded(call.expired))
         _Reading(self, route, call, request, streamed)

@@ -136,10 +136,11 @@ class Listeners:
         """Serve gRPC with `router`, and HTTP with the handler that `web` returns for each URL."""
         for port in self.clients:
             gate = self._security.gate_for_clients(port.url, port.allow_plaintext)
-            self._serve(port, router, None if self.web else web(port.url), gate)
+            self._serve(port, router, None if self.web else web(port.url), gate).group.clients = router.clients
             self._log_traffic(port, "grpc" if self.web else "grpc+http")
         for port in self.web:
-            self._serve(port, Router(), web(port.url), self._security.gate_for_clients(port.url, port.allow_plaintext))
+            gate = self._security.gate_for_clients(port.url, port.allow_plaintext)
+            self._serve(port, Router(), web(port.url), gate).group.clients = router.clients
             self._log_traffic(port, "http")
 
     def _serve(self, port: Port, router: Router, handler: HttpHandler | None, gate: TlsGate | None) -> Listener:

@@ -28,6 +28,7 @@ from quorate.runtime.tls.pipe import write_now
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import BULK_WRITE_BYTES, ITERATION_NS, Limits
 from quorate.sched.scheduler import CLIENT
+from quorate.wire.client_table import ClientTable
 from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.server import ServerConnection
@@ -66,6 +67,8 @@ class Socket(asyncio.Protocol):
         endpoint.wants_write = self._wants_write
         endpoint.reading_changed = self._reading_changed
         endpoint.handler_failed = self.group.handler_failed
+        if self.group.clients is not None:
+            self.group.clients.opened(endpoint, self.began_ns)
         if self.transport is not None:
             self.group.mark(self)  # an HTTP/2 connection sends its SETTINGS immediately
 
@@ -103,7 +106,9 @@ class Socket(asyncio.Protocol):
         if loop.scheduler.charge(group.priority, took_ns):
             group.stats.late = True
         if took_ns > NOTABLE_NS:
-            loop.steps.took("requests from a connection", took_ns)
+            loop.steps.took(
+                "serving client requests" if group.priority == CLIENT else "receiving from a member", took_ns
+            )
         if endpoint.deadline_ns:
             group.arm(self)
         if self.write_paused:
@@ -121,6 +126,8 @@ class Socket(asyncio.Protocol):
         self.transport = None
         if self.endpoint is not None:
             self.endpoint.lost()  # before `remove`, so that a stopping member cleans up the calls before it exits
+            if self.group.clients is not None:
+                self.group.clients.lost(self.endpoint, self.group.loop.monotonic_ns())
         self.group.remove(self)
 
     def pause_writing(self) -> None:
@@ -190,6 +197,8 @@ class Socket(asyncio.Protocol):
                 self.abort()
             return
         endpoint.tick(now_ns)
+        if self.group.clients is not None:
+            endpoint.traffic.tick(now_ns)
         if endpoint.closed and self.transport is not None:
             self._linger(self.transport.get_write_buffer_size() + endpoint.backlog(), endpoint, now_ns)
 
@@ -227,6 +236,7 @@ class SocketGroup:
         self.eager = False
         """Write directly in `flush`. Otherwise uvloop buffers the writes until the end of its iteration."""
         self.priority = CLIENT
+        self.clients: ClientTable | None = None  # set for client ports
 
         self._dirty: list[Socket] = []
         self._armed: dict[Socket, None] = {}

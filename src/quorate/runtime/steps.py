@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from functools import partial
 from typing import Final
@@ -10,25 +9,76 @@ from typing import Final
 from quorate.base.gotext import format_duration
 from quorate.base.histogram import Histogram
 from quorate.interfaces import Log
+from quorate.sched.scheduler import Scheduler
 
 NOTABLE_NS: Final = 1_000_000
 LONG_NS: Final = 50_000_000
 LONGEST_KEPT: Final = 10
 
+OTHER_WORK: Final = "other work"
+WORK: Final = {
+    "api": "serving a client request",
+    "api.clients": "listing clients",
+    "api.insight": "counting space usage",
+    "api.lease": "serving leases",
+    "api.lock_queue": "serving locks and elections",
+    "api.procedures": "serving locks and elections",
+    "api.snapshot": "sending a snapshot to a client",
+    "api.watch": "sending watch events",
+    "auth": "authenticating a client",
+    "gateway": "serving a JSON gateway request",
+    "http": "serving metrics or health checks",
+    "interfaces": "serving a client request",
+    "lease": "maintaining leases",
+    "mvcc": "maintaining the key index",
+    "mvcc.compaction": "compacting history",
+    "mvcc.hash": "hashing the keys",
+    "mvcc.prefix_usage": "counting space usage",
+    "mvcc.watch": "sending watch events",
+    "peer": "communicating with other members",
+    "peer.snapreceive": "receiving a snapshot from the leader",
+    "peer.snapsend": "sending a snapshot to a member",
+    "runtime": "managing connections and processes",
+    "server": "maintaining the member",
+    "server.apply": "applying writes",
+    "server.audit": "writing the audit log",
+    "server.autopilot": "running autopilot",
+    "server.cluster": "maintaining the member list and versions",
+    "server.cluster.leasing": "maintaining leases",
+    "server.consensus": "replicating and applying writes",
+    "server.consensus.received_snapshot": "installing a snapshot from the leader",
+    "server.consensus.snapshots": "saving or installing a Raft snapshot",
+    "server.core": "running Raft timers and lease expiry",
+    "server.kv": "executing a transaction",
+    "server.maintenance.auto_compaction": "compacting history",
+    "server.maintenance.corruption": "checking for corruption",
+    "server.read": "reading and sending a large response",
+    "server.shared.lease_lists": "listing leases",
+    "storage": "committing the database",
+    "storage.bolt.compact": "defragmenting the database",
+    "storage.defrag": "defragmenting the database",
+    "storage.purge": "deleting old WAL and snapshot files",
+    "storage.snapfile": "saving or installing a Raft snapshot",
+    "storage.wal": "writing the WAL",
+}
+"""What the code of a package or module does, in an operator's terms. The longest matching name counts."""
+
 
 def step_name(step: object) -> str:
-    """Return a readable name for a callback or a description. It never includes an address or an argument."""
+    """Return what a callback or a job does, in an operator's terms. A description is returned unchanged."""
     while isinstance(step, partial):
         step = step.func
     if isinstance(step, str):
         return step
-    name = getattr(step, "__qualname__", None)
-    if name is not None:
-        return str(name)
-    # mypyc compiles a closure to an instance of a class such as "done_start_Server_obj".
-    kind = type(step)
-    name = re.sub(r"^_*mypyc_lambda_+\d+", "lambda", kind.__name__).removesuffix("_obj")
-    return f"{kind.__module__.removeprefix('quorate.')}.{name}"
+    owner = getattr(step, "__self__", step)
+    if isinstance(owner, Scheduler) and owner.longest is not None:
+        return step_name(owner.longest)
+    # mypyc compiles a closure to an instance of a class in the same module.
+    module = getattr(owner, "__module__", None) or type(owner).__module__
+    name = module.removeprefix("quorate.") if module.startswith("quorate.") else ""
+    while name and name not in WORK:
+        name = name.rpartition(".")[0]
+    return WORK.get(name, OTHER_WORK)
 
 
 class Steps:

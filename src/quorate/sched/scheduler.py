@@ -50,10 +50,10 @@ class _Call(Job):
 
     def __init__(self, call: Callable[[], None]) -> None:
         self.client = ""
-        self._call = call
+        self.call = call
 
     def step(self) -> int:
-        self._call()
+        self.call()
         return DONE
 
 
@@ -68,6 +68,8 @@ class Scheduler:
         fatal: Callable[[BaseException], None],
     ) -> None:
         self.syncing: Callable[[], bool] = bool  # returns whether the WAL thread is in fsync
+        self.longest: object = None  # the job's class or the call with the longest step in this iteration
+        self._longest_ns = 0
         self._clock = clock
         self._soon = soon
         self._later = later
@@ -88,6 +90,8 @@ class Scheduler:
     def next_iteration(self) -> None:
         """Start the time accounting of a new iteration."""
         self._spent_ns = self._consensus_ns = 0
+        self.longest = None
+        self._longest_ns = 0
 
     def charge(self, priority: int, took_ns: int) -> bool:
         """Count time spent in this iteration; return whether the deadline has passed for that priority."""
@@ -147,11 +151,11 @@ class Scheduler:
 
     def _run_steps(self) -> None:
         if self._consensus:
-            self._consensus.popleft()()
+            self._run_call(self._consensus.popleft())
         if not self.syncing() or self._clock() - self._worked_ns >= limits.FSYNC_YIELD_NS:
             self._run_clients()
             if self._background:
-                self._background.popleft()()
+                self._run_call(self._background.popleft())
             self._worked_ns, self._backlogged = self._clock(), bool(self._clients)
         elif not self._consensus:
             self._backlogged = False
@@ -161,14 +165,26 @@ class Scheduler:
         if self.busy():
             self._arm()
 
+    def _run_call(self, call: Callable[[], None]) -> None:
+        began_ns = self._clock()
+        call()
+        self._note_step(call, self._clock() - began_ns)
+
+    def _note_step(self, work: object, took_ns: int) -> None:
+        if took_ns > self._longest_ns:
+            self.longest, self._longest_ns = work, took_ns
+
     def _run_clients(self) -> None:
         now_ns, untimed = self._clock(), 0
         # Jobs get as much time as other work has just had, or watchers could never catch up with sustained writes.
         others_ns = min(now_ns - self._worked_ns, limits.CONSENSUS_SLICE_NS) if self._backlogged else 0
         end_ns = self.slice_end(CLIENT, max(limits.JOB_SLICE_NS, others_ns))
         while self._clients and now_ns < end_ns and untimed < limits.UNTIMED_STEPS:
-            self._step(self._clients.popleft())
+            client = self._clients.popleft()
+            job = self._jobs[client][0]
+            self._step(client)
             before_ns, now_ns = now_ns, self._clock()
+            self._note_step(job.call if isinstance(job, _Call) else type(job), now_ns - before_ns)
             untimed += now_ns == before_ns
 
     def _step(self, client: str) -> None:

@@ -6,6 +6,7 @@ from quorate._typing import Callable, Final
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import Limits
 from quorate.wire.pieces import PieceQueue
+from quorate.wire.traffic import Traffic
 
 UNUSED: Final = 0  # no request has been received
 IDLE: Final = 1
@@ -40,6 +41,7 @@ class Endpoint:
         self.peer = ""  # the client's "host:port"
         self.common_name: str | None = None  # from the client's verified certificate
         self.as_root = False  # whether the calls of this connection need no permission
+        self.traffic = Traffic()
         self.closed = False
         self.close_text = ""  # why the connection was closed; empty after a clean close
         self.reading_paused = False  # the endpoint wants no more bytes for now

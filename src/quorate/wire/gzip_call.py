@@ -61,6 +61,7 @@ class GzipCall(Http2Call):
     def __init__(self, stream: RpcStream) -> None:
         super().__init__(stream)
         self._parts = PieceQueue()
+        self._length = 0  # of the uncompressed message
         self._left = 0  # uncompressed bytes that are still to come
         self._crc = 0
 
@@ -74,7 +75,7 @@ class GzipCall(Http2Call):
             super().start_response(length)
             return
         self._begin_message(length)
-        self._streamed_bytes = length
+        self._length = length
         self._left = length
         self._crc = 0
         self._keep(_HEADER)
@@ -85,12 +86,13 @@ class GzipCall(Http2Call):
             super().send_part(fields)
             return
         self._left -= len(fields)
+        self.count_sent(len(fields))
         self._crc = zlib.crc32(fields, self._crc)
         self._keep(_blocks(fields[:COMPRESSED_BYTES], LEVEL))
         if len(fields) > COMPRESSED_BYTES:  # a single large value: the remainder is stored uncompressed
             self._keep(_blocks(fields[COMPRESSED_BYTES:], 0))
         if self._left == 0:
-            self._keep(_LAST_BLOCK + self._crc.to_bytes(4, "little") + self._streamed_bytes.to_bytes(4, "little"))
+            self._keep(_LAST_BLOCK + self._crc.to_bytes(4, "little") + self._length.to_bytes(4, "little"))
             stream, size = self._stream, self._parts.size
             for data in [_prefix(size), *self._parts.take(size)]:
                 stream.conn.send_data(stream, data)

@@ -417,6 +417,7 @@ class Http1Request(HttpRequest):
         headers = [(bytes(name), bytes(value)) for name, value in event.headers]
         super().__init__(bytes(event.method), bytes(event.target), headers, conn.peer, bytes(event.http_version))
         self.common_name = conn.common_name
+        self.traffic = conn.traffic
         self._conn = conn
 
     def pause_body(self) -> None:

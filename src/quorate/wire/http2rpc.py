@@ -65,6 +65,9 @@ class RpcStream(GrpcStream):
     def message(self, message: bytes) -> None:
         """Dispatch a unary call, or deliver a message of a stream."""
         self.conn.stats.received_bytes += len(message)
+        traffic = self.conn.traffic
+        traffic.requests += 1
+        traffic.received += len(message)
         method = self.method
         call = self.call
         if method.unary is None:
@@ -77,9 +80,11 @@ class RpcStream(GrpcStream):
                 self.broken(grpc.SECOND_MESSAGE)
                 return
             self.got_message = True
-            counted = len(message) >= COUNTED_REQUEST_BYTES and method.kind == "server_stream"
-            if counted and not self._charge_request(len(message)):
-                return
+            if method.kind == "server_stream":
+                if len(message) >= COUNTED_REQUEST_BYTES and not self._charge_request(len(message)):
+                    return
+                call.request = message
+                call.start_ns = self.conn.clock()
             method.received += 1
             if call.on_message is not None:
                 try:
@@ -110,6 +115,8 @@ class RpcStream(GrpcStream):
             return
         if len(message) >= COUNTED_REQUEST_BYTES and not self._charge_request(len(message)):
             return
+        if call.queue_ns:
+            call.queue_ns = self.conn.clock() - call.start_ns
         try:
             unary(call, message)
         except Exception as error:
@@ -271,8 +278,8 @@ class Http2Call(ServerCall):
         self.on_drain = None
         self._stream = stream
         self.missing = 0  # bytes still to come of a message that is being sent in parts
-        self._streamed_bytes = 0
-        self.request = b""  # of a unary call
+        self.request = b""  # of a call that has only one
+        self.traffic = stream.conn.traffic
         self.start_ns = stream.conn.clock()
 
     def note_end(self, code: int, response: bytes | None) -> None:
@@ -304,6 +311,7 @@ class Http2Call(ServerCall):
         stream = self._stream
         method = stream.method
         method.sent += 1
+        self.count_sent(len(response))
         self.note_end(0, response)
         stream.call = None
         stream.reply(response)
@@ -333,21 +341,17 @@ class Http2Call(ServerCall):
         if self.ended:
             return
         self.missing = length
-        self._streamed_bytes = length
         stream = self._stream
         stream.method.sent += 1
         stream.conn.stats.sent_bytes += length
         stream.begin()
         stream.conn.send_data(stream, length.to_bytes(PREFIX_BYTES, "big"))
 
-    def streamed_bytes(self) -> int:
-        """Return the length of the message that was sent in parts."""
-        return self._streamed_bytes
-
     def send_part(self, fields: bytes) -> None:
         """Send the next part of the message."""
         if not self.ended:
             self.missing -= len(fields)
+            self.count_sent(len(fields))
             self._stream.conn.send_data(self._stream, fields)
 
     def end_response(self) -> None:
@@ -358,6 +362,7 @@ class Http2Call(ServerCall):
         """Queue a message of a stream."""
         if not self.ended:
             self._begin_message(len(message))
+            self.count_sent(len(message))
             self._stream.send_message(message)
 
     def send_pieces(self, head: bytes, rest: list[Piece]) -> None:
@@ -367,6 +372,7 @@ class Http2Call(ServerCall):
         elif not self.ended:
             size = len(head) + sum([len(piece.data) for piece in rest])
             self._begin_message(size)
+            self.count_sent(size)
             self._stream.send_pieces(head, rest, size)
 
     def _begin_message(self, size: int) -> None:

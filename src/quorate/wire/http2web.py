@@ -140,6 +140,7 @@ class WebRequest(HttpRequest):
         fields = [(name, value) for name, value in head.fields if name[:1] != b":" and name != b"host"]
         super().__init__(head.verb, head.path, [(b"host", head.authority), *fields], stream.conn.peer, b"2")
         self.common_name = stream.conn.common_name
+        self.traffic = stream.conn.traffic
         self.stream: WebStream | None = stream  # until the reply has ended
 
     def pause_body(self) -> None:

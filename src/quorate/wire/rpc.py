@@ -15,7 +15,9 @@ from quorate.base.histogram import Histogram
 from quorate.errors import RpcError
 from quorate.interfaces import Completion
 from quorate.sched.scheduler import Job
+from quorate.wire.client_table import ClientTable
 from quorate.wire.pieces import Piece
+from quorate.wire.traffic import LARGE_BYTES, Traffic
 
 NEVER_NS: Final = 1 << 62
 
@@ -46,6 +48,48 @@ class ServerCall(Completion):
 
     on_drain: Callable[[], None] | None
     """Called when `queued_bytes` falls back to zero."""
+
+    # For `quorate clients`, `quorate slow` and the log. A time of 0 means "not yet".
+    traffic: Traffic | None = None  # of the connection
+    user: str = ""  # set once the call is authenticated
+    sent_bytes: int = 0  # of all response messages so far
+    summary: bytes = b""  # of a response that is sent in parts: fields outside its list
+    start_ns: int = 0  # when the request had arrived
+    queue_ns: int = 0  # how long the transport held the request back; NEVER_NS while it does
+    waiting_ns: int = 0  # see `waits`
+    running_ns: int = 0  # the first `runs`
+    sending_ns: int = 0  # the first `sends` since the last `runs`
+    send_ns: int = 0  # how long the earlier periods of sending took
+
+    def waits(self, now_ns: int) -> None:
+        """Record the start of the wait for Raft."""
+        self.waiting_ns = now_ns
+        self.running_ns = 0  # a login may be proposed again
+
+    def runs(self, now_ns: int) -> None:
+        """Record the start of the execution, or the end of a period of sending."""
+        if self.sending_ns:
+            self.send_ns += now_ns - self.sending_ns
+            self.sending_ns = 0
+        elif not self.running_ns:
+            self.running_ns = now_ns
+
+    def sends(self, now_ns: int) -> None:
+        """Record the start of a period of sending, if the start of the execution is known."""
+        if self.running_ns and not self.sending_ns:
+            self.sending_ns = now_ns
+
+    def identified(self, user: str) -> None:
+        """Record the user of the call and of its connection."""
+        self.user = user
+        if self.traffic is not None:
+            self.traffic.user = user
+
+    def count_sent(self, size: int) -> None:
+        """Count bytes of response messages."""
+        self.sent_bytes += size
+        if self.traffic is not None:
+            self.traffic.sent += size
 
     def metadata(self, name: bytes) -> bytes | None:
         """Return the first value of a request header by its lower-case name."""
@@ -114,10 +158,6 @@ class ServerCall(Completion):
         """Send the next part: any number of complete fields of the response message."""
         raise NotImplementedError
 
-    def streamed_bytes(self) -> int:
-        """Return the length of a response that was sent in parts; 0 for any other."""
-        return 0
-
     def end_response(self) -> None:
         """End a response that was sent in parts, with status OK."""
         raise NotImplementedError
@@ -151,6 +191,14 @@ class CallObserver:
         raise NotImplementedError
 
 
+class CallMonitor:
+    """Observes the end of the calls that were slow or had a large response."""
+
+    def notable(self, call: ServerCall, method: Method, code: int, request: bytes, took_ns: int) -> None:
+        """A call took longer than `Method.notable_ns`, or sent at least LARGE_BYTES."""
+        raise NotImplementedError
+
+
 UnaryHandler = Callable[[ServerCall, bytes], None]
 StreamHandler = Callable[[ServerCall], None]
 
@@ -177,17 +225,21 @@ class Method:
         self.slow_ns = NEVER_NS
         self.traced = False
         self.observer: CallObserver | None = None
+        self.notable_ns = NEVER_NS
+        self.monitor: CallMonitor | None = None
 
     def note_end(self, call: ServerCall, code: int, request: bytes, response: bytes | None, took_ns: int) -> None:
         """Record a call's status and duration, and notify the observer.
 
-        `request` is set for a unary call, and `response` if the call succeeded.
+        `request` is set for a call with one request, and `response` if the call succeeded.
         """
         self.handled[code] += 1
         if code and self.unary is not None:
             self.sent += 1
         if self.seconds is not None:
             self.seconds.observe(took_ns / 1e9)
+        if (took_ns > self.notable_ns or call.sent_bytes >= LARGE_BYTES) and self.monitor is not None:
+            self.monitor.notable(call, self, code, request, took_ns)
         observer = self.observer
         if observer is not None:
             if self.traced:
@@ -201,6 +253,7 @@ class Router:
 
     def __init__(self) -> None:
         self.methods: dict[bytes, Method] = {}
+        self.clients = ClientTable()  # the connections that may call them
 
     def unary(self, path: str, handler: UnaryHandler) -> None:
         """Add a unary method."""

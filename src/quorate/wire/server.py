@@ -26,7 +26,7 @@ from quorate.wire.http2 import DRAIN_PING, Connection
 from quorate.wire.http2rpc import RpcStream
 from quorate.wire.http2web import WebStream
 from quorate.wire.request import HTTP, MALFORMED, RequestHead, RequestReader, oversized
-from quorate.wire.rpc import Method, Router
+from quorate.wire.rpc import NEVER_NS, Method, Router
 from quorate.wire.web import HttpHandler
 
 GAPS_KEPT: Final = 64
@@ -152,6 +152,8 @@ class ServerConnection(Connection):
     def when_free(self, stream: Stream, message: bytes) -> None:
         """Serve a complete request now, or queue it for a later iteration."""
         if self._late or self._waiting or self.backpressured(stream):
+            if isinstance(stream, RpcStream) and stream.call is not None:
+                stream.call.queue_ns = NEVER_NS
             self.defer(stream, message)
             self.signal()
             return

@@ -13,6 +13,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from quorate.wire.pieces import Piece
+from quorate.wire.traffic import Traffic
 
 Field = tuple[bytes, bytes]
 
@@ -61,6 +62,7 @@ class HttpRequest:
         self.peer = peer  # "host:port"
         self.version = version  # b"1.0", b"1.1" or b"2"
         self.common_name: str | None = None  # of the client's verified certificate
+        self.traffic: Traffic | None = None  # of the connection
         self.body = b""  # the complete body, unless the handler asked for streaming
         self.on_body: Callable[[bytes], None] | None = None  # a streamed body's next bytes
         self.on_body_end: Callable[[], None] | None = None  # a streamed body is complete

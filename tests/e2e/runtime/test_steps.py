@@ -7,7 +7,9 @@ from functools import partial
 
 from quorate.interfaces import Log
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.steps import LONG_NS, LONGEST_KEPT, Steps, step_name
+from quorate.runtime.steps import LONG_NS, LONGEST_KEPT, OTHER_WORK, Steps, step_name
+from quorate.sched.scheduler import BACKGROUND
+from quorate.server.consensus.raft_loop import RaftLoop
 
 
 class Lines(Log):
@@ -29,13 +31,14 @@ def test_the_longest_are_kept_and_very_long_ones_are_logged() -> None:
     assert len(log.lines) == 9
 
 
-def test_step_names_have_no_addresses_or_arguments() -> None:
+def test_steps_are_named_by_their_work() -> None:
     def compiled(name: str) -> object:
-        return type(name, (), {"__module__": "quorate.server.core"})()
+        return type(name, (), {"__module__": "quorate.mvcc.compaction"})()
 
-    assert step_name(partial(partial(Steps.took, "secret"), 1)) == "Steps.took"
-    assert step_name(compiled("done_start_Server_obj")) == "server.core.done_start_Server"
-    assert step_name(compiled("__mypyc_lambda__3_start_Server_obj")) == "server.core.lambda_start_Server"
+    assert step_name(partial(partial(Steps().took, "secret"), 1)) == "managing connections and processes"
+    assert step_name(compiled("__mypyc_lambda__3_start_Compaction_obj")) == "compacting history"
+    assert step_name(RaftLoop) == "replicating and applying writes"
+    assert step_name(time.sleep) == step_name(compiled) == OTHER_WORK
 
 
 def test_a_loop_names_its_steps() -> None:
@@ -45,13 +48,15 @@ def test_a_loop_names_its_steps() -> None:
     def dawdle() -> None:
         time.sleep(LONG_NS / 1e9 + 0.001)
 
+    dawdle.__module__ = "quorate.storage.defrag"
+    loop.scheduler.submit(BACKGROUND, dawdle)
     for call in (dawdle, lambda: None):
         loop.soon(call)
     loop.later(1_000_000, dawdle)
-    loop.later(60_000_000, loop.stop)
+    loop.later(1_000_000, lambda: loop.later(1_000_000, loop.stop))
     loop.run()
     loop.close()
-    assert [str(line["step"]).rpartition(".")[2] for line in log.lines].count("dawdle") >= 2
+    assert [line["step"] for line in log.lines].count("defragmenting the database") == 3
     histogram = loop.steps.histogram()
     assert sum(histogram.counts) >= 3
     assert sum(histogram.counts[:5]) >= 1

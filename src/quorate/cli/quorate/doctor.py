@@ -64,7 +64,7 @@ def run(context: Context) -> None:
         state.archive = list_archive(store)
     findings = run_checks(state)
     if context.text("bundle"):
-        pack(context.text("bundle"), replace(state, hot_key=b"(key name omitted)"))
+        pack(context.text("bundle"), _without_keys(state))
     context.print(as_json(state, findings) if wants_json else as_text(state, findings))
     if findings:
         raise ExitError(EXIT_ERRORS if findings[0].severity == found.ERROR else ERROR)
@@ -142,6 +142,12 @@ def unknown(state: ClusterState) -> list[str]:
         *state.unknown,
         *[f"metrics of {each.endpoint}: {each.metrics_text.strip('# ').strip()}" for each in missing],
     ]
+
+
+def _without_keys(state: ClusterState) -> ClusterState:
+    """Return a copy of the state without the names of keys and users."""
+    members = [replace(each, clients=each.clients and each.clients.anonymous()) for each in state.members]
+    return replace(state, hot_key=b"(key name omitted)", members=members)
 
 
 def pack(path: str, state: ClusterState) -> None:

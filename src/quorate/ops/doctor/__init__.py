@@ -2,5 +2,6 @@
 
 Reading order: `finding` (the result type), `thresholds`, `checks` (the list of checks, and most of them), `split_brain`
 and `divergence` (separate clusters, and members with different data), `security` (certificates and unauthenticated
-ports), `backup` (continuous backup), `runbooks` (what to do about each finding).
+ports), `backup` (continuous backup), `clients` (stalled watchers and heavy listers), `runbooks`
+(what to do about each finding).
 """

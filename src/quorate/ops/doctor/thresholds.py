@@ -39,6 +39,12 @@ DESCRIPTOR_SHARE = 0.8
 PENDING_EVENTS = 100_000
 CLOCK_S = 2.0
 
+# Clients
+STALLED_S = 5
+LISTS, LIST_BYTES = 10, 30_000_000  # of one range within a minute
+UPSTREAM_LISTS, UPSTREAM_LIST_BYTES = 3, 10_000_000  # within a few seconds; one list cannot exceed the database
+LIST_RESPONSE_BYTES = 64 << 10  # a range with a smaller response is not a list
+
 # Certificates. The time left must be below both the days and the share of the certificate's lifetime, so that a
 # short-lived certificate that is renewed automatically is not reported all the time.
 CERTIFICATE_DAYS, CERTIFICATE_SHARE = 30, 0.1

@@ -11,6 +11,7 @@ from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.raft.types import Entry, HardState, Snapshot
+from quorate.server.consensus.periods import Periods
 from quorate.server.shared.parts import ServerParts
 from quorate.storage.wal_record import WalSnapshot
 
@@ -34,6 +35,7 @@ class DurableLog:
         self._inline_ns = config.sync_inline_ns
         self._inline_entries = config.sync_inline_entries
         self._inline_bytes = config.sync_inline_bytes
+        self.fsyncs = Periods()
         self.durable_index = parts.raft_storage.last_index()
 
     def check_end(self, seen: int) -> None:
@@ -85,13 +87,16 @@ class DurableLog:
 
     def sync(self, entries: list[Entry]) -> None:
         """Make everything durable now; `entries` were saved last."""
-        self.synced(entries, self._timed_sync())
+        start_ns = self.fsyncs.begun_ns = self._loop.monotonic_ns()
+        self._wal.sync()
+        self.synced(entries, self._loop.monotonic_ns() - start_ns)
         self._stats.syncs_inline_total += 1
 
     def sync_in_thread(self, done: Callable[[object, BaseException | None], None]) -> None:
         """Make everything durable in the WAL thread. `done` gets the duration, for `synced`, or the error."""
         self._syncing = True
         self._stats.syncs_worker_total += 1
+        self.fsyncs.begun_ns = self._loop.monotonic_ns()
         self._loop.sync(self._timed_sync, done)
 
     def _timed_sync(self) -> int:
@@ -101,6 +106,7 @@ class DurableLog:
 
     def synced(self, entries: list[Entry], took_ns: int) -> None:
         self._syncing = False
+        self.fsyncs.add(self.fsyncs.begun_ns, self.fsyncs.begun_ns + took_ns)
         waiting, self._waiting = self._waiting, None
         if waiting is not None:
             waiting()

@@ -46,6 +46,7 @@ from quorate.sched.limits import CONSENSUS_SLICE_NS
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.proposals import Proposals
 from quorate.server.consensus.durable_log import DurableLog
+from quorate.server.consensus.periods import Periods
 from quorate.server.consensus.read_index import Read, ReadIndex
 from quorate.server.consensus.snapshots import Snapshots
 from quorate.server.shared.encode import Headers
@@ -125,6 +126,8 @@ class RaftLoop:
         self._events = events
         self.proposals = proposals
         self.reads = reads
+        self.fsyncs = durable_log.fsyncs
+        self.apply_backlogs = Periods()  # when committed entries were waiting to be applied
         self.stopping = False  # new requests are refused; set by the server
         self.halted = False  # work in flight finishes, and no new Ready is taken; set by the server
         self.dead = False
@@ -341,6 +344,7 @@ class RaftLoop:
         applier.apply(entries)
         self._applied()
         if applier.unfinished() and not was_unfinished:
+            self.apply_backlogs.begun_ns = self._loop.monotonic_ns()
             self._resume_soon()
 
     def _applied(self) -> None:
@@ -367,6 +371,8 @@ class RaftLoop:
         self._running = False
         if self._applier.unfinished():
             self._resume_soon()
+        elif self.apply_backlogs.begun_ns >= 0:
+            self.apply_backlogs.add(self.apply_backlogs.begun_ns, self._loop.monotonic_ns())
         self.schedule()  # not immediately: the backend may need to commit before the next large entry
 
     def _resume_soon(self) -> None:

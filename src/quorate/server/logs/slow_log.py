@@ -4,7 +4,8 @@
     failed to apply request         the state machine refused an entry's request
     trace[N] put                    a request took over 100 ms in total; lists its slowest steps
 
-Requests are formatted only if the line is written: the fields are objects with a `__str__`.
+Under overload every request is slow, so each kind of line is sampled before it is built. Requests are formatted only if
+the line is written: the fields are objects with a `__str__`.
 
 Source: etcd's server/etcdserver/txn/util.go, pkg/traceutil/trace.go.
 """
@@ -22,10 +23,13 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest, InternalRaftRequest
 from quorate.server.kv.txn import is_read_only
 from quorate.server.logs.prototext import LONGEST, Loggable, loggable
+from quorate.server.logs.sampling import Sampler
 from quorate.server.shared import entry as kinds
+from quorate.server.shared.encode import Parts
 from quorate.server.shared.stats import ServerStats
 
 TRACE_NS: Final = 100_000_000
+TRACES_PER_SECOND: Final = 20
 
 _UTIL: Final = "txn/util.go"
 _TRACE: Final = "traceutil/trace.go"
@@ -90,41 +94,50 @@ class SlowLog:
         self._loop = loop
         self._log = log
         self._stats = stats
+        self._too_long_lines = Sampler()
+        self._failed_lines = Sampler()
+        self._traces = Sampler(TRACES_PER_SECOND)
         self.warning_ns = warning_ns
 
     def entry(
-        self, kind: int, request: object, data: bytes, response: bytes, error: RpcError | None, took_ns: int
+        self, kind: int, request: object, data: bytes, response: object, error: RpcError | None, took_ns: int
     ) -> None:
         """Log an applied entry that was slow or refused."""
-        size = f"size:{len(response)}" if error is None else ""
-        if took_ns > self.warning_ns:
+        now_ns = self._loop.monotonic_ns()
+        size = f"size:{_size(response)}" if error is None else ""
+        if self._count_slow(now_ns, took_ns):
             self._too_long("", _Request(kind, request, data), size, error, took_ns)
-        if error is not None:
+        if error is not None and self._failed_lines.accepts(now_ns):
             fields: dict[str, object] = {"took": format_duration(took_ns), "request": _Request(kind, request, data)}
             self._log.warn(_UTIL, "failed to apply request", **fields, response=size, error=_inner(kind, error))
 
-    def read(self, request: object, response_bytes: int, begun_ns: int, run_ns: int) -> None:
-        """Log a slow read that arrived at `begun_ns`, started at `run_ns` and has just finished."""
-        now_ns = self._loop.monotonic_ns()
+    def read(self, request: object, response_bytes: int, begun_ns: int, run_ns: int, end_ns: int = 0) -> None:
+        """Log a slow read that arrived at `begun_ns`, started at `run_ns` and finished at `end_ns`, by default now."""
+        now_ns = end_ns or self._loop.monotonic_ns()
         ranged = isinstance(request, pb.RangeRequest)
-        text = Loggable(request) if isinstance(request, Message) else ""
-        if now_ns - begun_ns > self.warning_ns:
+        if self._count_slow(now_ns, now_ns - begun_ns):
+            text = Loggable(request) if isinstance(request, Message) else ""
             prefix = "read-only range " if ranged else "read-only txn "
             self._too_long(prefix, text, f"size:{response_bytes}", None, now_ns - begun_ns)
-        if now_ns - begun_ns > TRACE_NS:
+        if now_ns - begun_ns > TRACE_NS and self._traces.accepts(now_ns, now_ns - begun_ns):
             waited = "agreement among raft nodes before linearized reading"
             steps = [(waited, run_ns - begun_ns), ("range keys from in-memory index tree", now_ns - run_ns)]
             self._trace("range" if ranged else "transaction", _detail(request, response_bytes), steps)
 
     def write(self, kind: int, request: object, response: object, begun_ns: int, apply_ns: int, end_ns: int) -> None:
         """Log the trace of a write that arrived at `begun_ns` and took more than TRACE_NS."""
-        size = len(response) if isinstance(response, bytes) else 0
-        steps = [("process raft request", apply_ns - begun_ns), ("apply request", end_ns - apply_ns)]
-        if kind in _TRACED:
-            self._trace(_TRACED[kind], _detail(request, size), steps)
+        if kind in _TRACED and self._traces.accepts(end_ns, end_ns - begun_ns):
+            steps = [("process raft request", apply_ns - begun_ns), ("apply request", end_ns - apply_ns)]
+            self._trace(_TRACED[kind], _detail(request, _size(response)), steps)
+
+    def _count_slow(self, now_ns: int, took_ns: int) -> bool:
+        """Count an entry or a read if it was slow, and return whether to log that."""
+        if took_ns <= self.warning_ns:
+            return False
+        self._stats.slow_apply_total += 1
+        return self._too_long_lines.accepts(now_ns, took_ns)
 
     def _too_long(self, prefix: str, request: object, response: str, error: RpcError | None, took_ns: int) -> None:
-        self._stats.slow_apply_total += 1
         fields: dict[str, object] = {
             "took": format_duration(took_ns),
             "expected-duration": format_duration(self.warning_ns),
@@ -155,6 +168,12 @@ class SlowLog:
             "step_count": len(reported),
         }
         self._log.info(_TRACE, f"trace[{number}] {operation}", **fields)
+
+
+def _size(response: object) -> int:
+    if isinstance(response, Parts):
+        return response.length
+    return len(response) if isinstance(response, bytes) else 0
 
 
 def _detail(request: object, response_size: int) -> str:

@@ -113,6 +113,7 @@ class RangeStream(Job):
         if self._request.serializable:
             self._begin(None)
         else:
+            self._call.waits(self._shared.loop.monotonic_ns())
             self._reads.linearizable(self._call.guarded(self._begin))
 
     def _begin(self, error: RpcError | None) -> None:
@@ -124,6 +125,7 @@ class RangeStream(Job):
             return
         self._auth_rev = reads.authorizer.revision()
         self._start_ns = self._shared.loop.monotonic_ns()
+        call.runs(self._start_ns)
         try:
             cursor = IndexCursor(reads.store, request.key, request.range_end, request.revision)
         except RpcError as refused:
@@ -155,13 +157,16 @@ class RangeStream(Job):
         if self._pieces is not None:
             return self._send_piece(self._pieces)
         if call.backpressured():
+            call.sends(self._shared.loop.monotonic_ns())
             return BLOCKED
+        call.runs(self._shared.loop.monotonic_ns())
         try:
             if not self._gather(cursor):
                 return MORE
         except RpcError as error:
             self._fail(error)
             return DONE
+        call.sends(self._shared.loop.monotonic_ns())
         if call.queued_bytes() > 0:
             self._waiting = True
             return DONE
@@ -262,7 +267,7 @@ class RangeStream(Job):
         else:
             self._wanted = 0
             head = reads.headers.header(cursor.now)
-            end = range_end_fields(more, self._total)
+            end = call.summary = range_end_fields(more, self._total)
         length = len(head) + records.length + len(end)
         tag = b"\n" + varint(length)
         pieces = chain((tag + head,), records.fields(), (end,))

@@ -100,6 +100,8 @@ class Reads:
     def wait(self, request: object, done: Completion | None, then: Callback | None) -> None:
         """Let a request with its completion, or a callback, wait for the next read index."""
         read = Read(request, done, then, self._ticks.now, self._loop.monotonic_ns())
+        if done is not None:
+            done.waits(read.begun_ns)
         if self._raft.stopping:
             read.fail(STOPPED)
             return
@@ -138,6 +140,7 @@ class Reads:
             done.fail(refused)
             return
         start_ns = self._loop.monotonic_ns()
+        done.runs(start_ns)
         try:
             if request.range_end:
                 rows = self.part_rows
@@ -161,6 +164,7 @@ class Reads:
         self._stats.answered(RANGE, True, end_ns - (begun_ns or start_ns))
         if end_ns - (begun_ns or start_ns) > self._slow_ns:
             self.responses.slow.read(request, len(response), begun_ns or start_ns, start_ns)
+        done.sends(end_ns)
         done.complete(response)
 
     def _txn(self, request: TxnRequest, done: Completion, begun_ns: int) -> None:
@@ -169,6 +173,7 @@ class Reads:
             done.fail(refused)
             return
         start_ns = self._loop.monotonic_ns()
+        done.runs(start_ns)
         job = _TxnJob(self, request, done, begun_ns or start_ns, start_ns, Check(self.store, self._lessor))
         try:
             job.plan()
@@ -239,6 +244,9 @@ class _RangeJob(Response):
                 return False
         self.add(fields)
         return True
+
+    def summary(self) -> bytes:
+        return range_end_fields(self._scan.more, self._scan.count)
 
     def rest(self) -> bytes | None:
         """Return the next records after the buffered ones."""

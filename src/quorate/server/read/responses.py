@@ -102,6 +102,8 @@ class Response(Job):
         self.held = 0  # bytes charged to the budget: `needed` beyond `short`
         self.whole = True  # everything was buffered; valid once `gather` has finished
         self.sending = False
+        self._backpressured = False  # gathering waits until the client reads earlier responses
+        self._unlogged_ns = 0  # when a slow read began to be sent, if its length was not known then
         self._joined: BytesIO | None = None  # the joined parts of a response that cannot be streamed
 
     def begin(self) -> None:
@@ -137,7 +139,12 @@ class Response(Job):
             if self.sending and call is not None:
                 return self._send(call)
             if call is not None and call.backpressured():
+                self.done.sends(self.shared.loop.monotonic_ns())
+                self._backpressured = True
                 return BLOCKED
+            if self._backpressured:
+                self._backpressured = False
+                self.done.runs(self.shared.loop.monotonic_ns())
             if not self.gather():
                 return MORE
             return self._answer()
@@ -181,6 +188,9 @@ class Response(Job):
 
     def close(self) -> None:
         """Free the response and return its bytes to the budget."""
+        if self._unlogged_ns and self.call is not None:
+            self.shared.slow.read(self.request, self.call.sent_bytes, self.begun_ns, self.start_ns, self._unlogged_ns)
+            self._unlogged_ns = 0
         self.release(self.needed)
         self.shared.throw_away(self.parts)
         self.parts.clear()
@@ -193,21 +203,31 @@ class Response(Job):
         """Return the next part after the buffered ones, which may be empty, or None at the end."""
         return None
 
+    def summary(self) -> bytes:
+        """Return the fields of the response that the log needs, such as a count. Called before and after sending."""
+        return self.parts[0] if self.parts else b""
+
     def add(self, part: bytes) -> None:
         """Buffer a part of the response."""
         self.parts.append(part)
         self.length += len(part)
 
-    def note(self) -> None:
+    def note(self, now_ns: int) -> None:
         """Record the read's latency, and log it if it was slow."""
         shared = self.shared
         shared.answered(self.request, True, self.begun_ns)
-        if shared.loop.monotonic_ns() - self.begun_ns > shared.slow_ns:
-            shared.slow.read(self.request, self.length, self.begun_ns, self.start_ns)
+        if now_ns - self.begun_ns <= shared.slow_ns:
+            return
+        if self.call is not None and not self.call.wants_length() and self.length > self.portion:
+            self._unlogged_ns = now_ns
+        else:
+            shared.slow.read(self.request, self.length, self.begun_ns, self.start_ns, now_ns)
 
     def _answer(self) -> int:
         """Send the response if it is short. Otherwise start streaming or joining it."""
-        self.note()
+        now_ns = self.shared.loop.monotonic_ns()
+        self.note(now_ns)
+        self.done.sends(now_ns)
         if self.length > self.length_max:
             text = f"grpc: trying to send message larger than max ({self.length} vs. {self.length_max})"
             if self.length_max < MESSAGE_MAX:  # only a write's response has a lower limit
@@ -224,6 +244,7 @@ class Response(Job):
             return DONE
         self.sending = True
         self.pause()
+        self.call.summary = self.summary()
         self.call.start_response(self.length)
         return MORE
 
@@ -262,8 +283,11 @@ class Response(Job):
             call.send_part(b"".join(parts))
         self.release(size)
         if size == 0:
+            call.runs(self.shared.loop.monotonic_ns())
             rest = self.rest()
+            call.sends(self.shared.loop.monotonic_ns())
             if rest is None:
+                call.summary = self.summary() or call.summary
                 self.close()
                 call.end_response()
                 return DONE
@@ -291,7 +315,7 @@ class _ReadyResponse(Response):
         self._written = written
         self._fits = self.hold(response.length, shared.memory.limit)
 
-    def note(self) -> None:
+    def note(self, now_ns: int) -> None:
         """Record nothing, because this is not a range or a read-only transaction."""
 
     def pause(self) -> None:

@@ -224,7 +224,7 @@ def slow(found: Sequence[Slow], moment: Moment) -> list[Line]:
     """Return the longest event-loop steps. If no member reports them, return the counts of slow requests."""
     if found:
         rows = [(each.member, short_time(each.took_s), f"{each.at:%H:%M:%S}", each.what) for each in found]
-        return table([("MEMBER", "TOOK", "AT", "EVENT-LOOP STEP"), *rows], "<><<")
+        return table([("MEMBER", "TOOK", "AT", "WORK THAT DELAYED OTHER REQUESTS"), *rows], "<><<")
     counts = [(each.name, "-" if each.slow is None else str(each.slow)) for each in moment.members if not each.error]
     why: Line = [("Slow requests since each member started (details are in the server log):", DIM)]
     return [why, *table([("MEMBER", "SLOW"), *counts], "<>")]

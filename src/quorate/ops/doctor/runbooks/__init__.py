@@ -4,14 +4,20 @@ A runbook is self-contained, because docs/ is not installed. Shell completion im
 `RUNBOOKS`, so it must not import anything heavy.
 
 Reading order: `model` (the structure and its markup), `procedures` (recovery procedures that several runbooks share),
-then the runbooks in `consensus`, `data`, `performance` and `security`, and `text` (formatting). After a change, run
-tools/gen_monitoring_doc.py.
+then the runbooks in `consensus`, `data`, `performance`, `clients` and `security`, and `text` (formatting). After a
+change, run tools/gen_monitoring_doc.py.
 """
 
 from __future__ import annotations
 
-from quorate.ops.doctor.runbooks import consensus, data, performance, security
+from quorate.ops.doctor.runbooks import clients, consensus, data, performance, security
 from quorate.ops.doctor.runbooks.model import Runbook
 
-RUNBOOKS: dict[str, Runbook] = {**consensus.RUNBOOKS, **data.RUNBOOKS, **performance.RUNBOOKS, **security.RUNBOOKS}
+RUNBOOKS: dict[str, Runbook] = {
+    **consensus.RUNBOOKS,
+    **data.RUNBOOKS,
+    **performance.RUNBOOKS,
+    **clients.RUNBOOKS,
+    **security.RUNBOOKS,
+}
 """The runbooks by check identifier."""

@@ -1,0 +1,199 @@
+"""The accounting behind `quorate clients` and `quorate slow`, and doctor's conclusions from it."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.api.slow_calls import KEPT, KEPT_PER_SECOND, SlowCalls, key_range
+from quorate.base.units import MILLISECOND as MS
+from quorate.base.units import SECOND
+from quorate.errors import DEADLINE_EXCEEDED
+from quorate.ops.doctor.clients import heavy_listers
+from quorate.ops.probe.client_load import ClientLoad
+from quorate.ops.probe.cluster import ClusterState, MemberState
+from quorate.proto import rpc_pb2 as pb
+from quorate.proto.clients_pb2 import ClientActivity, ListedRange, SlowCall
+from quorate.server.consensus import periods
+from quorate.server.consensus.periods import Periods
+from quorate.server.logs.slow_log import TRACES_PER_SECOND, SlowLog
+from quorate.server.shared.entry import PUT
+from quorate.wire.client_table import CLOSED_MAX, ClientTable
+from quorate.wire.endpoint import Endpoint
+from quorate.wire.rpc import NEVER_NS, Method, ServerCall
+from quorate.wire.traffic import RANGES_MAX, Traffic
+from tests.unit.api.fakes import FakeServer
+
+MB = 10**6
+START = 1000 * SECOND
+
+
+class Call(ServerCall):
+    def __init__(self, start_ns: int = START) -> None:
+        self.start_ns = start_ns
+
+    def peer(self) -> str:
+        return "client:1"
+
+
+class Bench:
+    def __init__(self) -> None:
+        self.server = FakeServer()
+        self.fsyncs = self.server.fsyncs = Periods()
+        self.backlogs = self.server.apply_backlogs = Periods()
+        self.slow = SlowCalls(self.server)
+
+    def end(self, call: Call, took_ns: int, path: str = "KV/Put", code: int = 0) -> list[int]:
+        """End a call, and return the phases of the last recorded call in milliseconds."""
+        self.slow.notable(call, Method(f"/etcdserverpb.{path}".encode(), "unary", None, None), code, b"", took_ns)
+        last = SlowCall.FromString(self.slow.kept[-1])
+        return [getattr(last, f"{name}_nanos") // MS for name in ("queue", "consensus", "fsync", "apply", "send")]
+
+
+def test_a_writes_wait_is_divided_by_what_the_member_did() -> None:
+    bench, call = Bench(), Call()
+    bench.fsyncs.add(START - 50 * MS, START + 30 * MS)
+    bench.fsyncs.add(START + 40 * MS, START + 140 * MS)
+    bench.fsyncs.begun_ns = START + 200 * MS  # of later entries
+    bench.backlogs.add(START + 150 * MS, START + 210 * MS)
+    call.waits(START + 10 * MS)
+    call.runs(START + 210 * MS)
+    call.sends(START + 215 * MS)
+    assert bench.end(call, 217 * MS) == [10 + 60, 20, 20 + 100, 5, 2]
+
+
+def test_calls_that_never_ran() -> None:
+    bench, stuck, queued = Bench(), Call(), Call()
+    bench.fsyncs.begun_ns = START + 100 * MS
+    stuck.waits(START)
+    assert bench.end(stuck, 5 * SECOND, code=DEADLINE_EXCEEDED) == [0, 100, 4900, 0, 0]
+    queued.queue_ns = NEVER_NS
+    assert bench.end(queued, SECOND, code=DEADLINE_EXCEEDED) == [1000, 0, 0, 0, 0]
+
+
+def test_reading_and_sending_alternate() -> None:
+    call = Call()
+    for mark, at_ms in ((call.runs, 0), (call.sends, 10), (call.sends, 50), (call.runs, 110), (call.sends, 130)):
+        mark(START + at_ms * MS)
+    assert Bench().end(call, 200 * MS, "KV/RangeStream") == [0, 0, 0, 30, 170]
+
+
+def test_unmarked_calls_count_as_local_work_or_as_consensus() -> None:
+    assert Bench().end(Call(), SECOND, "Maintenance/Defragment") == [0, 0, 0, 1000, 0]
+    assert Bench().end(Call(), SECOND, "Cluster/MemberAdd") == [0, 1000, 0, 0, 0]
+
+
+def test_overload_is_sampled_but_an_outlier_is_kept() -> None:
+    bench = Bench()
+    for _ in range(1000):
+        bench.end(Call(), 200 * MS)
+    assert (len(bench.slow.kept), bench.slow.total) == (KEPT_PER_SECOND, 1000)
+    assert bench.end(Call(), 900 * MS) == [0, 0, 0, 900, 0]
+    for second in range(2, 2 * KEPT):
+        bench.end(Call(START + second * SECOND), 200 * MS)
+    assert len(bench.slow.kept) == KEPT
+
+
+def test_traces_are_sampled_before_they_are_built(monkeypatch: pytest.MonkeyPatch) -> None:
+    server, drawn = FakeServer(), []
+    monkeypatch.setattr(server.loop, "random_bits", lambda bits: drawn.append(bits) or 1)
+    slow = SlowLog(server.loop, server.log, 100 * MS, server.stats)
+    for second in (0, 1):
+        for _ in range(1000):
+            slow.write(PUT, pb.PutRequest(key=b"k"), b"", second * SECOND, second * SECOND, (second + 1) * SECOND)
+    assert len(drawn) == 2 * TRACES_PER_SECOND  # each trace draws its number
+
+
+def test_periods_match_a_plain_sum_after_the_ring_has_wrapped() -> None:
+    ring, spans = Periods(), [(10 * number, 10 * number + number % 7) for number in range(periods.KEPT + 100)]
+    for span in spans:
+        ring.add(*span)
+    for start, end in ((0, 10**6), (1003, 1004), (1013, 5052), (82_000, 82_913), (5, 900)):
+        expected = sum(max(0, min(end, last) - max(start, first)) for first, last in spans[-periods.KEPT :])
+        assert ring.within(start, end, False) == expected
+
+
+def test_a_transaction_is_shown_by_its_first_range_or_key() -> None:
+    put = pb.RequestOp(request_put=pb.PutRequest(key=b"p", value=b"v"))
+    inner = pb.TxnRequest(failure=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"b"))])
+    nested = pb.TxnRequest(success=[put, pb.RequestOp(request_txn=inner)])
+    raws = [nested.SerializeToString(), pb.TxnRequest(success=[put]).SerializeToString(), b"\xff"]
+    assert [key_range(b"/etcdserverpb.KV/Txn", raw) for raw in raws] == [(b"a", b"b"), (b"p", b""), (b"", b"")]
+
+
+def test_rates_cover_only_recent_requests() -> None:
+    traffic, rates = Traffic(), {}
+    traffic.open(0)
+    for second in range(1, 100):
+        traffic.requests += 7 if second <= 50 else 0
+        traffic.tick(second * SECOND)
+        rates[second] = traffic.rates(second * SECOND)[0]
+    assert (rates[3], rates[45], rates[60]) == (7, 7, 0)
+
+
+def test_pages_count_as_one_list_and_lists_are_bounded_and_expire() -> None:
+    traffic = Traffic()
+    for key in (b"/a/", b"/a/5", b"/a/9") * 2:
+        traffic.note_list(key, b"/a0", MB, START)
+    for number in range(100):
+        traffic.note_list(b"/b", b"/c%d" % number, MB, START + 30 * SECOND)
+    listed = traffic.lists[b"/a0"]
+    assert (listed.key, listed.count(), listed.size(), len(traffic.lists)) == (b"/a/", 2, 6 * MB, RANGES_MAX)
+    traffic.forget_lists(START + 61 * SECOND)
+    assert (b"/a0" in traffic.lists, len(traffic.lists)) == (False, RANGES_MAX - 1)
+
+
+def connect_once(table: ClientTable, peer: str, at_ns: int, requests: int = 1) -> None:
+    endpoint = Endpoint()
+    endpoint.peer = peer
+    table.opened(endpoint, at_ns)
+    endpoint.traffic.requests = requests
+    table.lost(endpoint, at_ns)
+
+
+def test_closed_connections_are_added_up_by_host_and_bounded() -> None:
+    table = ClientTable()
+    for number in range(200):
+        connect_once(table, f"[::1]:{number}", START + number * SECOND // 2)
+    connect_once(table, "scraper:1", START + 100 * SECOND, requests=0)
+    [closed] = table.recently_closed(START + 100 * SECOND)
+    assert (closed.host, closed.connections, table.open) == ("[::1]", 200, {})
+    assert closed.traffic.rates(START + 100 * SECOND)[0] == pytest.approx(2)
+    assert table.recently_closed(START + 161 * SECOND) == []
+    for number in range(2 * CLOSED_MAX):
+        connect_once(table, f"host{number}:1", START)
+    assert len(table.recently_closed(START)) == CLOSED_MAX
+
+
+def listers(*loads: ClientLoad) -> list[str]:
+    status = pb.StatusResponse(dbSizeInUse=50 * MB)
+    members = [MemberState(f"m{number}", status=status, clients=load) for number, load in enumerate(loads)]
+    return [text for _, text, _ in heavy_listers(ClusterState(members))]
+
+
+def listing(address: str, key: bytes, count: int, size: int) -> ClientActivity:
+    listed = ListedRange(key=key, range_end=key[:-1] + b"0", count=count, size=size)
+    return ClientActivity(address=address, common_name="api\nserver", lists=[listed])
+
+
+def test_an_api_server_that_starts_is_no_heavy_lister() -> None:
+    startup = [listing(f"10.0.0.1:{port}", b"/registry/%d/" % port, 2, 400 * MB) for port in range(80)]
+    assert listers(ClientLoad(listing=[*startup, listing("10.0.0.1:99", b"/small/", 60, 6 * MB)])) == []
+
+
+def test_lists_are_added_up_over_members_and_a_bundle_has_no_names() -> None:
+    loads = [ClientLoad(listing=[listing(f"10.0.0.1:{port}", b"/pods/", 4, 20 * MB)]) for port in range(3)]
+    assert listers(*loads) == [
+        'client 10.0.0.1 (user api\\nserver) listed prefix "/pods/" 12 times in the last minute (60 MB in total)'
+    ]
+    [anonymous] = listers(*[each.anonymous() for each in loads])
+    assert "pods" not in anonymous
+    assert "server" not in anonymous
+
+
+@pytest.mark.parametrize(
+    ("ranges", "sent_mb", "others", "heavy"),
+    [(20, 200, 0, True), (20, 50, 0, False), (100_000, 200, 0, False), (2, 200, 6000, False)],
+    ids=["repeated lists", "one paged list", "small reads", "a snapshot or watches"],
+)
+def test_upstreams_totals(ranges: int, sent_mb: int, others: int, heavy: bool) -> None:
+    assert bool(listers(ClientLoad(seconds=3, ranges=ranges, sent_bytes=sent_mb * MB, other_messages=others))) == heavy
