@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection
 from io import BytesIO
+from itertools import islice
 from typing import Final
 
 from quorate.errors import RESOURCE_EXHAUSTED, RpcError, is_fatal
@@ -205,7 +206,9 @@ class Response(Job):
 
     def summary(self) -> bytes:
         """Return the fields of the response that the log needs, such as a count. Called before and after sending."""
-        return self.parts[0] if self.parts else b""
+        # The header comes first, followed by `succeeded` or `deleted`, which is field 2 of both responses.
+        first = list(islice(self.parts, 2))
+        return b"".join(first if len(first) == 2 and first[1].startswith(b"\x10") else first[:1])
 
     def add(self, part: bytes) -> None:
         """Buffer a part of the response."""
