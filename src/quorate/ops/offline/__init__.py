@@ -6,6 +6,7 @@ Reading order:
 - Snapshots: `status`, `restore`, `hashkv`.
 - Verification: `findings` (the report), `database` (checks of the database), `verify`.
 - Other commands: `defrag`, `migrate`, `v2content` (`check v2store`), `legacy` (`backup` of etcd 3.5).
+- `recover/`: `quorate recover`, for a cluster that has lost quorum.
 
 All functions block on the `Disk` interface and report progress to a `Log`. A rejected operation raises `BackupError`,
 with etcd's text if etcd has one. Corruption raises `CorruptError`, which names the file and offset.

@@ -161,7 +161,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     def edit(tx: WriteTx) -> None:
         _set_members(tx, cluster, log)
         if options.mark_compacted:
-            _bump(tx, last, options.bump_revision, log)
+            bump_revision(tx, last, options.bump_revision, log)
         meta = tx.create_bucket(schema.META)
         meta.put(schema.CONSISTENT_INDEX, schema.encode_u64(len(cluster.members)))
         meta.put(schema.TERM, schema.encode_u64(_TERM))
@@ -257,7 +257,7 @@ def _set_members(tx: WriteTx, cluster: Cluster, log: Log) -> None:
         log.info("membership/cluster.go", "added member", **fields)
 
 
-def _bump(tx: WriteTx, last: int, amount: int, log: Log) -> None:
+def bump_revision(tx: WriteTx, last: int, amount: int, log: Log) -> None:
     """Raise the revision by `amount`, and schedule a compaction up to it for when the member starts."""
     fields: dict[str, object] = {
         "latest-revision": last,

@@ -1,0 +1,170 @@
+"""Runs `quorate recover`: inspect the survivors, show the plan, ask, and recover."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from quorate.base.start_error import StartError
+from quorate.cli.etcdctl.access import simple_or_json
+from quorate.cli.etcdctl.context import Context
+from quorate.cli.framework.program import ERROR, ExitError, bad_args
+from quorate.cli.framework.terminal import clean
+from quorate.cli.quorate.recover import text
+from quorate.errors import CorruptError
+from quorate.membership.member import parse_urls
+from quorate.ops.offline.files import BackupError
+from quorate.ops.offline.recover.install import Options, check, copy_path, recover
+from quorate.ops.offline.recover.plan import MAX_BUMP, Plan, make_plan
+from quorate.ops.offline.recover.report import MAX_BYTES, decode_report, encode_report, fields_of
+from quorate.ops.offline.recover.survivor import Survivor, inspect
+from quorate.runtime.disk import OsDisk
+
+_NOT_FOR_REPORTS = ("report", "bump-revision", "copy-dir", "peer-urls", "dry-run", "yes")
+
+
+def run(context: Context) -> None:
+    """Recover from quorum loss, or write a report."""
+    context.expect(0, "recover accepts no arguments; use --data-dir DIR")
+    wants_json = simple_or_json(context)
+    _check_flags(context)
+    with _explained():
+        local = _inspect_all(context)
+        if "write-report" in context.changed:
+            _write_report(context, local)
+            return
+        survivors = list(local)
+        for path in context.strings("report"):
+            survivors += [each for each in _read_report(path) if _place(each) not in map(_place, survivors)]
+        plan = make_plan(survivors)
+        if not wants_json:
+            context.print(text.survivors(plan, local))
+        if plan.best not in local:
+            if wants_json:
+                context.print(_as_json(plan, "elsewhere"))
+            raise ExitError(ERROR, text.elsewhere(plan))
+        if plan.is_done:
+            context.print(_as_json(plan, "not-needed") if wants_json else text.not_needed(plan))
+        else:
+            _recover(context, plan, wants_json)
+
+
+def _recover(context: Context, plan: Plan, wants_json: bool) -> None:
+    disk, options = OsDisk(), _options(context, plan)
+    check(disk, plan.best, options)
+    copy = copy_path(plan.best, options)
+    shown = text.plan(plan, options, copy)
+    facts = {"mayLoseWrites": plan.may_lose_writes, "bumpRevision": options.bump, "copy": copy}
+    if context.on("dry-run"):
+        context.print(_as_json(plan, "planned", **facts) if wants_json else f"{shown}Dry run: nothing was changed.\n")
+        return
+    if not wants_json:
+        context.print(shown)
+    if not context.on("yes"):
+        _confirm(shown if wants_json else "")
+    revision = recover(disk, plan, options)
+    done = _as_json(plan, "recovered", **facts, revision=revision) if wants_json else text.recovered(plan, revision)
+    context.print(done)
+
+
+def _check_flags(context: Context) -> None:
+    data_dirs, wal_dirs = context.strings("data-dir"), context.strings("wal-dir")
+    if not data_dirs or "" in data_dirs:
+        raise bad_args("recover needs --data-dir DIR, the data directory of a stopped member")
+    if wal_dirs and len(wal_dirs) != len(data_dirs):
+        raise bad_args('give one --wal-dir for each --data-dir, in the same order; use --wal-dir="" for the default')
+    if context.number("bump-revision") > MAX_BUMP:
+        raise bad_args(f"--bump-revision must be at most {MAX_BUMP}")
+    if "write-report" in context.changed:
+        if not context.text("write-report"):
+            raise bad_args("--write-report needs a file name, or - for stdout")
+        if others := [name for name in _NOT_FOR_REPORTS if name in context.changed]:
+            raise bad_args(f"--write-report recovers nothing, so --{others[0]} does not apply")
+
+
+def _options(context: Context, plan: Plan) -> Options:
+    try:
+        urls = parse_urls(context.strings("peer-urls")) if "peer-urls" in context.changed else []
+    except ValueError as error:
+        raise bad_args(f"invalid --peer-urls: {clean(str(error))}") from None
+    bump = context.number("bump-revision") if "bump-revision" in context.changed else plan.default_bump
+    copy_dir = context.text("copy-dir")
+    return Options(bump, urls, copy_dir and os.path.abspath(copy_dir), _owner_setter(plan.best.paths.db))
+
+
+def _owner_setter(db_path: str) -> Callable[[str], None]:
+    """Return a function that gives a file the owner of the database, so that the member can use what root creates."""
+    owner = os.stat(db_path)
+
+    def set_owner(path: str) -> None:
+        if os.geteuid() != owner.st_uid:
+            os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
+
+    return set_owner
+
+
+@contextmanager
+def _explained() -> Iterator[None]:
+    try:
+        yield
+    except (BackupError, StartError) as error:
+        raise ExitError(ERROR, clean(str(error))) from None
+    except CorruptError as error:
+        advice = "Check the directory with `quorate utl verify`, and recover from another survivor or from a backup"
+        raise ExitError(ERROR, clean(f"{error}. {advice}")) from None
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        advice = "; run the command as root or as the member's user" if isinstance(error, PermissionError) else ""
+        raise ExitError(ERROR, clean(f"{error.filename or 'a file'}: {error.strerror}{advice}")) from None
+
+
+def _inspect_all(context: Context) -> list[Survivor]:
+    data_dirs = context.strings("data-dir")
+    pairs = zip(data_dirs, context.strings("wal-dir") or [""] * len(data_dirs), strict=True)
+    distinct = {os.path.abspath(data_dir): wal_dir and os.path.abspath(wal_dir) for data_dir, wal_dir in pairs}
+    return [inspect(OsDisk(), socket.gethostname(), data_dir, wal_dir) for data_dir, wal_dir in distinct.items()]
+
+
+def _place(survivor: Survivor) -> tuple[object, ...]:
+    """Identify a survivor's directory. Machines can have the same host name, so the IDs are included."""
+    return survivor.host, survivor.data_dir, survivor.cluster_id, survivor.member_id
+
+
+def _write_report(context: Context, local: list[Survivor]) -> None:
+    path = context.text("write-report")
+    if path == "-":
+        context.print(encode_report(local))
+        return
+    Path(path).write_text(encode_report(local), encoding="utf-8")
+    sys.stderr.write(text.report_written(path))
+
+
+def _read_report(path: str) -> list[Survivor]:
+    with open(path, "rb") as file:
+        data = file.read(MAX_BYTES + 1)
+    try:
+        return decode_report(data)
+    except ValueError as error:
+        raise BackupError(f"{path} is not a valid report: {error}; write it again with --write-report") from None
+
+
+def _confirm(preface: str) -> None:
+    if not sys.stdin.isatty():
+        raise ExitError(ERROR, "nothing was changed, because there is no terminal to confirm on; add --yes")
+    sys.stderr.write(f"{preface}Recover? [y/N] ")
+    sys.stderr.flush()
+    if sys.stdin.buffer.readline().strip().lower() not in (b"y", b"yes"):
+        raise ExitError(ERROR, "canceled; nothing was changed")
+
+
+def _as_json(plan: Plan, result: str, **facts: object) -> str:
+    """Format the outcome. The best survivor comes first."""
+    survivors = [fields_of(each) for each in plan.survivors]
+    commands = [] if result == "elsewhere" else text.rejoin_commands(plan)
+    return json.dumps({"result": result, **facts, "survivors": survivors, "nextCommands": commands}) + "\n"

@@ -1,0 +1,42 @@
+"""The declaration of `quorate recover`."""
+
+from __future__ import annotations
+
+from quorate.cli.framework.command import Command
+from quorate.cli.framework.flags import UINT, Flag, Kind, number, strings, switch, text
+
+_PATHS = Kind(" string", lambda value: [value])  # not split at commas, which a path may contain
+
+RECOVER = Command(
+    "recover --data-dir DIR [options]",
+    "Restart a cluster that has permanently lost quorum",
+    "recover.command:run",
+    [
+        Flag("data-dir", _PATHS, [], "data directory of a stopped member; may be repeated"),
+        Flag("wal-dir", _PATHS, [], "the member's --wal-dir, if it has one; give one for each --data-dir"),
+        text("write-report", "only write a report on the directories to this file (- for stdout)"),
+        Flag("report", _PATHS, [], "report on a member of another machine; may be repeated"),
+        number(
+            "bump-revision",
+            "raise the revision by this much and compact the history, so that watchers read their keys again; 0 keeps "
+            "both (default 1000000000 if writes may be lost, otherwise 0)",
+            kind=UINT,
+        ),
+        text("copy-dir", "where to keep the copy of the old data (default: DIR/member)"),
+        strings("peer-urls", "the recovered member's peer URLs, if they change or it had been removed"),
+        switch("dry-run", "only show the plan"),
+        switch("yes", "do not ask for confirmation"),
+    ],
+    long="Turn the surviving member with the most complete Raft log into a one-member cluster. Use this only if a "
+    "majority of the voters is permanently lost. If you can start them again, do that instead: it loses no writes."
+    "\n\nStop all surviving members first. The command works on the files of Quorate and of upstream etcd. It shows "
+    "what may be lost, asks, keeps a copy of the old data, and then prints how to add the other members again. It is "
+    "safe to interrupt and to run again.",
+    example="""\
+# One member has survived
+quorate recover --data-dir=/var/lib/etcd
+
+# Two have survived: make a report on one machine, and use it on the other
+quorate recover --data-dir=/var/lib/etcd --write-report=etcd2.json
+quorate recover --data-dir=/var/lib/etcd --report=etcd2.json""",
+)

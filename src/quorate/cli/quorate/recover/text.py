@@ -1,0 +1,142 @@
+"""The output of `quorate recover`. Names, URLs and paths come from files, so they are cleaned and shell-quoted."""
+
+from __future__ import annotations
+
+import shlex
+import textwrap
+
+from quorate.cli.framework.terminal import clean, columns
+from quorate.membership.member import Member, hex_id
+from quorate.ops.offline.recover.install import Options
+from quorate.ops.offline.recover.plan import Plan
+from quorate.ops.offline.recover.survivor import Survivor
+
+
+def _wrapped(text: str, lead: str = "") -> str:
+    indent = " " * len(lead)
+    lines = textwrap.wrap(
+        clean(text), 80, initial_indent=lead, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+    )
+    return "\n".join(lines) + "\n"
+
+
+def _list(title: str, items: list[str]) -> str:
+    return f"{title}:\n" + "".join(_wrapped(each, "  - ") for each in items) + "\n"
+
+
+def _name(survivor: Survivor) -> str:
+    return clean(survivor.own.name if survivor.own and survivor.own.name else hex_id(survivor.member_id))
+
+
+def _names(members: list[Member]) -> str:
+    return ", ".join(sorted(each.name or hex_id(each.id) for each in members))
+
+
+def survivors(plan: Plan, local: list[Survivor]) -> str:
+    """Return the table of the survivors."""
+    rows = [("MEMBER", "ROLE", "LAST TERM", "LAST INDEX", "COMMITTED", "DIRECTORY")]
+    for each in plan.survivors:
+        role = ("removed" if each.members else "empty") if each.own is None else "learner"
+        role = "voter" if each.member_id in each.voters else role
+        place = clean(each.data_dir if each in local else f"{each.host}:{each.data_dir}")
+        rows.append((_name(each), role, str(each.last_term), str(each.last_index), str(each.commit_index), place))
+    title = f"Survivors of cluster {hex_id(plan.best.cluster_id)}, the most complete Raft log first:"
+    return f"{title}\n{columns(rows, '<<>>><')}\n"
+
+
+def elsewhere(plan: Plan) -> str:
+    """Return the error for a best survivor that is known only from a report."""
+    best = plan.best
+    flags = [f"--data-dir={best.data_dir}", *([f"--wal-dir={best.wal_dir}"] if best.wal_dir else [])]
+    return (
+        f"nothing was changed, because the best survivor is {_name(best)} on {clean(best.host)}. Leave the members on "
+        "this machine stopped. Run this there, with a --report for each other survivor:\n"
+        f"  {clean(shlex.join(['quorate', 'recover', *flags]))}"
+    )
+
+
+def report_written(path: str) -> str:
+    return _wrapped(f"Wrote {path}. Pass it to `quorate recover --report` on another survivor's machine.")
+
+
+def plan(plan: Plan, options: Options, copy: str) -> str:
+    """Return what the recovery will do, what may be lost, and the warnings."""
+    best = plan.best
+    steps = [f"Keep a copy of the old data in {copy}"]
+    if count := best.last_index - best.commit_index:
+        entries = "the last entry, which" if count == 1 else f"the last {count} entries, which"
+        steps.append(f"Commit {entries} may have been acknowledged.")
+    urls = f", with the peer URL {','.join(options.peer_urls)}" if options.peer_urls else ""
+    steps.append(f"Make {_name(best)} the only member{urls}.")
+    if plan.former_members:
+        steps.append(f"Remove {_names(plan.former_members)}.")
+    if options.bump:
+        steps.append(
+            f"Raise the revision by {options.bump} and compact the history, so that watchers such as Kubernetes read "
+            "their keys again. --bump-revision=0 keeps the revision and the history."
+        )
+    return _list("Plan", steps) + _list("What may be lost", _losses(plan)) + _list("Warnings", _warnings(plan, options))
+
+
+def _losses(plan: Plan) -> list[str]:
+    best = plan.best
+    if not plan.may_lose_writes:
+        return ["No acknowledged write, because every quorum included one of these survivors."]
+    missing = [each for each in best.members if each.id in plan.missing_voters]
+    return [
+        f"Writes after Raft index {best.last_index} that only {_names(missing) or 'other members'} received. If "
+        f"{_name(best)} was down or partitioned before the failure, that is every write since then, and a backup may "
+        "be newer."
+    ]
+
+
+def _warnings(plan: Plan, options: Options) -> list[str]:
+    found = []
+    if plan.best.own is None:
+        found.append(f"{_name(plan.best)} was removed from the cluster. The other members may have much newer data.")
+    elif plan.has_quorum:
+        found.append("These survivors are a majority of the voters. If they can run, start them instead of recovering.")
+    if plan.may_lose_writes and not options.bump:
+        found.append(
+            "Without a revision bump, the revisions of lost writes are used again. Restart all clients that watch or "
+            "cache keys. A backup agent may need `quorate backup run --new-history` once."
+        )
+    found.append(
+        "Recover only one member, and never start the others with their old data. If a majority of them starts and "
+        "cannot reach the recovered member, they form a second cluster with the same ID."
+    )
+    return found
+
+
+def not_needed(plan: Plan) -> str:
+    text = f"{_name(plan.best)} is already the only voter of its cluster, so there is nothing to recover."
+    return f"{_wrapped(text)}\n{_next_steps(plan)}"
+
+
+def recovered(plan: Plan, revision: int) -> str:
+    text = f"Recovered {_name(plan.best)} as a one-member cluster at revision {revision}."
+    return f"{_wrapped(text)}\n{_next_steps(plan)}"
+
+
+def rejoin_commands(plan: Plan) -> list[str]:
+    """Return the commands that add the former voters again, or one with placeholders if they are unknown."""
+    own = plan.best.own
+    endpoints = [f"--endpoints={own.client_urls[0]}"] if own and own.client_urls else []
+    voters = [(each.name or "NAME", ",".join(each.peer_urls)) for each in plan.former_members if not each.is_learner]
+    return [
+        clean(shlex.join(["quorate", "member", "replace", name, f"--peer-urls={urls}", *endpoints]))
+        for name, urls in voters or [("NAME", "URL")]
+    ]
+
+
+def _next_steps(plan: Plan) -> str:
+    text = "Next:\n" + _wrapped(f"Start {_name(plan.best)} with its usual flags. Clients can then use it.", "  1. ")
+    text += _wrapped(
+        "Add the other members, one at a time. Each command adds a learner, prints the settings with which to start "
+        "it on an empty data directory, and promotes it. Add your usual TLS and user flags.",
+        "  2. ",
+    )
+    text += "".join(f"       {command}\n" for command in rejoin_commands(plan))
+    if learners := [each for each in plan.former_members if each.is_learner]:
+        text += _wrapped(f"If needed, add {_names(learners)} again with `etcdctl member add --learner`.", "  3. ")
+    return text

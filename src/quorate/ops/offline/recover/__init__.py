@@ -1,0 +1,13 @@
+"""`quorate recover`: turns the best surviving data directory of a cluster without quorum into a one-member cluster.
+
+Reading order:
+
+    survivor    what a stopped member's files say about its Raft log and its cluster
+    report      the same as JSON, for comparing survivors on different machines
+    plan        which survivor is used, and whether writes may be lost
+    replay      applies the whole log, committed or not, to a copy of the database
+    install     keeps a copy of the directory, and atomically replaces its state
+
+The member and the cluster keep their IDs. The other members count as removed, so one that starts with its old data is
+told so and exits.
+"""

@@ -1,0 +1,246 @@
+"""Turns a survivor's data directory into a one-member cluster, so that an interruption leaves the old or the new state.
+
+The new state is installed in the way in which a member installs a snapshot from its leader, which upstream etcd and
+Quorate both complete at their next start. That needs no exchange of directories, so it also works with --wal-dir.
+
+1. Copy the directory twice: once to keep, and once as scratch space, in which the new database is built.
+2. Put that database into `snap` as `<index>.snap.db`, with a .snap file. Both are ignored while the WAL does not
+   mention them.
+3. Rename a new WAL segment into place, which records the snapshot and commits it. This is the only step that changes
+   the member's state.
+4. Replace `db`, and delete the old segments and .snap files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from quorate.base.units import human_bytes
+from quorate.interfaces import LOCK_FLOCK, Disk, NullLog
+from quorate.membership.member import Member, hex_id, member_json
+from quorate.membership.v2store import Membership, encode_v2store
+from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, raise_if_corrupt, reading
+from quorate.ops.offline.recover.plan import Plan
+from quorate.ops.offline.recover.replay import replay
+from quorate.ops.offline.recover.survivor import Survivor, in_use_error, inspect
+from quorate.ops.offline.restore import bump_revision
+from quorate.raft.types import ConfState, HardState, Snapshot
+from quorate.storage import schema, snapfile
+from quorate.storage.bolt.tx import WriteTx
+from quorate.storage.wal_reader import RecordReader, list_segments
+from quorate.storage.wal_record import (
+    METADATA,
+    SEGMENT_BYTES,
+    SNAPSHOT,
+    Framer,
+    WalSnapshot,
+    encode_wal_snapshot,
+    parse_wal_name,
+    wal_name,
+)
+
+_SCRATCH: Final = "recover.tmp"
+_SNAP_SUFFIXES: Final = (".snap", ".snap.db")
+
+
+@dataclass(frozen=True)
+class Options:
+    """The settings of a recovery."""
+
+    bump: int
+    peer_urls: list[str]  # empty: keep the member's
+    copy_dir: str = ""  # the parent of the copy; empty: the `member` directory
+    set_owner: Callable[[str], None] = lambda _: None  # called for each new file and directory that stays
+
+
+def copy_path(survivor: Survivor, options: Options) -> str:
+    """Return the data directory that keeps the old state. Its name identifies that state."""
+    name = f"before-recover-{hex_id(survivor.member_id)}-{survivor.last_term}-{survivor.last_index}"
+    return f"{options.copy_dir.rstrip('/') if options.copy_dir else survivor.paths.member}/{name}"
+
+
+def check(disk: Disk, survivor: Survivor, options: Options) -> None:
+    """Raise BackupError if the recovery would lack the member's peer URL or disk space."""
+    if survivor.own is None and not options.peer_urls:
+        raise BackupError(
+            f"member {hex_id(survivor.member_id)} was removed from its cluster, so the other members may have much "
+            "newer data. To recover from it anyway, give its peer URL with --peer-urls"
+        )
+    paths, kept = survivor.paths, copy_path(survivor, options)
+    size = _size(disk, paths)
+    copied = 0 if disk.exists(kept) else size - _size(disk, Paths(f"{kept}.tmp"))
+    # The replay preallocates a WAL segment, and the database grows by what it applies.
+    scratch = size + 2 * SEGMENT_BYTES - _size(disk, Paths(f"{paths.member}/{_SCRATCH}"))
+    if not options.copy_dir:
+        _require_space(disk, paths.member, copied + scratch, "keep the copy on another file system with --copy-dir")
+        return
+    if not disk.exists(options.copy_dir):
+        raise BackupError(f"--copy-dir {options.copy_dir} does not exist; create it first")
+    _require_space(disk, options.copy_dir, copied, "choose another --copy-dir")
+    _require_space(disk, paths.member, scratch, "move the data directory to a larger file system")
+
+
+def _require_space(disk: Disk, path: str, needed: int, advice: str) -> None:
+    if (free := disk.free_space(path)) < needed:
+        sizes = f"{human_bytes(needed)} needed, {human_bytes(free)} free"
+        raise BackupError(f"not enough space in {path}: {sizes}; free some, or {advice}")
+
+
+def recover(disk: Disk, plan: Plan, options: Options) -> int:
+    """Recover the best survivor and return its revision. Raises BackupError, StartError, CorruptError, OSError."""
+    survivor, paths = plan.best, plan.best.paths
+    with closing(disk.open(paths.db)) as lock:
+        if not lock.lock(LOCK_FLOCK, wait=False) or not lock.named():
+            raise in_use_error(paths)
+        scratch = Paths(f"{paths.member}/{_SCRATCH}")
+        try:
+            _copy_directory(disk, paths, scratch, options.set_owner)
+            found = inspect(disk, survivor.host, scratch.data_dir)
+            if replace(found, data_dir=survivor.data_dir, wal_dir=survivor.wal_dir) != survivor:
+                raise BackupError(f"{paths.data_dir} has changed since it was inspected; run the command again")
+            _keep_copy(disk, paths, copy_path(survivor, options), options.set_owner)
+            snapshot, revision = _build(disk, plan, options, scratch)
+            _install(disk, paths, scratch, snapshot, options.set_owner)
+        finally:
+            with suppress(OSError):
+                disk.remove_tree(scratch.data_dir)
+    return revision
+
+
+# -- Copies
+
+
+def _files(disk: Disk, paths: Paths) -> tuple[list[str], list[str]]:
+    """Return the names of the files that a member needs, in `snap` and in the WAL directory."""
+    snap, wal = (disk.list_dir(each) if disk.exists(each) else [] for each in (paths.snap, paths.wal))
+    return [name for name in snap if name == "db" or name.endswith(_SNAP_SUFFIXES)], list(filter(parse_wal_name, wal))
+
+
+def _size(disk: Disk, paths: Paths) -> int:
+    total = 0
+    for directory, names in zip((paths.snap, paths.wal), _files(disk, paths), strict=True):
+        for name in names:
+            with closing(disk.open(f"{directory}/{name}", read_only=True)) as file:
+                total += file.size()
+    return total
+
+
+def _copy_directory(disk: Disk, source: Paths, target: Paths, set_owner: Callable[[str], None]) -> None:
+    disk.remove_tree(target.data_dir)
+    directories = (target.data_dir, target.member, target.snap, target.wal)
+    for directory in directories:
+        disk.make_dirs(directory)
+        set_owner(directory)
+    for old, new, names in zip((source.snap, source.wal), (target.snap, target.wal), _files(disk, source), strict=True):
+        for name in names:
+            _copy_file(disk, f"{old}/{name}", f"{new}/{name}")
+            set_owner(f"{new}/{name}")
+    for directory in directories:
+        disk.sync_dir(directory)
+
+
+def _copy_file(disk: Disk, source: str, target: str) -> None:
+    with closing(disk.open(source, read_only=True)) as old, closing(disk.open(target, create=True)) as new:
+        size = old.size()
+        new.truncate(size)
+        for offset in range(0, size, COPY_BYTES):
+            data = old.read_at(COPY_BYTES, offset)
+            if data != bytes(len(data)):  # most of the last WAL segment is only preallocated
+                new.write_at(data, offset)
+        new.sync()
+
+
+def _keep_copy(disk: Disk, paths: Paths, kept: str, set_owner: Callable[[str], None]) -> None:
+    if not disk.exists(kept):  # otherwise an interrupted run has made it
+        _copy_directory(disk, paths, Paths(f"{kept}.tmp"), set_owner)
+        disk.rename(f"{kept}.tmp", kept)
+    disk.sync_dir(kept.rpartition("/")[0] or "/")
+
+
+# -- The new state
+
+
+def _build(disk: Disk, plan: Plan, options: Options, scratch: Paths) -> tuple[Snapshot, int]:
+    """Make the scratch database that of the one-member cluster. Return its Raft snapshot and its revision."""
+    survivor = plan.best
+    replayed = replay(disk, scratch.data_dir, survivor.last_index)
+    old = replayed.membership
+    known = old.members.get(survivor.member_id) or Member(survivor.member_id, [])
+    own = Member(known.id, options.peer_urls or known.peer_urls, known.name, known.client_urls)
+    listed = {member.id for each in plan.survivors for member in each.members}
+    removed = (old.removed | set(old.members) | listed | {each.member_id for each in plan.survivors}) - {own.id}
+    # The index grows by more than the revision, as it does in a running cluster. The backup agent relies on that to
+    # tell a cluster that has moved on from one that was restored.
+    index = survivor.last_index + 1 + 2 * options.bump
+    data = encode_v2store(Membership({own.id: own}, removed, old.version))
+    snapshot = Snapshot(data, index, plan.new_term, ConfState([own.id]))
+
+    def edit(tx: WriteTx) -> None:
+        for name in (schema.MEMBERS, schema.MEMBERS_REMOVED):
+            tx.delete_bucket(name)
+            tx.create_bucket(name)
+        tx.create_bucket(schema.MEMBERS).put(schema.member_key(own.id), member_json(own))
+        for member_id in sorted(removed):
+            tx.create_bucket(schema.MEMBERS_REMOVED).put(schema.member_key(member_id), schema.MEMBER_REMOVED)
+        if options.bump:
+            bump_revision(tx, replayed.revision, options.bump, NullLog())
+        meta = tx.create_bucket(schema.META)
+        meta.put(schema.CONSISTENT_INDEX, schema.encode_u64(snapshot.index))
+        meta.put(schema.TERM, schema.encode_u64(snapshot.term))
+        meta.put(schema.CONF_STATE, schema.encode_conf_state(snapshot.conf_state))
+
+    change(disk, scratch.db, NullLog(), edit)
+    with reading(disk, scratch.db, NullLog()) as (db, _):
+        raise_if_corrupt(db.check())
+    return snapshot, replayed.revision + options.bump
+
+
+def _install(disk: Disk, paths: Paths, scratch: Paths, snapshot: Snapshot, set_owner: Callable[[str], None]) -> None:
+    snaps, segments = _files(disk, paths)
+    received, name = snapfile.snap_db_name(snapshot.index), snapfile.snap_name(snapshot.term, snapshot.index)
+    # A crash may have left a snapshot from the leader that never took effect. It could have the same index.
+    snapfile.remove_beyond(disk, paths.snap, snapshot.index - 1)
+    snapfile.save(disk, scratch.snap, snapshot, NullLog())
+    for old, new in (("db", received), (name, name)):
+        set_owner(f"{scratch.snap}/{old}")
+        disk.rename(f"{scratch.snap}/{old}", f"{paths.snap}/{new}")
+    disk.sync_dir(paths.snap)
+    _commit(disk, paths.wal, snapshot, set_owner)
+    # The lock belongs to the old `db`, so that file is replaced last.
+    for segment in segments:
+        disk.remove(f"{paths.wal}/{segment}")
+        disk.sync_dir(paths.wal)
+    for old in sorted(set(snaps) & set(disk.list_dir(paths.snap)) - {"db", received, name}):
+        disk.remove(f"{paths.snap}/{old}")
+    disk.rename(f"{paths.snap}/{received}", paths.db)
+    disk.sync_dir(paths.snap)
+
+
+def _commit(disk: Disk, wal: str, snapshot: Snapshot, set_owner: Callable[[str], None]) -> None:
+    """Add the WAL segment that makes the snapshot take effect."""
+    last = list_segments(disk, wal, NullLog())[-1]
+    metadata = b""
+    with closing(disk.open(f"{wal}/{last}")) as tail:
+        reader = RecordReader([tail])
+        while (kind := reader.next()) > 0:
+            metadata = reader.data if kind == METADATA else metadata
+        tail.truncate(reader.valid)  # only the last segment may have a torn end
+        tail.sync()
+    framer = Framer(reader.crc)
+    framer.add_crc()
+    framer.add(METADATA, metadata)
+    framer.add(SNAPSHOT, encode_wal_snapshot(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state)))
+    framer.add_state(HardState(snapshot.term, 0, snapshot.index))
+    temporary = f"{wal}/{_SCRATCH}"
+    with closing(disk.open(temporary, create=True)) as file:
+        set_owner(temporary)
+        file.truncate(0)
+        file.write_at(framer.take(), 0)
+        file.sync()
+    number = parse_wal_name(last)
+    assert number is not None, last
+    disk.rename(temporary, f"{wal}/{wal_name(number[0] + 1, snapshot.index)}")
+    disk.sync_dir(wal)

@@ -1,0 +1,114 @@
+"""The report on survivors, which carries them to another machine as JSON. It holds no keys or values.
+
+IDs are hexadecimal strings, because many JSON tools round large numbers. Unknown fields are ignored.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final, TypeVar
+
+from quorate.membership.member import Member, hex_id, member_from_fields, parse_hex_id
+from quorate.ops.offline.recover.survivor import Survivor
+
+T = TypeVar("T")
+
+FORMAT: Final = "quorate-recover-report/1"
+MAX_BYTES: Final = 1 << 20
+_MAX_NUMBER: Final = 1 << 62
+_KINDS: Final = {str: "a string", int: "a whole number", bool: "true or false", list: "a list"}
+
+
+def fields_of(survivor: Survivor) -> dict[str, object]:
+    """Return a survivor as a JSON object."""
+    members = [
+        {
+            "id": hex_id(each.id),
+            "name": each.name,
+            "peerURLs": each.peer_urls,
+            "clientURLs": each.client_urls,
+            "isLearner": each.is_learner,
+        }
+        for each in survivor.members
+    ]
+    return {
+        "host": survivor.host,
+        "dataDir": survivor.data_dir,
+        "walDir": survivor.wal_dir,
+        "clusterID": hex_id(survivor.cluster_id),
+        "memberID": hex_id(survivor.member_id),
+        "term": survivor.term,
+        "lastTerm": survivor.last_term,
+        "lastIndex": survivor.last_index,
+        "commitIndex": survivor.commit_index,
+        "membershipChangePending": survivor.is_changing,
+        "members": members,
+    }
+
+
+def encode_report(survivors: list[Survivor]) -> str:
+    """Return the text of a report."""
+    return json.dumps({"format": FORMAT, "survivors": [fields_of(each) for each in survivors]}, indent=2) + "\n"
+
+
+def decode_report(data: bytes) -> list[Survivor]:
+    """Return the survivors in a report, which may be UTF-8 or UTF-16. Raises ValueError, with the reason."""
+    if len(data) > MAX_BYTES:
+        raise ValueError("the file is too large")
+    if not data.strip():
+        raise ValueError("the file is empty")
+    try:
+        report = json.loads(data)
+    except (ValueError, RecursionError) as error:
+        raise ValueError(f"invalid JSON: {error}") from None
+    if (found := _field(report, "format", str)) != FORMAT:
+        raise ValueError(f"the format is {found!r}, and this version reads {FORMAT!r}")
+    survivors = [_survivor(each) for each in _field(report, "survivors", list)]
+    if not survivors:
+        raise ValueError('"survivors" is empty')
+    return survivors
+
+
+def _survivor(fields: object) -> Survivor:
+    return Survivor(
+        host=_field(fields, "host", str),
+        data_dir=_field(fields, "dataDir", str),
+        wal_dir=_field(fields, "walDir", str),
+        cluster_id=_id(fields, "clusterID"),
+        member_id=_id(fields, "memberID"),
+        term=_number(fields, "term"),
+        last_term=_number(fields, "lastTerm"),
+        last_index=_number(fields, "lastIndex"),
+        commit_index=_number(fields, "commitIndex"),
+        members=[_member(each) for each in _field(fields, "members", list)],
+        is_changing=_field(fields, "membershipChangePending", bool),
+    )
+
+
+def _member(fields: Any) -> Member:
+    member_id = _id(fields, "id")
+    return member_from_fields({**fields, "id": member_id, "isLearner": _field(fields, "isLearner", bool)})[0]
+
+
+def _field(fields: object, name: str, kind: type[T]) -> T:
+    if not isinstance(fields, dict) or name not in fields:
+        raise ValueError(f'"{name}" is missing')
+    value = fields[name]
+    if type(value) is not kind:
+        raise ValueError(f'"{name}" must be {_KINDS[kind]}')
+    return value
+
+
+def _number(fields: object, name: str) -> int:
+    value = _field(fields, name, int)
+    if not 0 <= value < _MAX_NUMBER:
+        raise ValueError(f'"{name}" is out of range')
+    return value
+
+
+def _id(fields: object, name: str) -> int:
+    text = _field(fields, name, str)
+    try:
+        return parse_hex_id(text)
+    except ValueError:
+        raise ValueError(f'"{name}" must be a hexadecimal ID') from None

@@ -1,0 +1,292 @@
+"""Inspection, choice and recovery of data directories on a simulated disk."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+
+import pytest
+
+from quorate.cli.quorate.recover import text
+from quorate.interfaces import NullLog
+from quorate.membership.cluster import Cluster
+from quorate.membership.member import Member, member_json
+from quorate.ops.offline.files import BackupError, Paths
+from quorate.ops.offline.recover.install import Options, check, copy_path, recover
+from quorate.ops.offline.recover.plan import DEFAULT_BUMP, make_plan
+from quorate.ops.offline.recover.replay import replay
+from quorate.ops.offline.recover.report import decode_report, encode_report
+from quorate.ops.offline.recover.survivor import Survivor, inspect
+from quorate.ops.offline.verify import verify_directory
+from quorate.proto import rpc_pb2 as pb
+from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
+from quorate.raft.codec import encode_conf_change
+from quorate.raft.types import (
+    ADD_LEARNER_NODE,
+    ADD_NODE,
+    ENTRY_CONF_CHANGE,
+    ENTRY_NORMAL,
+    REMOVE_NODE,
+    ConfChange,
+    Entry,
+    HardState,
+)
+from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
+from quorate.server.kv.ranges import run_range
+from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.parts import ServerParts
+from quorate.sim.disk import PowerCut, SimDisk
+from tests.unit.storage.loop import FakeLoop
+
+URLS = {name: [f"http://{name}:2380"] for name in ("a", "b", "c")}
+IDS = {each.name: each.id for each in Cluster.from_initial(NullLog(), URLS, "etcd-cluster").member_list()}
+FIRST = len(URLS)  # the entries that add the members
+KEEP = Options(0, [])
+Change = InternalRaftRequest | ConfChange
+
+
+def put(key: str, size: int = 1) -> InternalRaftRequest:
+    return InternalRaftRequest(header=RequestHeader(ID=1), put=pb.PutRequest(key=key.encode(), value=b"v" * size))
+
+
+@contextmanager
+def started(disk: SimDisk, name: str = "a", wal_dir: str = "") -> Iterator[ServerParts]:
+    """Load a directory as a member does, with the flags of its first start."""
+    config = ServerConfig(name=name, data_dir=f"/{name}", dedicated_wal_dir=wal_dir)
+    options = BootstrapOptions(URLS, peer_urls=URLS[name])
+    with closing(Bootstrap(FakeLoop(), disk, NullLog(), config, options).run()) as parts:
+        yield parts
+
+
+def create(disk: SimDisk, changes: Sequence[Change], committed: int, name: str = "a", wal_dir: str = "") -> None:
+    """Write a directory whose log has these entries of term 2. The first `committed` are known to be committed."""
+    entries = [
+        Entry(ENTRY_CONF_CHANGE, 2, index, encode_conf_change(each))
+        if isinstance(each, ConfChange)
+        else Entry(ENTRY_NORMAL, 2, index, each.SerializeToString())
+        for index, each in enumerate(changes, FIRST + 1)
+    ]
+    with started(disk, name, wal_dir) as parts:
+        parts.wal.save(HardState(2, 0, FIRST + committed), entries)
+        parts.wal.sync()
+        end = parts.wal.offset
+    wal = Paths(f"/{name}", wal_dir).wal
+    with closing(disk.open(f"{wal}/{disk.list_dir(wal)[0]}")) as segment:
+        segment.truncate(end + 4096)  # less to copy
+        segment.sync()
+
+
+def run(disk: SimDisk, options: Options = KEEP, wal_dir: str = "") -> None:
+    plan = make_plan([inspect(disk, "host", "/a", wal_dir)])
+    if not plan.is_done:
+        check(disk, plan.best, options)
+        recover(disk, plan, options)
+
+
+def keys_of_sole_member(disk: SimDisk, wal_dir: str = "") -> list[bytes]:
+    with started(disk, "a", wal_dir) as parts:
+        assert [(each.id, each.is_learner) for each in parts.cluster.member_list()] == [(IDS["a"], False)]
+        assert parts.raft_storage.conf_state().voters == [IDS["a"]]
+        assert IDS["a"] not in parts.cluster.removed
+        assert {IDS["b"], IDS["c"]} <= parts.cluster.removed
+        fields = run_range(parts.store, pb.RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)).fields
+        return [each.key for each in pb.RangeResponse.FromString(fields).kvs]
+
+
+def test_entries_after_the_commit_index_are_kept() -> None:
+    disk = SimDisk()
+    create(disk, [put("1"), put("2"), put("3")], 1)
+    before = inspect(disk, "host", "/a")
+    assert (before.last_term, before.last_index, before.commit_index) == (2, FIRST + 3, FIRST + 1)
+    run(disk)
+    assert keys_of_sole_member(disk) == [b"1", b"2", b"3"]
+    assert verify_directory(disk, Paths("/a")).findings == []
+    assert replace(inspect(disk, "host", copy_path(before, KEEP)), data_dir="/a") == before
+
+
+def test_entries_that_are_applied_in_chunks_are_kept() -> None:
+    disk = SimDisk()
+    delete = InternalRaftRequest(delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+    compact = InternalRaftRequest(compaction=pb.CompactionRequest(revision=2000))
+    create(disk, [*[put(f"k{number}") for number in range(3000)], compact, delete, put("last")], 0)
+    run(disk)
+    assert keys_of_sole_member(disk) == [b"last"]
+
+
+@pytest.mark.parametrize("bump", [0, DEFAULT_BUMP])
+def test_revision_bump(bump: int) -> None:
+    disk = SimDisk()
+    create(disk, [put("1"), put("2")], 1)
+    run(disk, Options(bump, []))
+    with started(disk) as parts:
+        assert parts.store.current_rev == 3 + bump
+    assert keys_of_sole_member(disk) == [b"1", b"2"]
+
+
+@pytest.mark.parametrize("wal_dir", ["", pytest.param("/wal", marks=pytest.mark.slow)])
+def test_a_power_cut_at_any_operation_leaves_the_old_or_the_new_state(wal_dir: str) -> None:
+    outcomes = []
+    for operation in range(1, 1000):
+        disk = SimDisk(operation)
+        create(disk, [put("1"), put("2")], 1, wal_dir=wal_dir)
+        before = inspect(disk, "host", "/a", wal_dir)
+        disk.stop_at(operation)
+        try:
+            run(disk, wal_dir=wal_dir)
+        except PowerCut:
+            disk.crash()
+        else:
+            break
+        after = inspect(disk, "host", "/a", wal_dir)
+        outcomes.append("old" if after == before else "new")
+        assert after == before or make_plan([after]).is_done
+        if operation % 2:  # the member may be started before the command is run again
+            with started(disk, "a", wal_dir) as parts:
+                assert parts.raft_storage.last_index() == after.last_index
+        run(disk, wal_dir=wal_dir)
+        assert keys_of_sole_member(disk, wal_dir) == [b"1", b"2"], operation
+        assert inspect(disk, "host", copy_path(before, KEEP)).last_index == before.last_index
+    assert set(outcomes) == {"old", "new"}
+
+
+def test_a_torn_end_of_the_wal_is_dropped() -> None:
+    disk = SimDisk()
+    create(disk, [put("1"), put("2", 20_000)], 0)
+    with closing(disk.open(f"/a/member/wal/{disk.list_dir('/a/member/wal')[0]}")) as segment:
+        segment.truncate(10_000)
+    disk.fail("remove", path="/a/member/wal/")  # keep the old segment, which must be readable
+    with pytest.raises(OSError, match="Input/output"):
+        run(disk)
+    assert keys_of_sole_member(disk) == [b"1"]
+
+
+def test_uncommitted_membership_changes_do_not_survive() -> None:
+    disk = SimDisk()
+    add = ConfChange(0, ADD_NODE, 7, member_json(Member(7, ["http://d:2380"])))
+    create(disk, [put("1"), add, put("2")], 1)
+    found = inspect(disk, "host", "/a")
+    assert (found.is_changing, len(found.voters)) == (True, 4)
+    run(disk)
+    assert keys_of_sole_member(disk) == [b"1", b"2"]
+    with started(disk) as parts:
+        assert 7 in parts.cluster.removed
+
+
+def test_a_member_whose_uncommitted_entries_remove_all_others_still_needs_recovery() -> None:
+    disk = SimDisk()
+    create(disk, [ConfChange(0, REMOVE_NODE, IDS[name]) for name in "bc"], 1)
+    run(disk)
+    assert keys_of_sole_member(disk) == []
+
+
+@pytest.mark.parametrize("committed", [1, 2])
+def test_a_removed_survivor_needs_its_peer_url(committed: int) -> None:
+    disk = SimDisk()
+    create(disk, [put("1"), ConfChange(0, REMOVE_NODE, IDS["a"])], committed)
+    replay(disk, "/a", FIRST + committed)
+    with pytest.raises(BackupError, match=r"was removed .* --peer-urls"):
+        run(disk)
+    run(disk, Options(0, ["http://new:2380"]))
+    assert keys_of_sole_member(disk) == [b"1"]
+    assert inspect(disk, "host", "/a").members[0].peer_urls == ["http://new:2380"]
+
+
+def test_a_learner_becomes_the_voter() -> None:
+    disk = SimDisk()
+    own = Member(IDS["a"], URLS["a"], is_learner=True)
+    with started(disk) as parts:
+        changes = [ConfChange(0, ADD_NODE, IDS[name], member_json(Member(IDS[name], URLS[name]))) for name in "bc"]
+        changes.append(ConfChange(0, ADD_LEARNER_NODE, own.id, member_json(own)))
+        entries = [Entry(ENTRY_CONF_CHANGE, 2, at, encode_conf_change(each)) for at, each in enumerate(changes, 1)]
+        parts.wal.save(HardState(2, 0, 3), entries)
+    assert inspect(disk, "host", "/a").own == own
+    run(disk)
+    assert keys_of_sole_member(disk) == []
+
+
+@pytest.mark.parametrize("is_overwritten", [False, True])
+def test_a_database_ahead_of_the_wal_decides_the_position(is_overwritten: bool) -> None:
+    disk = SimDisk()
+    create(disk, [put("1"), put("2")], 2)
+    replay(disk, "/a", FIRST + 2)
+    disk.remove_tree("/a/member/wal")
+    other = SimDisk()
+    with started(other) as parts:
+        stale = [Entry(ENTRY_NORMAL, 1, FIRST + at, put("stale").SerializeToString()) for at in (1, 2, 3)]
+        parts.wal.save(None, stale if is_overwritten else [])
+        end = parts.wal.offset
+    name = f"/a/member/wal/{other.list_dir('/a/member/wal')[0]}"
+    disk.make_dirs("/a/member/wal")
+    with closing(other.open(name)) as segment:
+        disk.write(name, segment.read_at(end, 0))
+    found = inspect(disk, "host", "/a")
+    assert (found.last_term, found.last_index) == (2, FIRST + 2)
+    run(disk)
+    assert keys_of_sole_member(disk) == [b"1", b"2"]
+
+
+def test_directories_that_are_in_use_changed_or_full_are_refused() -> None:
+    disk = SimDisk()
+    create(disk, [put("1")], 1)
+    plan = make_plan([inspect(disk, "host", "/a")])
+    with started(disk) as parts:
+        for attempt in (lambda: run(disk), lambda: recover(disk, plan, KEEP)):
+            with pytest.raises(BackupError, match="in use"):
+                attempt()
+        parts.wal.save(None, [Entry(ENTRY_NORMAL, 2, FIRST + 2, None)])
+    with pytest.raises(BackupError, match="has changed since it was inspected"):
+        recover(disk, plan, KEEP)
+    disk.capacity = disk.used() + (1 << 20)
+    with pytest.raises(BackupError, match=r"not enough space .* --copy-dir"):
+        run(disk)
+    assert disk.list_dir("/a/member") == ["snap", "wal"]
+
+
+def survivor(member_id: int, term: int, index: int, voters: int = 5) -> Survivor:
+    members = [Member(each, [f"http://m{each}:2380"], f"m{each}") for each in range(1, voters + 1)]
+    return Survivor(f"host{member_id}", "/data", "", 9, member_id, term, term, index, 1, members, False)
+
+
+def test_the_last_term_decides_before_the_last_index_and_ties_are_the_same_everywhere() -> None:
+    assert make_plan([survivor(1, 2, 90), survivor(2, 3, 10), survivor(3, 3, 11)]).best.member_id == 3
+    tied = [survivor(2, 3, 10), survivor(1, 3, 10)]
+    assert make_plan(tied).best == make_plan(tied[::-1]).best
+
+
+def test_mixed_clusters_are_refused() -> None:
+    with pytest.raises(BackupError, match=r"different clusters: 9 \(host1:/data\), a \(host2:/data\)"):
+        make_plan([survivor(1, 2, 9), replace(survivor(2, 2, 9), cluster_id=10)])
+
+
+@pytest.mark.parametrize(
+    ("voters", "left", "may_lose"), [(2, 1, False), (3, 1, True), (3, 2, False), (4, 2, False), (5, 2, True)]
+)
+def test_writes_may_be_lost_only_if_the_missing_voters_are_a_quorum(voters: int, left: int, may_lose: bool) -> None:
+    plan = make_plan([survivor(each, 2, 9, voters) for each in range(1, left + 1)] * 2)
+    assert (plan.may_lose_writes, plan.default_bump) == (may_lose, DEFAULT_BUMP * may_lose)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_report_survives_other_encodings(encoding: str) -> None:
+    found = [survivor(1, 2, 3), replace(survivor(2, 2, 3), cluster_id=(1 << 64) - 1)]
+    assert decode_report(encode_report(found).replace("\n", "\r\n").encode(encoding)) == found
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("lastIndex", "9"), ("lastTerm", True), ("term", -1), ("memberID", "xyz"), ("members", None)]
+)
+def test_an_invalid_report_names_the_field(name: str, value: object) -> None:
+    report = json.loads(encode_report([survivor(1, 2, 3)]))
+    report["survivors"][0][name] = value
+    with pytest.raises(ValueError, match=name):
+        decode_report(json.dumps(report).encode())
+
+
+def test_names_stay_text_in_printed_commands() -> None:
+    found = survivor(1, 2, 3, voters=2)
+    found.members[1].name = "$(reboot)\x1b[2J"
+    shown = text.recovered(make_plan([found]), 1)
+    assert "replace '$(reboot)" in shown
+    assert "\x1b" not in shown
