@@ -892,15 +892,12 @@ def test_expired_ca_advice_installs_certificates_before_restarts(left: timedelta
     assert (found.check, found.advice.startswith(first)) == ("authority-certificate", True)
 
 
-def test_the_member_to_defragment_is_named() -> None:
+def test_free_space_is_reclaimed_without_compaction() -> None:
     state = healthy()
     of("dbSizeQuota", 1_200_000)(state)
     of("dbSizeInUse", 500_000)(state)
     (found,) = run_checks(state)
-    assert (found.check, found.advice.partition(". ")[0]) == (
-        "quota",
-        "Run `ETCDCTL_ENDPOINTS=https://10.0.0.2:2379 etcdctl defrag`",
-    )
+    assert (found.check, found.advice.partition(". ")[0]) == ("quota", "Run `quorate maintain --no-compact`")
 
 
 def test_a_nospace_alarm_has_one_remedy() -> None:
@@ -909,7 +906,7 @@ def test_a_nospace_alarm_has_one_remedy() -> None:
     state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.NOSPACE)]
     advices = {each.check: each.advice for each in run_checks(state)}
     assert advices["quota"] == "Follow the fix for `no-space`."
-    assert f"compact --physical --command-timeout=10m {state.members[0].status.header.revision}`" in advices["no-space"]
+    assert advices["no-space"].startswith("Run `quorate maintain`.")
 
 
 def test_no_voter_is_to_be_removed_while_a_learner_waits_for_promotion() -> None:

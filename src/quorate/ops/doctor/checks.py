@@ -318,24 +318,16 @@ def downgrade_open(state: ClusterState) -> Found:
 
 # -- Space
 
+_DEFRAG = "Run `quorate maintain --no-compact`. It defragments one member at a time."
+
 
 def no_space(state: ClusterState) -> Found:
     if any(alarm.alarm == pb.NOSPACE for alarm in state.alarms):
-        revision = max([member.status.header.revision for member in state.answering()], default=0)
-        advice = (
-            f"Run `etcdctl compact --physical --command-timeout=10m {revision}`, then "
-            "`etcdctl defrag --cluster --command-timeout=10m`. Skip these if you have already run them. If a database "
-            "is still nearly full, delete keys (see `quorate du`) and repeat, or raise --quota-backend-bytes. "
-            "Finally run `etcdctl alarm disarm`."
-        )
+        advice = "Run `quorate maintain`. It compacts, defragments, and disarms the alarm if every member has room."
         # Disarming also clears CORRUPT, and compaction deletes the revisions to compare.
         if blocker := divergence_check(state):
             advice = f"Resolve the `{blocker}` finding first. Until then, do not disarm alarms or compact."
         yield ERROR, "the NOSPACE alarm is active: a database reached its quota, so puts are rejected", advice
-
-
-def _defrag(member: MemberState) -> str:
-    return f"Run `ETCDCTL_ENDPOINTS={member.endpoint} etcdctl defrag`. Defragment one member at a time."
 
 
 def quota(state: ClusterState) -> Found:
@@ -345,9 +337,9 @@ def quota(state: ClusterState) -> Found:
         size, limit = member.status.dbSize, quota_of(member.status, member.metrics)
         if limit and size >= thresholds.QUOTA_WARNING * limit:
             free = size - member.status.dbSizeInUse
-            advice = "Delete keys (see `quorate du`), compact and defragment, or raise --quota-backend-bytes."
+            advice = "Run `quorate maintain`, delete keys (see `quorate du`), or raise --quota-backend-bytes."
             if free > size // 4:
-                advice = _defrag(member)
+                advice = _DEFRAG
             if any(no_space(state)):
                 advice = "Follow the fix for `no-space`."
             if blocker := divergence_check(state):
@@ -384,7 +376,7 @@ def fragmented(state: ClusterState) -> Found:
         size, used = member.status.dbSize, member.status.dbSizeInUse
         if size > thresholds.MIN_DEFRAG_BYTES and used < size // 2:
             text = f"{member.endpoint} uses only {human_bytes(used)} of its {human_bytes(size)} database file"
-            yield WARNING, text, _defrag(member)
+            yield WARNING, text, _DEFRAG
 
 
 def history(state: ClusterState) -> Found:
@@ -392,7 +384,7 @@ def history(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         kept = member.status.header.revision - max(metrics.value("etcd_debugging_mvcc_compact_revision"), 0)
         if kept > thresholds.HISTORY_REVISIONS:
-            advice = "Set --auto-compaction-retention, or run `etcdctl compaction REVISION`."
+            advice = "Set --auto-compaction-retention, or run `quorate maintain`."
             yield WARNING, f"{kept:.0f} revisions have not been compacted", advice
             return
 
