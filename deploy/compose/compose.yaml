@@ -16,6 +16,7 @@ x-settings: &settings
   ETCD_INITIAL_CLUSTER: etcd1=https://etcd1:2380,etcd2=https://etcd2:2380,etcd3=https://etcd3:2380
   ETCD_INITIAL_CLUSTER_STATE: new
   ETCD_INITIAL_CLUSTER_TOKEN: etcd-cluster
+  ETCD_AUTOPILOT: "true"
   ETCD_CERT_FILE: /etc/etcd/ssl/server.pem
   ETCD_KEY_FILE: /etc/etcd/ssl/server-key.pem
   ETCD_TRUSTED_CA_FILE: /etc/etcd/ssl/ca.pem

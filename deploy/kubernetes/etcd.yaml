@@ -48,10 +48,12 @@ spec:
         - --snapshot-count=10000
         - --watch-progress-notify-interval=5s
         - --feature-gates=InitialCorruptCheck=true
+      env:
+        # See docs/autopilot.md. Upstream's image ignores this variable with a warning, but would refuse the flag.
+        - {name: ETCD_AUTOPILOT, value: "true"}
       # To turn on continuous backup, uncomment these lines on all nodes. The recipient is the public key from
       # `quorate backup keygen`. A static pod cannot use a Secret, so give this file mode 0600, or leave out the
       # credentials and give the node a cloud role. A directory works too, if all nodes share it and the pod mounts it.
-      #env:
       #  - {name: ETCD_BACKUP_URL, value: "s3://BUCKET/etcd"}
       #  - {name: ETCD_BACKUP_RECIPIENT, value: "age1..."}
       #  - {name: AWS_ACCESS_KEY_ID, value: "..."}

@@ -39,7 +39,8 @@ class Seeds:
 
     def arguments(self) -> list[str]:
         """Return what Python is to run."""
-        return ["-m", "quorate.sim", "--jobs", "1", "--seeds", f"1..{MAX_SEEDS}", *self.options.split()]
+        seeds = f"1..{MAX_SEEDS}"
+        return ["-m", "quorate.sim", "--jobs", "1", "--seeds", seeds, "--autopilot", "off", *self.options.split()]
 
 
 @dataclass(frozen=True)

@@ -563,4 +563,31 @@ HISTORY: Final = (
     ),
 )
 
-FAULTS: Final = (*CLUSTER, *DISK, *STRANGERS, *HISTORY)
+AUTOPILOT: Final = (
+    Fault(
+        "two-defragmentations",
+        "Autopilot defragments the next member while the previous one is still defragmenting.",
+        Seeds(1, "--autopilot on --members 3 --faults transfer"),
+        (
+            Edit(
+                "server/autopilot/defrag.py",
+                "if self.running is not None or any(each.defragmenting for each in current.reports.values()):",
+                "if False:",
+            ),
+        ),
+    ),
+    Fault(
+        "predecessor-forgotten",
+        "A new leader does not wait for the defragmentation that the previous leader has started.",
+        Seeds(1, "--autopilot on --members 3 --faults transfer"),
+        (
+            Edit(
+                "server/autopilot/defrag.py",
+                " or any(each.defragmenting for each in current.reports.values()):",
+                ":",
+            ),
+        ),
+    ),
+)
+
+FAULTS: Final = (*AUTOPILOT, *CLUSTER, *DISK, *STRANGERS, *HISTORY)

@@ -19,6 +19,7 @@ from quorate.sim.run import Run, describe
 
 _LAST_LINES = 60
 _PROGRESS_S = 30.0
+_AUTOPILOT_EVERY = 4
 _SEEDS_A_PROCESS = 50  # a worker process is then replaced, which frees whatever the runs have leaked
 
 
@@ -39,6 +40,7 @@ class Runner:
     members: int
     faults: list[str]
     without: list[str]
+    autopilot: str = "mixed"
 
     def plan(self, seed: int) -> Plan:
         """Return a seed's plan, with the faults that are wanted."""
@@ -48,6 +50,8 @@ class Runner:
         plan.faults = [name for name in plan.faults if name not in self.without]
         if "bad-cache" in self.without:
             plan.cut_after_failure = True
+        if self.autopilot == "on" or (self.autopilot == "mixed" and seed % _AUTOPILOT_EVERY == 0):
+            plan.use_autopilot()
         return plan
 
     def __call__(self, seed: int) -> Outcome:
@@ -71,6 +75,7 @@ class Runner:
     def _options(self) -> str:
         options = f" --members {self.members}" if self.members else ""
         options += f" --faults {','.join(self.faults)}" if self.faults else ""
+        options += f" --autopilot {self.autopilot}" if self.autopilot != "mixed" else ""
         return options + (f" --without {','.join(self.without)}" if self.without else "")
 
 
@@ -103,10 +108,16 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument(
         "--jobs", type=int, default=os.cpu_count() or 1, help="worker processes (default: one per core)"
     )
+    parser.add_argument(
+        "--autopilot",
+        choices=("on", "off", "mixed"),
+        default="mixed",
+        help="run the members with autopilot and small quotas (default: mixed, in every fourth seed)",
+    )
     parser.add_argument("--keep-going", action="store_true", help="continue after a seed fails")
     options = parser.parse_args(arguments)
     faults, without = ([name for name in text.split(",") if name] for text in (options.faults, options.without))
-    runner = Runner(options.members, faults, without)
+    runner = Runner(options.members, faults, without, options.autopilot)
     if not options.seeds and not options.minutes:
         outcome = runner(options.seed or 1)
         print(outcome.text)

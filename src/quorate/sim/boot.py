@@ -61,6 +61,8 @@ def boot(world: World, node: Node) -> None:
     plan = world.plan
     config = plan.server_config(node.name)
     config.snapshot_count = plan.snapshot_count_at(node.starts, node.rng)
+    if plan.autopilot and world.faulty:
+        config.quota_bytes = node.rng.choice(plan.quotas) or config.quota_bytes
     options = BootstrapOptions(
         initial_cluster=world.initial_cluster(node),
         initial_cluster_token="sim",

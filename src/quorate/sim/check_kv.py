@@ -35,13 +35,13 @@ from quorate.sim.model import Model, holds
 _KINDS = (PutRequest, DeleteRangeRequest, TxnRequest, RangeRequest)
 
 
-def check_kv(model: Model, history: History) -> list[str]:
-    """Return the problems found."""
+def check_kv(model: Model, history: History, small_quota: bool = False) -> list[str]:
+    """Return the problems found. With `small_quota`, members may have exceeded their quotas."""
     ops = [op for op in history.ops if isinstance(op.request, _KINDS) and op.done]
     problems = _check_log(model, history)
     claimed: dict[int, Op] = {}
     for op in ops:
-        problem = _check_answer(model, op, claimed) if op.response is not None else _check_error(model, op)
+        problem = _check_answer(model, op, claimed) if op.response is not None else _check_error(model, op, small_quota)
         if problem:
             problems.append(f"{problem}: {op!r}")
     return problems + _check_order(model, ops)
@@ -140,7 +140,7 @@ def _check_range(model: Model, request: RangeRequest, response: Message | None, 
     return ""
 
 
-def _check_error(model: Model, op: Op) -> str:
+def _check_error(model: Model, op: Op, small_quota: bool) -> str:
     """Check errors that make a claim about the state."""
     error = op.error
     if isinstance(op.request, RangeRequest):
@@ -153,7 +153,9 @@ def _check_error(model: Model, op: Op) -> str:
         key = _key(op.request)
         for entry in model.entries:
             if isinstance(entry.request, PutRequest) and _key(entry.request) == key:
-                return "" if entry.error is error else f"entry {entry.index} had a different outcome"
+                # As in etcd, a put in the log is executed even if it exceeds the quota, and its client gets NO_SPACE.
+                executed = small_quota and error is NO_SPACE and entry.error is None
+                return "" if entry.error is error or executed else f"entry {entry.index} had a different outcome"
         return "" if error is NO_SPACE else "the request is not in the Raft log"
     return ""
 

@@ -109,7 +109,9 @@ class Client:
         """Return one of the common keys."""
         return b"%s%02d" % (PREFIX, self.rng.randrange(self.world.plan.keys))
 
-    def call(self, request: Message, node: Node | None = None, timeout_ns: int = 0) -> Op:
+    def call(
+        self, request: Message, node: Node | None = None, timeout_ns: int = 0, headers: dict[bytes, bytes] | None = None
+    ) -> Op:
         """Start a call and record it in the history."""
         node = node or self.node()
         world = self.world
@@ -117,6 +119,7 @@ class Client:
         world.history.ops.append(op)
         path, answer = _METHODS[request.DESCRIPTOR.name]
         rpc = Rpc(world, self.name, path)
+        rpc.headers.update(headers or {})
 
         def end() -> None:
             op.returned_ns = world.clock.now_ns

@@ -7,6 +7,7 @@
 - Terms and commit indexes never decrease. A restart loses no term, vote or entry that the member had acknowledged.
 - Committed entries are durable on a quorum. This is sampled, because it requires reading the WALs.
 - Raft's configuration and the cluster's member list both match the applied entries.
+- Autopilot never defragments two members at once. Clients' own defragmentations may overlap with anything.
 
 The first member to apply an entry feeds it to the model and the membership. Each member's revision, compacted revision,
 lease count and members are compared with these, which detects entries that were applied twice or skipped.
@@ -15,12 +16,13 @@ lease count and members are compared with these, which detects entries that were
 from __future__ import annotations
 
 import zlib
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import Final
 
 from quorate.base.units import SECOND
 from quorate.interfaces import NullLog
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP_RESP, MSG_VOTE, MSG_VOTE_RESP, NO_LIMIT, Entry, Message
+from quorate.server.autopilot.journal import Journal
 from quorate.sim.disk import SimDisk
 from quorate.sim.environment import Environment, Violation
 from quorate.sim.membership import Configuration
@@ -76,6 +78,7 @@ class Observer:
         self.durable_checks = 0
         self._durable_next_ns = 0
         self.snapshots_installed = 0
+        self._journals: list[Journal] = []  # of every process
 
     def seen(self, node: Node) -> Seen:
         return self._seen[node.name]
@@ -87,6 +90,7 @@ class Observer:
         seen = self.seen(node)
         seen.forget()
         server, parts = node.member()
+        self._journals.append(server.autopilot.journal)
         storage = parts.raft_storage
         state = storage.hard_state()
         if state.term < seen.term:
@@ -126,6 +130,8 @@ class Observer:
         server, parts = node.server, node.parts
         if server is None or parts is None:
             return
+        if server.autopilot.agent.defragmenting:
+            self._check_defragmenting(node)
         seen = self.seen(node)
         turns = server.stats.turns_total
         if turns == seen.turns:
@@ -149,6 +155,22 @@ class Observer:
         if commit > self.commit:
             self._note_commit(node, commit)
         seen.voters = list(parts.node.raft.tracker.config.voters)
+
+    def _check_defragmenting(self, node: Node) -> None:
+        busy = [
+            each.name
+            for each in self._nodes.values()
+            if each.server is not None
+            and each.server.autopilot.agent.defragmenting
+            and each.member_id not in self.membership.removed
+        ]
+        if len(busy) > 1:
+            raise Violation(f"{node.name}: autopilot defragments {' and '.join(busy)} at once")
+
+    def autopilot_counts(self) -> dict[str, int]:
+        """Return how often autopilot has completed each action."""
+        done = Counter(each.action for journal in self._journals for each in journal.actions if each.outcome == "done")
+        return {f"autopilot {action}": done[action] for action in sorted(done)}
 
     def _elected(self, node: Node) -> None:
         server, parts = node.member()

@@ -88,11 +88,13 @@ class Operators:
         node = world.new_node(url)
         node.joining = True
         world.say(f"add {node.name} at {node.url}{' as a learner' if learner else ''}")
-        yield self._client.call(MemberAddRequest(peerURLs=[node.url], isLearner=learner), timeout_ns=_LIMIT_NS)
+        automatic = learner and world.plan.autopilot and self._rng.random() < 0.7
+        request = MemberAddRequest(peerURLs=[node.url], isLearner=learner)
+        yield self._client.call(request, None, _LIMIT_NS, {b"quorate-promote": b"auto"} if automatic else None)
         for _ in range(20):
             node.start()
             yield 700 * MILLISECOND
-            if not learner or not world.faulty or node.gone:
+            if not learner or automatic or not world.faulty or node.gone:
                 return
             promoted = self._client.call(MemberPromoteRequest(ID=node.member_id))
             yield promoted

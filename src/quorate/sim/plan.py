@@ -25,6 +25,7 @@ MAX_LEARNERS: Final = 2
 RANGE_PART_ROWS: Final = 3  # small, so that range reads take many time slices
 WRITE_PART_KEYS: Final = 2  # likewise for range deletes and transactions
 WATCH_STEP_COST: Final = 15  # two watchers get an event directly; the others catch up from the history
+AUTOPILOT_KEEP_NS: Final = 500 * MILLISECOND  # short, so that a run has history that autopilot may compact
 BUILD_STEPS: Final = 5  # small, so that most database commits take several time slices
 
 
@@ -76,6 +77,19 @@ class Plan:
         self.admin = [name for name in ("defrag", "hash", "snapshot", "alarm", "status") if rng.random() < 0.5]
         self.durable_sample = 0.02
         self.links.buffer_bytes = rng.choice((0, 0, 5_000, 50_000))
+        self.autopilot = False
+        self.quotas = [0]  # each start of a member draws one; 0 is the default quota
+        self.defrag_slice_pairs = BackendOptions().defrag_slice_pairs
+
+    def use_autopilot(self) -> None:
+        """Turn autopilot on, with quotas that the workload fills within seconds, and slow defragmentations."""
+        rng = random.Random(f"{self.seed}/autopilot")
+        self.autopilot = True
+        quota = rng.choice((300_000, 600_000, 1_200_000))
+        self.quotas = rng.choice(([quota], [quota, 2 * quota], [quota, quota, 0]))
+        self.value_bytes = rng.choice((3_000, 10_000))
+        self.defrag_slice_pairs = rng.choice((1, 4, 100))
+        self.compacting = self.compacting and rng.random() < 0.4
 
     def server_config(self, name: str) -> ServerConfig:
         return ServerConfig(
@@ -96,6 +110,8 @@ class Plan:
             range_part_rows=RANGE_PART_ROWS,
             write_part_keys=WRITE_PART_KEYS,
             watch_step_cost=WATCH_STEP_COST,
+            autopilot=self.autopilot,
+            autopilot_keep_ns=AUTOPILOT_KEEP_NS,
         )
 
     def snapshot_count_at(self, start: int, rng: random.Random) -> int:
@@ -106,7 +122,12 @@ class Plan:
 
     def backend_options(self) -> BackendOptions:
         """Return how often the database commits."""
-        return BackendOptions(self.batch_interval_ns, self.batch_limit, build_steps=BUILD_STEPS)
+        return BackendOptions(
+            self.batch_interval_ns,
+            self.batch_limit,
+            build_steps=BUILD_STEPS,
+            defrag_slice_pairs=self.defrag_slice_pairs,
+        )
 
     def store_options(self) -> StoreOptions:
         """Return the MVCC store's cache and compaction options."""
@@ -122,6 +143,7 @@ class Plan:
             f"tick {self.tick_ns // MILLISECOND} ms, "
             f"snapshot {self.snapshot_count}{'~' if self.snapshot_counts_vary else ''}/{self.catchup_entries}, "
             f"{links}, sync {self.sync_ns // MICROSECOND} us"
+            f"{f', autopilot with quotas {self.quotas}' if self.autopilot else ''}"
         )
 
 

@@ -7,6 +7,7 @@ from typing import Final
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.membership.cluster import Cluster
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, LeaseKeepAliveRequest, PutRequest
+from quorate.server.shared.config import DEFAULT_QUOTA_BYTES
 from quorate.sim.admin import admin_script, hash_script
 from quorate.sim.boot import boot
 from quorate.sim.check_end import check_end
@@ -86,6 +87,7 @@ class Run(World):
         """Heal a random quorum, make every other fault permanent, and require progress."""
         rng = self.stream("quorum")
         self.faulty = False
+        self._raise_quotas()
         self.clock.run_until(self.clock.now_ns + 10 * MILLISECOND)
         self.resting = False
         voters = self.voters()
@@ -107,6 +109,12 @@ class Run(World):
                 continue
             node.repair()
         self._require_writes(core, "a quorum alone")
+
+    def _raise_quotas(self) -> None:
+        """A full database is a fault too: autopilot does not defragment it while a member is down."""
+        for node in self.nodes.values():
+            if node.server is not None:
+                node.server.quota.limit_bytes = DEFAULT_QUOTA_BYTES
 
     def _require_writes(self, nodes: list[Node], group: str) -> None:
         """Require a successful write through each of these members, except those removed meanwhile."""
@@ -157,7 +165,7 @@ class Run(World):
         """Check the whole history. Raises Violation with the first problem."""
         self.nemesis.over = True
         problems = list(self.history.problems)
-        problems += check_kv(self.model, self.history)
+        problems += check_kv(self.model, self.history, self.plan.autopilot)
         problems += check_watches(self.model, self.history, self.streams, [node.name for node in self.members()])
         problems += check_leases(self)
         problems += check_end(self)
@@ -183,6 +191,7 @@ class Run(World):
             "quiet periods": self.nemesis.quiet_periods,
             "durability checks": observer.durable_checks,
             "faults": sum(self.nemesis.counts.values()),
+            **observer.autopilot_counts(),
         }
 
     def summary(self) -> str:

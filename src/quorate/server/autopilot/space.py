@@ -107,7 +107,7 @@ class Space:
             self._nothing_to_compact(current, report)
             return False
         self._stuck_ns = 0
-        if current.began_ns < self._retry_ns:
+        if current.began_ns < self._retry_ns or self._parts.alarms.corrupt:
             return False
         detail = (
             f"to revision {scan.revision}, which frees {human_bytes(scan.size)}; "

@@ -1,0 +1,230 @@
+"""Autopilot in scripted simulations: real members, virtual time."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.base.units import MILLISECOND, SECOND
+from quorate.errors import NO_SPACE
+from quorate.proto import rpc_pb2 as pb
+from quorate.proto.autopilot_peer_pb2 import Poll
+from quorate.sim.clients import Client
+from quorate.sim.history import Op
+from quorate.sim.node import Node
+from quorate.sim.plan import Plan
+from tests.sim.quiet import leader_of, quiet
+
+QUOTA = 4_000_000
+VALUE = b"v" * 20_000
+
+
+class Cluster:
+    """Three members with autopilot, and one client."""
+
+    def __init__(self, quota: int = QUOTA) -> None:
+        plan = Plan(1, 3)
+        plan.autopilot, plan.quotas = True, [quota]
+        plan.links.delay_ns, plan.links.jitter_ns = MILLISECOND // 10, 0
+        plan.sync_ns = plan.job_ns = MILLISECOND // 10
+        plan.batch_interval_ns, plan.compaction_batch, plan.strict_reconfig = 100 * MILLISECOND, 1000, False
+        plan.durable_sample = 0
+        self.world = quiet(plan)
+        self.client = Client(self.world, "test", None)
+        self.leader = leader_of(self.world)
+        self.followers = [node for node in self.world.nodes.values() if node is not self.leader]
+        self.server = self.leader.member()[0]
+        self.journal = self.server.autopilot.journal
+
+    def run(self, seconds: float) -> None:
+        self.world.clock.run_until(self.world.clock.now_ns + int(seconds * SECOND))
+
+    def call(self, request, node: Node | None = None, headers: dict[bytes, bytes] | None = None) -> Op:
+        op = self.client.call(request, node or self.leader, 10 * SECOND, headers)
+        while not op.done:
+            self.run(0.001)
+        return op
+
+    def put(self, key: str) -> Op:
+        op = self.call(pb.PutRequest(key=key.encode(), value=VALUE))
+        self.run(0.02)
+        return op
+
+    def fragment(self) -> None:
+        for _ in range(40):
+            revision = self.put("key").rev
+        self.call(pb.CompactionRequest(revision=revision))
+
+    def alarm(self, member_id: int, kind: str = "NOSPACE") -> None:
+        self.call(pb.AlarmRequest(action="ACTIVATE", memberID=member_id, alarm=kind))
+
+    def actions(self, action: str) -> list[tuple[int, str]]:
+        return [(each.member_id, each.outcome) for each in self.journal.actions if each.action == action]
+
+    def warnings(self) -> dict[str, str]:
+        return {each.kind: each.text for each in self.journal.warnings.values()}
+
+
+def test_fragmented_members_are_defragmented_once_and_the_leader_last() -> None:
+    cluster = Cluster()
+    cluster.fragment()
+    cluster.run(20)
+    ids = [*sorted(node.member_id for node in cluster.followers), cluster.leader.member_id]
+    assert cluster.actions("defragment") == [(each, "done") for each in ids]
+    assert all(node.member()[0].backend.size() < 100_000 for node in cluster.world.nodes.values())
+    assert cluster.journal.counts["defragment", "fragmented"] == 3
+    assert len(cluster.world.observer.leaders) == 1
+
+
+def test_defragmentation_waits_for_a_member_that_is_down() -> None:
+    cluster = Cluster()
+    cluster.followers[0].kill()
+    cluster.fragment()
+    cluster.run(10)
+    assert cluster.actions("defragment") == []
+    assert f"waits for member {cluster.followers[0].name}" in cluster.warnings()["unhealthy"]
+    cluster.followers[0].start()
+    cluster.run(10)
+    assert len(cluster.actions("defragment")) == 3
+    assert cluster.warnings() == {}
+
+
+def test_defragmentation_waits_for_a_manual_one() -> None:
+    cluster = Cluster()
+    backend = cluster.followers[0].member()[0].backend
+    cluster.followers[0].loop.call(backend.suspend)  # its defragmentation then waits for a commit
+    cluster.put("key")
+    manual = cluster.client.call(pb.DefragmentRequest(), cluster.followers[0], 60 * SECOND)
+    for _ in range(40):
+        cluster.put("key")
+    assert backend.defragmenting
+    # The other members look fragmented without a compaction, which would hold back autopilot too.
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("quorate.server.autopilot.policy.defrag_reason", lambda *_: "fragmented")
+        cluster.run(5)
+        assert cluster.actions("defragment") == []
+        cluster.followers[0].loop.call(backend.resume)
+        cluster.run(3)
+    assert manual.done
+    assert cluster.actions("defragment")
+
+
+def test_members_without_the_flag_or_disk_space_are_skipped() -> None:
+    cluster = Cluster()
+    plain, full = cluster.followers
+    plain.member()[0].config.autopilot = False
+    full.disk.free_space = lambda _: 1000
+    cluster.fragment()
+    cluster.run(10)
+    assert cluster.actions("defragment") == [(cluster.leader.member_id, "done")]
+    assert "quorate maintain" in cluster.warnings()["not-enabled"]
+    assert f"cannot defragment member {full.name}" in cluster.warnings()["disk-space"]
+    assert sum("not-enabled" in line for line in cluster.world.lines) == 1
+
+
+def test_failed_defragmentations_are_retried_less_and_less_often() -> None:
+    cluster = Cluster()
+    broken = cluster.followers[0]
+    broken.disk.free_space = lambda path: 0 if ".tmp." in path else 1 << 40
+    cluster.fragment()
+    cluster.run(30)  # attempts after about 0, 5 and 15 s; the next one is at 35 s
+    assert cluster.actions("defragment").count((broken.member_id, "failed")) == 3
+    assert (cluster.leader.member_id, "done") in cluster.actions("defragment")
+
+
+def test_only_the_latest_ticket_of_the_current_term_starts_a_defragmentation() -> None:
+    cluster = Cluster()
+    server = cluster.followers[0].member()[0]
+    agent = server.autopilot.agent
+
+    def poll(**fields: int):
+        own = {"cluster_id": server.cluster_id, "member_id": server.member_id, "term": server.raft.term}
+        return agent.respond(Poll(**{**own, **fields}))
+
+    outdated, latest = poll().ticket, poll().ticket
+    for wrong in ({"term": server.raft.term - 1}, {"term": server.raft.term + 1}, {"member_id": 1}, {"cluster_id": 1}):
+        assert poll(ticket=latest, **wrong) is None
+    assert not poll(ticket=outdated).defragmenting
+    assert not poll(ticket=latest).defragmenting  # the previous report has replaced it
+    assert poll(ticket=poll().ticket).defragmenting
+
+
+def test_overwrites_are_never_refused_and_recent_history_is_kept() -> None:
+    cluster = Cluster(2 * QUOTA)
+    cluster.followers[0].member()[0].quota.limit_bytes = QUOTA
+    store, kept = cluster.server.store, []
+    for number in range(400):  # twice the smaller quota
+        assert cluster.put(f"/app/events/{number % 10}").error is None
+        if store.compact_rev > 0:
+            kept.append(store.current_rev - store.compact_rev)
+    assert cluster.actions("compact")
+    assert min(kept) * len(VALUE) > QUOTA // 4
+
+
+def test_quota_warning_names_the_prefix_and_live_keys_are_kept() -> None:
+    cluster = Cluster()
+    count = 0
+    while not cluster.server.alarms.no_space:  # at first, a defragmentation may gain enough to disarm the alarm
+        while cluster.put(f"/app/\n/{count}").error is not NO_SPACE:
+            count += 1
+        cluster.run(10)
+    assert 'went to "/app/\\n/"' in cluster.warnings()["quota"]
+    assert "live keys fill" in cluster.warnings()["live-data"]
+    cluster.world.lines.clear()
+    cluster.run(10)
+    assert list(cluster.world.lines) == []  # no further action, and no repeated warning
+    assert cluster.actions("compact") == []
+    assert cluster.call(pb.RangeRequest(key=b"/", range_end=b"0", count_only=True)).response.count >= count
+    cluster.call(pb.DeleteRangeRequest(key=b"/", range_end=b"0"))
+    cluster.run(0.4)
+    assert cluster.actions("compact") == []  # the deletion is too recent
+    cluster.run(5)
+    assert cluster.put("after").error is None
+    assert cluster.warnings() == {}
+
+
+def test_corrupt_alarm_stays() -> None:
+    cluster = Cluster()
+    cluster.alarm(cluster.leader.member_id)
+    cluster.alarm(7, "CORRUPT")
+    cluster.alarm(7)
+    cluster.run(3)
+    assert cluster.server.alarms.list() == [(pb.CORRUPT, 7)]
+
+
+def test_alarm_of_a_removed_member_is_gone_when_the_removal_returns() -> None:
+    cluster = Cluster()
+    full, other = cluster.followers
+    full.kill()
+    cluster.alarm(full.member_id)
+    cluster.run(3)
+    assert cluster.put("key").error is NO_SPACE
+    assert cluster.call(pb.MemberRemoveRequest(ID=full.member_id), other).error is None
+    assert not other.member()[0].alarms.no_space
+
+
+def test_alarm_from_before_the_start_is_gone_when_the_member_is_ready() -> None:
+    cluster = Cluster()
+    cluster.server.autopilot.enabled = False
+    cluster.alarm(7)
+    cluster.run(1)
+    node = cluster.followers[0]
+    node.kill()
+    node.start()
+    while node.server is None or not node.server.members.published:
+        cluster.run(0.001)
+    assert not node.server.alarms.no_space
+
+
+@pytest.mark.parametrize("marked", [True, False])
+def test_only_a_marked_learner_that_has_started_is_promoted(marked: bool) -> None:
+    cluster = Cluster()
+    node = cluster.world.new_node()
+    node.joining = True
+    request = pb.MemberAddRequest(peerURLs=[node.url], isLearner=True)
+    added = cluster.call(request, headers={b"quorate-promote": b"auto"} if marked else None).response.member.ID
+    cluster.run(3)
+    assert cluster.actions("promote") == []
+    node.start()
+    cluster.run(5)
+    assert cluster.server.cluster.member(added).name == node.name
+    assert cluster.server.cluster.member(added).is_learner is not marked
