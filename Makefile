@@ -26,6 +26,7 @@ build: .venv/.built
 
 # Start a member on 127.0.0.1:2379 and print its console's address. It serves while the package is still compiling.
 run: export ETCD_LISTEN_CONSOLE_URL ?= http://127.0.0.1:0
+run: export ETCD_AUTOPILOT ?= true
 run: .venv/.base
 	@if test -n "$$QUORATE_PURE"; then $(MAKE) build; fi
 	@if $(MAKE) -q .venv/.built; then exec $(BIN)/etcd; else exec $(BIN)/python tools/run.py; fi
