@@ -240,3 +240,9 @@ class _Login(OnBehalf):
 
     def fail(self, error: RpcError) -> None:
         self.call.fail(error)
+
+    def waits(self, now_ns: int) -> None:
+        self.call.waits(now_ns)
+
+    def runs(self, now_ns: int) -> None:
+        self.call.runs(now_ns)

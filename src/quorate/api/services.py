@@ -6,6 +6,7 @@ from quorate.api.audit import AuditService
 from quorate.api.auth import AuthService
 from quorate.api.autopilot import AutopilotService
 from quorate.api.check import Guard
+from quorate.api.clients import ClientsService
 from quorate.api.cluster import ClusterService
 from quorate.api.election import ElectionService
 from quorate.api.health import HealthService
@@ -36,6 +37,7 @@ class Services:
         self.election = ElectionService(server, self.kv)
         self.health = HealthService()
         self.insight = InsightService(server)
+        self.clients = ClientsService(server)
 
     def requests(self) -> list[tuple[str, bytes, int]]:
         """Return (call type, client API version, count) for the calls that passed the first checks."""
@@ -57,3 +59,4 @@ class Services:
         self.election.register(router, guard)
         self.health.register(router, guard)
         self.insight.register(router, guard)
+        self.clients.register(router, guard)  # last, because it monitors the other methods

@@ -12,6 +12,7 @@ from quorate.cli.framework.command import COMPLETION, Command
 from quorate.cli.quorate.backup.commands import BACKUP, RESTORE
 from quorate.cli.quorate.backup.undo_command import UNDO
 from quorate.cli.quorate.blame_command import BLAME
+from quorate.cli.quorate.clients_commands import CLIENTS, SLOW
 from quorate.cli.quorate.flags import GLOBAL_FLAGS
 from quorate.cli.quorate.repair.commands import MAINTAIN, MEMBER
 
@@ -78,7 +79,7 @@ ROOT = Command(
     example=_EXAMPLES,
     flags=GLOBAL_FLAGS,
     sections={
-        "Inspect a cluster:": ("doctor", "top", "du", "history", "blame", "console"),
+        "Inspect a cluster:": ("doctor", "top", "clients", "slow", "du", "history", "blame", "console"),
         "Maintain and repair:": ("maintain", "member"),
         "Back up and restore:": ("backup", "restore", "undo"),
         "Set up and test a cluster:": ("certs", "benchmark"),
@@ -87,6 +88,8 @@ ROOT = Command(
     },
     commands=[
         *QUORATE_COMMANDS,
+        CLIENTS,
+        SLOW,
         MAINTAIN,
         MEMBER,
         BACKUP,

@@ -14,6 +14,7 @@ from quorate.base.units import human_bytes
 from quorate.errors import NOT_SUPPORTED_FOR_LEARNER
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.backup import continuous_backup, own_history, reported_progress
+from quorate.ops.doctor.clients import heavy_listers, stalled_watchers
 from quorate.ops.doctor.divergence import DECIDE, TWO_CLUSTERS, corrupt, divergence_check
 from quorate.ops.doctor.finding import ERROR, WARNING, Finding, Found
 from quorate.ops.doctor.security import (
@@ -520,7 +521,7 @@ CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     members_down, members_unknown, no_leader, no_agreement, stuck, leaders_differ, clusters_differ, member_lists_differ,
     peers_apart, leader_changes, lagging, even_voters, unstarted, learners, versions_differ, old_version,
     downgrade_open, corrupt, no_space, quota, filling, fragmented, history, many_leases, hot_key, backups,
-    continuous_backup,
+    continuous_backup, stalled_watchers, heavy_listers,
     slow_sync, slow_commit, slow_peers, slow_applies, waiting, descriptors, slow_watchers, member_certificate,
     client_certificate, authority_certificate, open_to_all, open_peers, peer_urls, clocks,
 )  # fmt: skip

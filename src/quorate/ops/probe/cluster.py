@@ -19,6 +19,7 @@ from quorate.client.target import parse_targets
 from quorate.errors import AUTH_NOT_ENABLED, UNAVAILABLE
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.certificates import Validity, authorities
+from quorate.ops.probe.client_load import ClientLoad, measure_clients
 from quorate.ops.probe.metrics import SYNCS, Growth, Metrics, hashed_bytes
 from quorate.ops.probe.ports import PortProbe, hangs, probe_tls_port, request_plaintext
 from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down, has_started, quorum_lost, spare_voters
@@ -54,6 +55,7 @@ class MemberState:
     peer_port: PortProbe = field(default_factory=PortProbe)  # probed only if the peer URL is https
     is_proxy: bool = False  # `etcd grpc-proxy`, which forwards to any member and lists only itself
     growth: Growth | None = None
+    clients: ClientLoad | None = None
 
 
 @dataclass(frozen=True)
@@ -179,6 +181,7 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
         if compare:
             await _measure_again(access, state)
             await _compare_hashes(clients, state)
+        await _ask_for_clients(clients, state)
     if access.tls is not None and access.tls.cert_file:
         state.client_certificate = Validity.of_file(access.tls.cert_file)
     if access.tls is not None and access.tls.ca_file:
@@ -334,6 +337,18 @@ async def _measure_again(access: Access, state: ClusterState) -> None:
         if not any(0 < count < MIN_RECENT_SAMPLES for count in syncs) or time.monotonic() - begun_s > MAX_SAMPLING_S:
             return
         await asyncio.sleep(WATCHED_S)
+
+
+async def _ask_for_clients(clients: _Clients, state: ClusterState) -> None:
+    """Fetch each member's stalled watchers and heavy listers."""
+
+    async def ask(each: MemberState) -> None:
+        client = clients.of(each.endpoint)
+        each.clients = await measure_clients(clients.access, client, each.endpoint, each.before, each.metrics)
+
+    await asyncio.gather(*[ask(each) for each in state.answering()])
+    errors = {each.clients.error for each in state.members if each.clients and each.clients.error}
+    state.unknown += [f"stalled watchers and heavy listers: {error}" for error in sorted(errors)]
 
 
 async def _note_silent(access: Access, state: ClusterState) -> None:

@@ -242,6 +242,8 @@ class Applier:
         end_ns = self._loop.monotonic_ns()
         self._note(kind, request, data, answer, end_ns - begin_ns)
         if pending is not None:
+            pending.done.runs(begin_ns)
+            pending.done.sends(end_ns)
             self._stats.answered(kind, True, end_ns - pending.begun_ns)
             if end_ns - pending.begun_ns > TRACE_NS:
                 self._slow.write(kind, request, answer, pending.begun_ns, begin_ns, end_ns)
@@ -253,7 +255,7 @@ class Applier:
         self._stats.applied(kind, not refused or answer is COMPACTED, took_ns)
         if refused or took_ns > self._slow.warning_ns:
             error = answer if isinstance(answer, RpcError) and answer is not COMPACTED else None
-            self._slow.entry(kind, request, data, answer if isinstance(answer, bytes) else b"", error, took_ns)
+            self._slow.entry(kind, request, data, answer, error, took_ns)
 
     def _answer_of(self, kind: int, request: object) -> object:
         try:

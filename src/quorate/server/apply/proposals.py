@@ -142,6 +142,7 @@ class Proposals:
             return False
         pending = self._pending[suffix] = Pending(kind, request, done, data, self._ticks.now, info, begun_ns)
         pending.origin, pending.unix_ms = origin, unix_ms
+        done.waits(begun_ns)
         self.budget.used += len(data)
         if leading:
             self.leading.append(data)
