@@ -21,7 +21,8 @@ RUNBOOKS = {
         """,
         impact="""
             Quorum is a majority of the voters: 2 of 3, or 3 of 5. Without quorum, all writes and linearizable reads
-            fail. Learners do not count toward quorum.
+            fail. Learners do not count toward quorum. A Quorate member that restarts without quorum serves its status
+            and serializable reads after three election timeouts. An upstream member then serves nothing.
         """,
         confirm="""
             - On the member's machine, find out why it stopped.
@@ -104,7 +105,7 @@ RUNBOOKS = {
             - If the leader's disk has stalled, stop the leader so that the others elect a new one.
               $ systemctl stop etcd
             - If the disks work, follow "Test the peer network".
-            - Do not use `--force-new-cluster`. The members still have their data.
+            - Do not use `quorate recover` or `--force-new-cluster`. The members still have their data.
         """,
         procedures=(TEST_PEER_NETWORK,),
     ),
@@ -161,8 +162,8 @@ RUNBOOKS = {
         "The endpoints belong to different clusters",
         meaning="""
             The endpoints report different cluster IDs, or they belong to separate clusters with the same ID (split
-            brain). A split happens if old members return after `--force-new-cluster`, or if several members were
-            started without `--initial-cluster`. This is an error.
+            brain). A split happens if old members return after `quorate recover` or `--force-new-cluster`, or if
+            several members were started without `--initial-cluster`. This is an error.
         """,
         impact="""
             Clients that use these endpoints see different data depending on the endpoint. Doctor checked only the first
@@ -186,7 +187,7 @@ RUNBOOKS = {
         meaning="""
             The members disagree about the cluster's membership. This is normal for a moment after a membership change.
             If it persists, a member is partitioned or the cluster has split in two, for example after
-            `--force-new-cluster`. This is an error.
+            `quorate recover` or `--force-new-cluster`. This is an error.
         """,
         impact="If the cluster has split, both sides can accept writes and their data diverges.",
         confirm="""
@@ -196,7 +197,7 @@ RUNBOOKS = {
         """,
         fix="""
             - Do not add or remove any member yet.
-            - If the member with the outdated list is lagging or partitioned, and nobody used `--force-new-cluster`,
+            - If the member with the outdated list is lagging or partitioned, and nobody recovered from quorum loss,
               restore its peer connections and let it catch up.
               $ quorate doctor --explain peers-apart
             - If each side has its own leader, follow "Resolve diverged data".
