@@ -137,9 +137,14 @@ def test_replace_add_and_remove_members(lab: Lab) -> None:
 
 @pytest.mark.long
 def test_quorum_loss_with_a_surviving_disk(lab: Lab) -> None:
+    (recover,) = commands("Recover from one survivor", "recovery.md")
+    report, choose = commands("Choose among several survivors", "recovery.md")
+    assert commands("Add the other members again", "recovery.md") == commands("Add a member", "operations.md")
     lab.destroy("etcd1")
+    lab.run(report, "etcd2")
+    assert "Survivors of cluster" in lab.attempt(choose, "etcd3")[1]  # without --yes, it changes nothing
     lab.destroy("etcd3")
-    lab.run('stop_member; quorate recover --data-dir="$DATA_DIR" --yes; start_member; wait_member', "etcd2")
+    lab.run(recover.replace("recover", "recover --yes") + "wait_member", "etcd2")
     assert lab.run("etcdctl member list", "etcd2").count(", started, ") == 1
     assert healthy_count(add_member(lab, "etcd1")) == 2
     assert healthy_count(add_member(lab, "etcd3")) == 3

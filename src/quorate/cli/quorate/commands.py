@@ -14,6 +14,7 @@ from quorate.cli.quorate.backup.undo_command import UNDO
 from quorate.cli.quorate.blame_command import BLAME
 from quorate.cli.quorate.clients_commands import CLIENTS, SLOW
 from quorate.cli.quorate.flags import GLOBAL_FLAGS
+from quorate.cli.quorate.recover.declaration import RECOVER
 from quorate.cli.quorate.repair.commands import MAINTAIN, MEMBER
 
 
@@ -80,7 +81,7 @@ ROOT = Command(
     flags=GLOBAL_FLAGS,
     sections={
         "Inspect a cluster:": ("doctor", "top", "clients", "slow", "du", "history", "blame", "console"),
-        "Maintain and repair:": ("maintain", "member"),
+        "Maintain and repair:": ("maintain", "member", "recover"),
         "Back up and restore:": ("backup", "restore", "undo"),
         "Set up and test a cluster:": ("certs", "benchmark"),
         "Run Quorate's etcd programs:": ("server", "ctl", "utl"),
@@ -92,6 +93,7 @@ ROOT = Command(
         SLOW,
         MAINTAIN,
         MEMBER,
+        RECOVER,
         BACKUP,
         RESTORE,
         UNDO,
