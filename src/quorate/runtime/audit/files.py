@@ -44,7 +44,7 @@ class AuditFiles:
             except BlockingIOError:
                 raise OSError(errno.EBUSY, "another member writes to this file; give each member its own") from None
             # After a power loss, a file may contain zeros.
-            if not _BEGINNING.startswith(os.pread(fd, len(_BEGINNING), 0).strip(b"\0")):
+            if not _BEGINNING.startswith(os.pread(fd, 4096, 0).strip(b"\0")[: len(_BEGINNING)]):
                 raise OSError(errno.EEXIST, "the file exists and is not an audit log; choose another path")
             size = os.fstat(fd).st_size
             complete = next((offset + len(block) for offset, block in blocks_before(fd, size)), 0)

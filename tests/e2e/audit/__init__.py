@@ -1,0 +1,1 @@
+"""The audit log and `quorate blame`, with real members."""

@@ -1,0 +1,1 @@
+"""The audit log: its records, files and search."""

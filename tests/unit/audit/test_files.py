@@ -1,0 +1,182 @@
+"""Rotation, searching, merging, and a disk that fails."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from quorate.errors import RpcError
+from quorate.ops.keys.audit import MemberLog, merge
+from quorate.proto.audit_pb2 import AuditGap, AuditRecord, AuditSearchRequest
+from quorate.runtime.audit import files as files_module
+from quorate.runtime.audit import search as search_module
+from quorate.runtime.audit import sink as sink_module
+from quorate.runtime.audit.files import AuditFiles
+from quorate.runtime.audit.search import search
+from quorate.runtime.audit.sink import FileSink
+from quorate.server.audit.lines import Position, key_field
+from quorate.server.audit.recorder import Batch
+from tests.support.waiting import until
+
+
+def line(revision: int, key: bytes = b"k", end: bytes = b"") -> bytes:
+    head = b'{"v":1,"time":"2026-01-01T00:00:00.000Z","term":2,"index":%d,"revision":%d' % (revision, revision)
+    return head + b',"method":"Put"' + key_field("key", key) + key_field("range_end", end) + b"}\n"
+
+
+def batch(revision: int) -> Batch:
+    return Batch(line(revision), 1, revision, Position(2, revision, revision))
+
+
+def content(path: str) -> list[tuple[int, ...]]:
+    """Return (revision,) for each record, and (first, last, dropped) for each gap."""
+    lines = map(json.loads, Path(path).read_bytes().splitlines())
+    return [tuple(each[name] for name in ("first_revision", "revision", "dropped") if name in each) for each in lines]
+
+
+@pytest.fixture
+def files(tmp_path: Path) -> Iterator[AuditFiles]:
+    made = AuditFiles(str(tmp_path / "logs" / "audit.log"), 16_000)
+    made.open()
+    yield made
+    made.close()
+
+
+def test_rotation_bounds_the_total_and_keeps_the_newest(files: AuditFiles) -> None:
+    folder = Path(files.path).parent
+    (folder / "audit.log.20260101").write_text("not ours")
+    for revision in range(2, 500):
+        files.append(line(revision))
+        assert sum(each.stat().st_size for each in folder.iterdir()) <= 16_000 + len("not ours")
+    (folder / "audit.log.20260101").unlink()
+    assert {each.stat().st_mode & 0o777 for each in folder.iterdir()} == {0o600}
+    found = search(files, AuditSearchRequest(limit=1000))
+    oldest = found.records[-1].revision
+    assert [each.revision for each in found.records] == list(range(499, oldest - 1, -1))
+    assert 300 < oldest < 400
+    assert [(gap.first_revision, gap.last_revision) for gap in found.gaps] == [(2, oldest)]
+
+
+@pytest.mark.parametrize(("name", "value"), [("RECORDS_MAX", 7), ("SCANNED_BYTES", 1), ("PARSED_LINES", 3)])
+def test_paging_returns_each_record_once_despite_rotation(
+    files: AuditFiles, monkeypatch: pytest.MonkeyPatch, name: str, value: int
+) -> None:
+    monkeypatch.setattr(files_module, "BLOCK_BYTES", 250)
+    monkeypatch.setattr(search_module, name, value)
+    for revision in range(2, 50):
+        files.append(line(revision, b"k" * (300 if revision % 9 == 0 else 1)))
+    request, revisions, calls = AuditSearchRequest(key=b"k", range_end=b"l", limit=1000), [], 0
+    while not calls or request.cursor:
+        found = search(files, request)
+        revisions += [each.revision for each in found.records]
+        request.cursor, calls = found.cursor, calls + 1
+        files.append(line(100 + calls))
+    assert revisions == list(range(49, 1, -1))
+    assert calls > 6
+
+
+@pytest.mark.parametrize(
+    ("key", "end", "revisions"),
+    [
+        (b"/a", b"", [6, 5, 2]),
+        (b"/a/", b"/a0", [6, 5, 4, 3]),
+        (b"/a/\xff", b"", [6, 5, 4]),
+        (b"/b", b"", [6]),
+        (b"/c", b"\0", [7, 6]),
+        (b"!", b"", []),
+    ],
+)
+def test_search_finds_keys_and_ranges_that_overlap(
+    files: AuditFiles, key: bytes, end: bytes, revisions: list[int]
+) -> None:
+    spans = [(b"/a", b""), (b"/a/1", b""), (b"/a/\xff", b""), (b"/", b"/b"), (b"/", b"\0"), (b"/c", b"")]
+    for revision, span in enumerate(spans, 2):
+        files.append(line(revision, *span) + b'\0\0"key":"/a"\n[1]\n' + line(99, b"/a").replace(b'"v":1', b'"v":2'))
+    assert [each.revision for each in search(files, AuditSearchRequest(key=key, range_end=end)).records] == revisions
+
+
+def test_bad_cursor_is_refused(files: AuditFiles) -> None:
+    assert isinstance(search(files, AuditSearchRequest(cursor="../x")), RpcError)
+
+
+def test_deleted_file_is_created_again(files: AuditFiles) -> None:
+    os.remove(files.path)
+    files.append(line(2))
+    assert content(files.path) == [(2,)]
+
+
+def test_other_files_are_left_alone(files: AuditFiles, tmp_path: Path) -> None:
+    (tmp_path / "db").write_bytes(b"\0" * 16 + b"precious")
+    (tmp_path / "text").write_bytes(b"precious")
+    for path, text in ((files.path, "another member"), (tmp_path, "regular file")):
+        with pytest.raises(OSError, match=text):
+            AuditFiles(str(path), 16_000).open()
+    for name in ("db", "text"):
+        with pytest.raises(OSError, match="not an audit log"):
+            AuditFiles(str(tmp_path / name), 16_000).open()
+        assert (tmp_path / name).read_bytes().endswith(b"precious")
+
+
+def test_full_disk_leaves_no_torn_line_and_one_gap(files: AuditFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+    full, write = threading.Event(), os.write
+
+    def write_unless_full(fd: int, data: bytes) -> int:
+        if full.is_set() and threading.current_thread().name == "audit":
+            write(fd, data[:10])
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return write(fd, data)
+
+    monkeypatch.setattr(os, "write", write_unless_full)
+    monkeypatch.setattr(sink_module, "RETRY_S", 0.01)
+    loop, log = Mock(), Mock()
+    loop.aio.call_soon_threadsafe = lambda _soon, call: call()
+    sink = FileSink(files, loop, log)
+    sink.write(batch(2))
+    until(lambda: sink.metrics()["quorate_audit_records_total"] == 1)
+    full.set()
+    sink.write(batch(3))
+    sink.write(batch(4))
+    until(lambda: sink.metrics()["quorate_audit_dropped_total"] == 2)
+    full.clear()
+    until(lambda: log.info.called)  # without a further record
+    sink.close()
+    assert content(files.path) == [(2,), (3, 4, 2)]
+    assert [call.kwargs["error"] for call in log.warn.mock_calls] == ["no space left on device"]
+
+
+def test_stuck_file_bounds_the_queue_and_delays_one_commit(files: AuditFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+    released, append = threading.Event(), files.append
+    monkeypatch.setattr(files, "append", lambda data: released.wait(60) and append(data))
+    monkeypatch.setattr(sink_module, "QUEUE_BYTES", 500)
+    loop = Mock()
+    loop.work.side_effect = lambda job, _done: job()
+    sink = FileSink(files, loop, Mock())
+    for revision in range(2, 10):
+        sink.write(batch(revision))
+        sink.before_commit()
+    assert (loop.work.call_count, sink.metrics()["quorate_audit_dropped_total"]) == (1, 6)
+    released.set()
+    until(lambda: sink.metrics()["quorate_audit_queued_bytes"] == 0)
+    monkeypatch.setattr(sink_module, "COMMIT_WAIT_S", 60)
+    sink.write(batch(10))
+    sink.before_commit()
+    assert content(files.path) == [(2,), (3,), (4, 9, 6), (10,)]
+    sink.close()
+
+
+def test_merge_removes_duplicates_and_reports_only_common_gaps() -> None:
+    def member(name: str, indexes: list[int], gap: tuple[int, int]) -> MemberLog:
+        records = [AuditRecord(index=at, unix_nanos=ord(name) - at, cursor=f"{name}{at}") for at in indexes]
+        return MemberLog(name, name, "", records=records, gaps=[AuditGap(first_revision=gap[0], last_revision=gap[1])])
+
+    found = merge([member("a", [9, 8, 3], (4, 7)), member("b", [9, 7, 3], (2, 5)), member("c", [3], (4, 9))], 3, {})
+    assert [each.index for each in found.records] == [9, 8, 7]
+    assert found.cursors == {"a": "a8", "b": "b7", "c": ""}
+    assert [(gap.first_revision, gap.last_revision) for gap in found.gaps] == [(4, 5)]

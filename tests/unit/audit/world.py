@@ -1,0 +1,79 @@
+"""A member in one process that writes its audit log to real files, without threads."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from google.protobuf.message import Message
+
+from quorate.errors import RpcError
+from quorate.interfaces import Disk
+from quorate.runtime.audit.files import AuditFiles
+from quorate.runtime.audit.search import newest
+from quorate.server.audit.recorder import Batch, Recorder, Sink
+from quorate.server.audit.rules import parse_rules
+from quorate.server.shared.config import ServerConfig
+from quorate.wire.rpc import ServerCall
+from tests.unit.server.world import Node
+
+
+class Call(ServerCall):
+    def __init__(self, address: str = "192.0.2.7:4000", cert: str | None = None) -> None:
+        self.address, self.cert = address, cert
+        self.answer: bytes | RpcError | None = None
+
+    def peer(self) -> str:
+        return self.address
+
+    def common_name(self) -> str | None:
+        return self.cert
+
+    def complete(self, response: bytes) -> None:
+        self.answer = response
+
+    def fail(self, error: RpcError) -> None:
+        self.answer = error
+
+
+class DirectSink(Sink):
+    def __init__(self, files: AuditFiles) -> None:
+        self.files = files
+
+    def write(self, batch: Batch) -> None:
+        self.files.append(batch.data)
+
+    def before_commit(self) -> None:
+        pass
+
+
+class Audited(Node):
+    def __init__(
+        self, path: Path, disk: Disk | None = None, config: ServerConfig | None = None, rules: str = ""
+    ) -> None:
+        super().__init__(disk, config)
+        self.path = path
+        self.files = AuditFiles(str(path), 1 << 30)
+        self.files.open()
+        server = self.server
+        sink = DirectSink(self.files)
+        self.audit = Recorder(self.parts, server.auth, server.access, server.applier.position, parse_rules(rules), sink)
+        self.audit.start(*newest(self.files))
+        server.applier.start_audit(self.audit)
+        self.start()
+
+    def ask(self, kind: int, request: Message, call: Call | None = None) -> bytes | RpcError | None:
+        """Submit a request as a client."""
+        asking = call or Call()
+        self.server.proposer.submit(kind, request, request.SerializeToString(), asking)
+        self.loop.run_until(lambda: asking.answer is not None)
+        return asking.answer
+
+    def lines(self) -> list[dict[str, Any]]:
+        self.audit.flush()
+        return [json.loads(line) for line in self.path.read_bytes().splitlines()]
+
+    def table(self, *names: str) -> list[tuple[Any, ...]]:
+        """Return some fields of the lines that have a key."""
+        return [tuple(line.get(name) for name in names) for line in self.lines() if "op" in line]
