@@ -119,6 +119,7 @@ class Gateway:
             return
         call = GatewayCall(route, method, reply, extra, metadata, request.peer, self._shared)
         call.traffic = request.traffic
+        call.gateway_cert = request.common_name
         if timeout_ns is not None:
             call.timer = self._loop.later(timeout_ns, call.guarded(call.expired))
         _Reading(self, route, call, request, streamed)

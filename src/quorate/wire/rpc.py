@@ -49,6 +49,9 @@ class ServerCall(Completion):
     on_drain: Callable[[], None] | None
     """Called when `queued_bytes` falls back to zero."""
 
+    gateway_cert: str | None = None
+    """The CommonName of a JSON gateway client's certificate. It is audited, but never identifies a user."""
+
     # For `quorate clients`, `quorate slow` and the log. A time of 0 means "not yet".
     traffic: Traffic | None = None  # of the connection
     user: str = ""  # set once the call is authenticated
