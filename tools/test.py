@@ -15,15 +15,14 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 BIN = ROOT / ".venv" / "bin"
 CORES = ["wire", "raft", "storage", "mvcc", "lease", "auth", "server"]
-BACKUP = "tests/e2e/backup"  # these tests mostly wait for the agent's next upload, so they get an extra worker
+WORKERS = (os.cpu_count() or 1) + 1  # many tests wait for timeouts, so one worker per core leaves cores idle
 
 
 def main() -> int:
     words = sys.argv[1:]
     if words != ["--long"]:
         return pytest("-m", "not long", *words)
-    failed = pytest("-m", "long", f"--ignore={BACKUP}")
-    failed |= pytest("-n", str((os.cpu_count() or 1) + 1), BACKUP)
+    failed = pytest("-m", "long")
     if os.environ.get("QUORATE_PURE") != "1":
         print("Running the core packages' tests with the compiled modules:", flush=True)
         paths = [f"tests/unit/{package}" for package in CORES]
@@ -33,7 +32,7 @@ def main() -> int:
 
 def pytest(*words: str) -> int:
     """Run pytest on all cores; return its status."""
-    command = [str(BIN / "python"), "-m", "pytest", "-n", "auto", "--dist", "loadfile", *words]
+    command = [str(BIN / "python"), "-m", "pytest", "-n", str(WORKERS), "--dist", "loadfile", *words]
     env = {**os.environ, "QUORATE_ETCD": str(BIN / "etcd"), "PYTHONHASHSEED": "random"}
     return subprocess.run(command, cwd=ROOT, env=env, check=False).returncode
 
