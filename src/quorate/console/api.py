@@ -296,15 +296,15 @@ async def autopilot(request: Request) -> Response:
 
 async def connections(request: Request) -> Response:
     order = query(request).get("order", b"sent").decode()
-    return JSONResponse(await clients.connections(request.state.session.access, order))
+    return JSONResponse(await clients.connections(request.state.session.health.pool(), order))
 
 
 async def slow_requests(request: Request) -> Response:
-    return JSONResponse(await clients.slow_requests(request.state.session.access))
+    return JSONResponse(await clients.slow_requests(request.state.session.health.pool()))
 
 
 async def audit_records(request: Request) -> Response:
-    return JSONResponse(await audit.page(request.state.session.access, query(request)))
+    return JSONResponse(await audit.page(request.state.session.health.pool(), query(request)))
 
 
 async def lease_list(request: Request) -> Response:

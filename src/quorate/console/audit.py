@@ -6,8 +6,12 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from starlette.exceptions import HTTPException
+
+from quorate.client import EtcdError, PermissionDeniedError
 from quorate.client.ranges import span
 from quorate.console.urls import range_json
+from quorate.errors import INVALID_ARGUMENT
 from quorate.ops.keys.audit import OFF, ON, UNREACHABLE, UPSTREAM, search
 from quorate.ops.probe.access import Access
 from quorate.proto.audit_pb2 import AuditRecord
@@ -20,13 +24,20 @@ _FIELDS = ("revision", "user", "cert", "method", "op", "deleted", "lease", "targ
 async def page(access: Access, params: Mapping[str, bytes]) -> dict[str, Any]:
     """Return the newest records that match `key` (with `prefix`), `user` and `method`, for JSON.
 
-    `older` in the result continues the search when it is passed as a parameter. Raises EtcdError or ValueError.
+    `older` in the result continues the search when it is passed as a parameter. Raises EtcdError, HTTPException or
+    ValueError.
     """
     key, end = params.get("key", b""), b""
     if key and params.get("prefix"):
         key, end = span(key, None, prefix=True)
     user, method = [params.get(name, b"").decode() for name in ("user", "method")]
-    found = await search(access, key, end, user=user, method=method, limit=PAGE, cursors=_cursors(params.get("older")))
+    cursors = _cursors(params.get("older"))
+    try:
+        found = await search(access, key, end, user=user, method=method, limit=PAGE, cursors=cursors)
+    except EtcdError as error:
+        if error.code == INVALID_ARGUMENT and not isinstance(error, PermissionDeniedError):
+            raise HTTPException(400, error.text.removeprefix("quorate: ")) from None
+        raise
     names = {each.id: each.name for each in found.members}
     return {
         "rows": [_as_json(each, names.get(each.member) or each.member) for each in found.records],

@@ -8,7 +8,8 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any
 
-from quorate.console.autopilot import Autopilot
+from quorate.console import autopilot
+from quorate.console.pool import Pool
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import ClusterState, fetch_state
@@ -31,7 +32,7 @@ class Health:
     def __init__(self, access: Access, *, lasting: bool = False) -> None:
         self._access = access
         self._lasting = lasting
-        self._autopilot = Autopilot(access)
+        self._pool = Pool(access)
         self._recorder: Recorder
         self._recording: asyncio.Task[None] | None = None
         self._last_request_s = 0.0
@@ -51,7 +52,8 @@ class Health:
             moment = await self._recorder.next()  # a request may be waiting for the first sample
             while self._lasting or time.monotonic() < self._last_request_s + IDLE_TIMEOUT_S:
                 moment = await self._recorder.next(moment)
-            await self._autopilot.close()
+                await self._pool.close(keep=[*self._access.endpoints, *[each.endpoint for each in moment.members]])
+        await self._pool.close()
 
     async def close(self) -> None:
         tasks = {task for task in (self._check_task, self._recording) if task is not None}
@@ -59,7 +61,7 @@ class Health:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
-        await self._autopilot.close()
+        await self._pool.close()
 
     async def state(self, again: bool = False, fresh_s: float | None = None) -> ClusterState:
         """Return the cluster's state, which is cached for `fresh_s` or FRESH_S. Raises EtcdError.
@@ -88,10 +90,14 @@ class Health:
         moment = self._recorder.moments[-1] if self._recorder.moments else None
         return moment and [(each.endpoint, bool(each.error), each is moment.leader) for each in moment.members]
 
+    def pool(self) -> Pool:
+        """Return the clients for single members. They are closed when their member leaves or the recording stops."""
+        self.wake()
+        return self._pool
+
     async def autopilot(self) -> dict[str, Any]:
         """Return the actions and warnings of autopilot, for JSON."""
-        self.wake()
-        return await self._autopilot.as_json(await self._recorder.next())
+        return await autopilot.status(self.pool(), await self._recorder.next())
 
     async def outage(self) -> dict[str, Any]:
         """Return the members that are down and whether quorum is lost, for JSON."""

@@ -1,6 +1,6 @@
 // The Overview's list of autopilot actions. It is loaded only if a member runs autopilot.
 
-import { h, sentence } from "./dom.js";
+import { h } from "./dom.js";
 import { records, text, when } from "./lists.js";
 
 const FIRST = 5;
@@ -10,7 +10,7 @@ const COLUMNS = [
 	["Action", "text", ({ action }) => ACTIONS[action] ?? action],
 	["Member", "text", ({ member }) => member && text(member)],
 	["Outcome", "text", ({ outcome }) => h(outcome === "failed" ? "span.problem" : "span", outcome)],
-	["Reason", "long", ({ detail }) => sentence(detail)],
+	["Reason", "long", ({ reason, detail }) => `${reason.replace("-", " ")}: ${detail}`],
 ];
 
 let expanded = false;

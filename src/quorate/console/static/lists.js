@@ -6,8 +6,10 @@ import { head, link } from "./main.js";
 await stylesheet("lists.css");
 
 // A page that loads once, and again on Refresh. A subclass has `heading`, `command`, `load` and `denied`,
-// and may have `filters`, and `unavailable` as a hint for when the cluster does not respond.
+// and may have `filters`.
 export class Report extends HTMLElement {
+	unavailable = "This page needs a running member. If authentication is enabled, logging in also needs quorum.";
+
 	async show(params) {
 		const request = (this.request = {});
 		const again = () => this.show(params);
@@ -17,7 +19,7 @@ export class Report extends HTMLElement {
 		try {
 			parts = await this.load(params);
 		} catch (error) {
-			parts = [error.answer?.denied ? empty("Permission denied", this.denied(params)) : failure(error, again), error.status === 502 && this.unavailable && h("p.note.hint", this.unavailable)];
+			parts = [error.answer?.denied ? empty("Permission denied", this.denied(params)) : failure(error, again), error.status === 502 && h("p.note.hint", this.unavailable)];
 		}
 		if (this.request === request) body.replaceChildren(...parts.flat().filter(Boolean));
 	}

@@ -26,8 +26,8 @@ class Overview extends HTMLElement {
 		follow(this.charts, (metrics) => {
 			this.facts.replaceChildren(summary(metrics));
 			this.members.replaceChildren(members(metrics.members));
-			this.span.textContent = metrics.at.length > 1 ? `Last ${seconds(metrics.at.at(-1) - metrics.at[0])}` : "";
 			if (!this.charts.querySelector(".plot:hover")) this.charts.replaceChildren(...charts(metrics));
+			this.span.textContent = this.charts.firstChild && metrics.at.length > 1 ? `Last ${seconds(metrics.at.at(-1) - metrics.at[0])}` : "";
 		});
 	}
 
@@ -99,7 +99,7 @@ export function finding({ check, severity, text, advice }) {
 }
 
 function charts({ members, at, series, elections }) {
-	if (members.every(({ error }) => error)) return [];
+	if (!series.size.flat().some(Boolean)) return [];
 	const marks = elections.map((each) => ({ at: each.at, title: `${each.leader} became leader` }));
 	const lines = (name) => members.map((member, place) => ({ name: member.name || member.endpoint || member.id, numbers: series[name][place], file: name === "in_use" ? series.size[place] : null }));
 	// Only request rates are summed over the members.

@@ -1,0 +1,219 @@
+"""The Clients and Audit pages, and autopilot on the Overview."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from quorate.client import BlockingClient
+from quorate.client.ops import put
+from quorate.console import audit
+from quorate.console.audit import PAGE
+from quorate.console.health import Health
+from quorate.ops.probe.access import Access
+from tests.e2e.cluster.harness import cluster
+from tests.e2e.console.browser import Browser
+from tests.e2e.console.serving import Console, console
+from tests.e2e.console.test_pages import HTML, TEXT, at, sign_in
+from tests.e2e.ops.archives import QUORATE
+from tests.support.oracle import Member, run, running
+
+pytestmark = [pytest.mark.process, pytest.mark.long]
+
+ROWS = "[...document.querySelectorAll('.records tbody tr')].map(row => [...row.cells].map(cell => cell.innerText))"
+FITS = "(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))"
+ALL_SLOW = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"]
+EVE = f"-{HTML}\u202e'{'e' * 200}"  # may read and write /app/
+EVE_SHOWN = EVE.replace("\u202e", r"\u{202e}")
+
+
+@pytest.fixture(scope="module")
+def active(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
+    """A member with autopilot, an audit log and authentication, on which every request counts as slow."""
+    log = tmp_path_factory.mktemp("audit") / "audit.log"
+    flags = ["--autopilot", "--quota-backend-bytes=8000000", f"--audit-log={log}", "--bcrypt-cost=4", *ALL_SLOW]
+    with running("ours", flags=flags) as member:
+        with BlockingClient(member.endpoint) as client:
+            client.role_add("app")
+            client.role_grant("app", "readwrite", "/app/", prefix=True)
+            for user, role in (("root", "root"), (EVE, "app")):
+                client.user_add(user, "word")
+                client.user_grant_role(user, role)
+            client.auth_enable()
+        yield member
+
+
+@pytest.fixture(scope="module")
+def served(active: Member) -> Iterator[Console]:
+    with console(active.endpoint, "--user=root:word") as served:
+        yield served
+
+
+@pytest.fixture
+def page(browser: Browser, served: Console) -> Iterator[Browser]:
+    """A new session as root. The pages must log no error."""
+    browser.open("about:blank")
+    browser.open(served.next_address())
+    browser.until("document.querySelector('nav')")
+    browser.problems.clear()
+    yield browser
+    assert browser.problems == []
+
+
+def client_of(member: Member, user: str) -> BlockingClient:
+    return BlockingClient(member.endpoint, user=user, password="word")
+
+
+def check_layout(page: Browser) -> None:
+    """Check that names stay text, and that the page fits a phone."""
+    assert page.run("document.querySelectorAll('main img').length") == 0
+    page.size(360, 700)
+    try:
+        assert page.run(FITS)
+        assert page.run("[...document.querySelectorAll('.wide:has(.records)')].every(each => each.scrollWidth < 360)")
+    finally:
+        page.size(1280, 800)
+
+
+def search(page: Browser, **fields: str) -> None:
+    for name, value in fields.items():
+        page.run(f"document.querySelector('[name={name}]').value = {json.dumps(value)}")
+    before = page.run("location.hash")
+    page.click("Search")
+    page.until(f"location.hash !== {json.dumps(before)}")
+
+
+def test_refreshing_does_not_log_in_again(active: Member) -> None:
+    """Otherwise the console would fill the audit log with its own logins."""
+
+    async def work() -> None:
+        health = Health(Access([active.endpoint], user=EVE, password="word"))
+        root = Access([active.endpoint], user="root", password="word")
+
+        async def refresh() -> object:
+            await audit.page(health.pool(), {"key": b"/app/"})
+            await health.autopilot()
+            return (await audit.page(root, {"user": EVE.encode(), "method": b"Authenticate"}))["rows"]
+
+        try:
+            logins = await refresh()
+            assert logins
+            assert await refresh() == logins
+        finally:
+            await health.close()
+
+    asyncio.run(work())
+
+
+def test_audit_from_a_key_to_filters_and_older_records(page: Browser, active: Member) -> None:
+    key = f"/app/{HTML}"
+    with client_of(active, "root") as root, client_of(active, EVE) as eve:
+        root.txn([], [put(f"/many/{number}", "") for number in range(PAGE + 5)])
+        root.put(key, "")
+        eve.put("/app/other", "")
+        revision = eve.delete("/app/", prefix=True).header.revision
+    at(page, "#/keys?in=/app/")
+    page.click("Audit log")
+    rows = page.until(f"{ROWS}.length === 3 && {ROWS}")
+    assert [rows[0][1], *rows[0][3:]] == [str(revision), "DeleteRange", "delete /app/… (2 keys)", "ok", "m1"]
+    assert rows[0][2].startswith(f"{EVE_SHOWN}\n127.0.0.1:")
+    assert rows[2][4] == f"put {key}"
+    check_layout(page)
+    page.click(key)
+    page.click("Audit log")
+    page.until(f"{ROWS}.map(row => row[3]).join() === 'DeleteRange,Put'")
+    search(page, user=EVE)
+    page.until(f"{ROWS}.map(row => row[3]).join() === 'DeleteRange'")
+    page.click("Copy command")
+    command = page.until("document.querySelector('output code')?.textContent")
+    done = run("bash", "-c", f"{shlex.join(QUORATE)} --password=word -w json {command.removeprefix('quorate')}")
+    assert done.returncode == 0, (command, done.stderr)
+    assert [each["revision"] for each in json.loads(done.stdout)["records"]] == [revision]
+    search(page, method="Put")
+    page.until(f"{TEXT}.includes('No record in the retained log matches')")
+    search(page, key="", user="", method="Txn")
+    first = page.until(f"{ROWS}.length === {PAGE} && {ROWS}")
+    page.click("Older")
+    rest = page.until(f"{ROWS}.length === 5 && {ROWS}")
+    assert len({row[4] for row in first + rest}) == PAGE + 5
+
+
+def test_clients_and_slow_requests(page: Browser, active: Member) -> None:
+    with client_of(active, EVE) as eve:
+        eve.put(f"/app/{HTML}/big", "x" * 200_000)
+        eve.range(f"/app/{HTML}/", prefix=True)
+        at(page, "#/clients?order=lists")
+        row = page.until(f"{ROWS}[0]")
+        assert row[0].startswith(f"{EVE_SHOWN}\n127.0.0.1:")
+        assert row[-1] == f"Listed /app/{HTML}/… 1 time in the last minute, 200 kB"
+        check_layout(page)
+        page.click("Slow requests")
+        row = page.until(f"{ROWS}.find(row => row[3].startsWith('200 kB sent'))")
+        assert row[2].split("\n") == ["KV/Range", f"/app/{HTML}/…"]
+        assert "apply " in row[-1]
+        check_layout(page)
+        eve.delete("/app/", prefix=True)
+
+
+def test_pages_follow_the_signed_in_user(page: Browser, active: Member) -> None:
+    with client_of(active, "root") as root:
+        lease = root.lease_grant(600).ID
+        root.put("/secret", "", lease=lease)
+        root.put("/app/own", "")
+    sign_in(page, EVE)
+    for place, text in {
+        "clients": "Only users with the root role can see clients",
+        "clients?slow=1": "Only users with the root role can see clients",
+        "audit": "Only users with the root role can see all records",
+        "audit?key=/secret": "only the records of keys that you may read",
+        "audit?key=/app/&prefix=1": "put /app/own",
+        "leases": "Listing leases requires permission",
+        f"leases?id={lease:x}": "You may not read all of its keys",
+        "overview": "Only users with the root role can see its actions",
+    }.items():
+        at(page, f"#/{place}")
+        assert "/secret" not in page.until(f"{TEXT}.includes({text!r}) && {TEXT}"), place
+
+
+def test_autopilot_actions_and_warnings(page: Browser, active: Member) -> None:
+    with client_of(active, "root") as root:
+        for _ in range(4):
+            revision = root.put("/rewritten", "x" * 500_000).header.revision
+        root.compact(revision, physical=True)
+        page.until(f"{ROWS}.some(row => row.slice(1, 4).join() === 'Defragment,m1,done')", 60)
+        check_layout(page)
+        for number in range(12):
+            root.put(f"/live/{number}", "x" * 500_000)
+        page.until("document.querySelector('.findings').innerText.match(/Autopilot: .*\\/live\\//)", 60)
+
+
+@pytest.mark.parametrize(
+    "path", ["audit?older=[]", "audit?older=x", "audit?method=x", "audit?user=%FF", "clients?order=x", "leases?from=x"]
+)
+def test_invalid_parameters(served: Console, path: str) -> None:
+    assert served.send("GET", f"/api/{path}")[0] == 400
+
+
+@pytest.mark.oracle
+@pytest.mark.slow
+def test_mixed_cluster_with_a_member_down(browser: Browser, tmp_path: Path) -> None:
+    with cluster(["ours", "3.7", "ours"]) as made:
+        first, _, third = made.members
+        first.stop()
+        first.flags.append(f"--audit-log={tmp_path / 'audit.log'}")
+        first.start()
+        made.puts(first, ["/k"])
+        third.kill()
+        with console(first.endpoint) as served:
+            browser.open(served.next_address())
+            browser.until(f"location.port === '{served.port}' && document.querySelector('nav')")
+            for place in ("audit", "clients"):
+                at(browser, f"#/{place}")
+                text = browser.until(f"{ROWS}.length && {TEXT}", 60)
+                assert "Not included: m2 (upstream etcd" in text
+                assert "No response from m3: " in text
