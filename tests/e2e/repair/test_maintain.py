@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable
 
 import pytest
 
@@ -18,10 +17,10 @@ pytestmark = pytest.mark.process
 QUOTA = "--quota-backend-bytes=8388608"
 
 
-def fill(client: BlockingClient, key_of: Callable[[int], str]) -> None:
-    for number in range(1000):
+def fill(client: BlockingClient) -> None:
+    for _ in range(1000):
         try:
-            client.put(key_of(number), "x" * 100_000)
+            client.put("filler", "x" * 100_000)
         except EtcdError as error:
             if "space exceeded" in error.text:
                 return
@@ -35,7 +34,7 @@ def test_one_command_recovers_from_nospace(kind: str) -> None:
     with cluster([kind] * 3, [QUOTA]) as made, BlockingClient(made.members[0].endpoint, timeout_s=20) as client:
         at, leader = made.members[0], made.leader()
         client.put("kept", "yes")
-        fill(client, lambda _: "filler")
+        fill(client)
         assert "Would compact" in quorate(at, "maintain", "--dry-run").stdout
         assert client.alarms()
         assert client.range("kept", revision=2).kvs
@@ -55,11 +54,16 @@ def test_one_command_recovers_from_nospace(kind: str) -> None:
 @pytest.mark.parametrize("kind", SLOW_KINDS)
 def test_live_keys_fill_the_quota(kind: str) -> None:
     with cluster([kind], [QUOTA]) as made, BlockingClient(made.members[0].endpoint, timeout_s=20) as client:
-        fill(client, lambda number: f"live/{number}")
-        count = client.range("live/", prefix=True, count_only=True).count
+        for number in range(40):
+            client.put(f"live/{number}", "x" * 100_000)
+        made.members[0].stop()
+        made.members[0].flags = ["--quota-backend-bytes=3000000"]
+        made.members[0].start()
+        client.status()  # a read is retried until the client has reconnected
+        fill(client)
         assert "Live keys fill the quota of m1" in quorate(made.members[0], "maintain", "--quiet", status=1).stderr
         assert client.alarms()
-        assert client.range("live/", prefix=True, count_only=True).count == count
+        assert client.range("live/", prefix=True, count_only=True).count == 40
         client.delete("live/", prefix=True)
         assert "Disarmed NOSPACE of m1" in quorate(made.members[0], "maintain").stdout
         client.put("after", "yes")

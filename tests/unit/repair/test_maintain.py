@@ -96,6 +96,15 @@ def test_nothing_is_defragmented_or_disarmed_while_a_member_is_down() -> None:
     assert not session.calls
 
 
+def test_live_keys_that_nearly_fill_the_quota_are_a_warning() -> None:
+    session = full("up")
+    session.set_sizes(1000, 900)
+    events: list[Event] = []
+    asyncio.run(Round(session, Options(), events.append).run())
+    assert [each.outcome for each in events if "Live keys nearly fill" in each.message] == ["warning"]
+    assert not session.alarms
+
+
 def test_dry_run_sends_nothing() -> None:
     session = full("up up up")
     maintain(session, Options(dry_run=True))

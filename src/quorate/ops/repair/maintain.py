@@ -25,7 +25,7 @@ HANDOVER_BYTES = 10_000_000  # a smaller database blocks its member for less tim
 HEALTH_WAIT_S = 60.0  # for a member that was just defragmented to catch up
 SAMPLES = 3  # a single sample of the revisions may fall between a write and the update of the applied index
 
-DONE, SKIPPED, PROBLEM, STARTED = "done", "skipped", "problem", "started"
+DONE, SKIPPED, WARNING, PROBLEM, STARTED = "done", "skipped", "warning", "problem", "started"
 
 
 @dataclass(frozen=True)
@@ -275,6 +275,9 @@ class Round:
         for node in lacking:
             if alarms or node.quota:
                 self._report(Event("check", PROBLEM, self._why_full(node), node.label))
+        for node in view.nodes:
+            if node.has_room and node.quota and node.in_use >= TIGHT_SHARE * node.quota:
+                self._report(Event("check", WARNING, self._why_used(node, "nearly fill"), node.label))
         if alarms and lacking:
             self._report(Event("disarm", PROBLEM, "NOSPACE stays active, so the cluster still rejects writes."))
         elif alarms:
@@ -296,13 +299,16 @@ class Round:
         if node.in_use < FULL_SHARE * node.quota:
             advice = "" if node.is_voter else " A learner cannot be defragmented; promote or replace it."
             return f"The database file of {name} fills its quota, although only {used} are in use.{advice}"
-        options = self._options
+        return self._why_used(node, "fill")
+
+    def _why_used(self, node: Node, verb: str) -> str:
+        options, name, used = self._options, node.label, f"{human_bytes(node.in_use)} of {human_bytes(node.quota)}"
         if not options.compacts or options.keep_s is not None or options.keep_revisions is not None:
             return (
-                f"Keys and their history fill the quota of {name} ({used}). Run `quorate maintain` without options to "
+                f"Keys and their history {verb} the quota of {name} ({used}). Run `quorate maintain` without options to "
                 "keep less history."
             )
         return (
-            f"Live keys fill the quota of {name} ({used}). Delete keys (see `quorate du`) or raise "
+            f"Live keys {verb} the quota of {name} ({used}). Delete keys (see `quorate du`) or raise "
             "--quota-backend-bytes, then run this command again."
         )

@@ -50,7 +50,7 @@ MAINTAIN = Command(
         switch("no-compact", "keep all history"),
         seconds("step-timeout", "time limit for one compaction or defragmentation", 600),
         switch("dry-run", "only show what would be done"),
-        switch("quiet", "print only problems"),
+        switch("quiet", "print only warnings and problems"),
     ],
     long="Compact the history, defragment the members that gain enough from it, and disarm NOSPACE if every member has "
     "room. Members are defragmented one at a time, the leader last, and only while all are healthy. Keys are never "

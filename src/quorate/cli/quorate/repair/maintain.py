@@ -1,4 +1,4 @@
-"""`quorate maintain`: run one round, and print what it did. Problems go to stderr."""
+"""`quorate maintain`: run one round, and print what it did. Warnings and problems go to stderr."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.repair.common import in_session
-from quorate.ops.repair.maintain import PROBLEM, STARTED, Event, Options, Round
+from quorate.ops.repair.maintain import PROBLEM, STARTED, WARNING, Event, Options, Round
 from quorate.ops.repair.session import Session
 from quorate.ops.repair.view import View
 
@@ -28,7 +28,7 @@ def run(context: Context) -> None:
             events.append(event)
         if wants_json:
             return
-        if event.outcome == PROBLEM:
+        if event.outcome in (WARNING, PROBLEM):
             sys.stderr.write(clean(event.message) + "\n")
         elif not context.on("quiet") and (event.outcome != STARTED or sys.stdout.isatty()):
             context.print(clean(event.message) + "\n")
