@@ -71,7 +71,7 @@ class SlowCalls(CallMonitor):
         traffic = call.traffic
         if call.sent_bytes >= LARGE_BYTES and traffic is not None and method.path in _READS:
             key, end = key_range(method.path, request)
-            if end:
+            if end and not _is_page_of_names(method.path, request):
                 traffic.note_list(key, end, call.sent_bytes, end_ns)
         if took_ns > self.threshold_ns:
             self.total += 1
@@ -117,6 +117,14 @@ class SlowCalls(CallMonitor):
         slow.fsync_nanos = fsync
         slow.apply_nanos = end_ns - running_ns - send
         slow.send_nanos = send
+
+
+def _is_page_of_names(path: bytes, request: bytes) -> bool:
+    """Return whether a served read asked for a limited number of keys without values, as key browsers do."""
+    if path == _TXN:
+        return False
+    ranged = pb.RangeRequest.FromString(request)
+    return ranged.keys_only and ranged.limit > 0
 
 
 def shown_name(name: str) -> str:

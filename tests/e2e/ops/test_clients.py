@@ -101,34 +101,34 @@ def unread_gateway_watch(member: Member, prefix: str, websocket: bool) -> Iterat
 
 
 @pytest.fixture(scope="module")
-def ours() -> Iterator[Member]:
+def node() -> Iterator[Member]:
     with running("ours", flags=ALL_SLOW) as member:
         yield member
 
 
-def test_stalled_watchers_and_a_short_lived_lister_are_named(ours: Member) -> None:
-    fill(ours, "/big/")
+def test_stalled_watchers_and_a_short_lived_lister_are_named(node: Member) -> None:
+    fill(node, "/big/")
     for _ in range(3):
-        list_once(ours, "/big/")
-    healthy = report(ours, "doctor")
+        list_once(node, "/big/")
+    healthy = report(node, "doctor")
     assert not {"stalled-watchers", "heavy-listers"} & {each["check"] for each in healthy["findings"]}
     assert healthy["unknown"] == []
 
     with ExitStack() as stack:
-        stack.enter_context(stopped_watcher(ours, "/w/"))
-        plain, tunneled = (stack.enter_context(unread_gateway_watch(ours, "/w/", each)) for each in (False, True))
-        fill(ours, "/w/", 40)
+        stack.enter_context(stopped_watcher(node, "/w/"))
+        plain, tunneled = (stack.enter_context(unread_gateway_watch(node, "/w/", each)) for each in (False, True))
+        fill(node, "/w/", 40)
         for _ in range(9):
-            list_once(ours, "/big/")
+            list_once(node, "/big/")
 
         def stalled() -> list[int]:
-            [found] = asyncio.run(fetch_clients(Access([ours.url]), "backlog", 3))
+            [found] = asyncio.run(fetch_clients(Access([node.url]), "backlog", 3))
             return [each.stalled_nanos for each in found.response.clients]
 
         until(lambda: min(stalled()) >= 5 * 10**9, why=stalled)
-        rows = {each["protocol"]: each for each in report(ours, "clients", "--sort=backlog", "--limit=3")["clients"]}
-        found = {each["text"]: each["check"] for each in report(ours, "doctor")["findings"]}
-        text = quorate(ours, "clients").stdout
+        rows = {each["protocol"]: each for each in report(node, "clients", "--sort=backlog", "--limit=3")["clients"]}
+        found = {each["text"]: each["check"] for each in report(node, "doctor")["findings"]}
+        text = quorate(node, "clients").stdout
 
     assert set(rows) == {"grpc", "json", "websocket"}
     assert (rows["json"]["address"], rows["websocket"]["address"]) == (plain, tunneled)
@@ -145,7 +145,7 @@ def test_stalled_watchers_and_a_short_lived_lister_are_named(ours: Member) -> No
     assert 'prefix "/big/"' in text
 
 
-def test_every_kind_of_list_is_reported_with_its_size(ours: Member) -> None:
+def test_every_kind_of_list_is_reported_with_its_size(node: Member) -> None:
     def ranged(name: str, **options: Any) -> pb.RangeRequest:
         return pb.RangeRequest(key=f"/size-{name}".encode(), range_end=b"/size0", **options)
 
@@ -153,23 +153,23 @@ def test_every_kind_of_list_is_reported_with_its_size(ours: Member) -> None:
         return pb.TxnRequest(success=[pb.RequestOp(request_range=ranged(name)), *more])
 
     async def ask() -> None:
-        async with Access([ours.url]).client() as client:
+        async with Access([node.url]).client() as client:
             await client.channel.unary(methods.RANGE, ranged("plain"))
             await client.channel.unary(methods.RANGE, ranged("sorted", sort_target="VALUE", sort_order="DESCEND"))
             await client.channel.unary(methods.TXN, txn("read"))
             await client.channel.unary(methods.TXN, txn("write", pb.RequestOp(request_put=pb.PutRequest(key=b"k"))))
             await client.channel.unary(methods.RANGE_STREAM, ranged("stream"))
 
-    fill(ours, "/size/")
+    fill(node, "/size/")
     asyncio.run(ask())
     gateway = encoded(key="/size-gateway", range_end="/size0")
     in_txn = {"success": [{"request_range": encoded(key="/size-json-txn", range_end="/size0")}]}
     for path, body in (("range", gateway), ("txn", in_txn)):
-        with urllib.request.urlopen(f"{ours.url}/v3/kv/{path}", json.dumps(body).encode()) as response:
+        with urllib.request.urlopen(f"{node.url}/v3/kv/{path}", json.dumps(body).encode()) as response:
             assert len(response.read()) > LIST_BYTES
 
     def logged(message: str, name: str) -> list[dict[str, Any]]:
-        lines = [json.loads(line) for line in ours.log_tail(1 << 20).splitlines()[1:] if f"/size-{name}" in line]
+        lines = [json.loads(line) for line in node.log_tail(1 << 20).splitlines()[1:] if f"/size-{name}" in line]
         return [line for line in lines if line["msg"] == message]
 
     until(lambda: logged("request stats", "json-txn"))
@@ -183,15 +183,15 @@ def test_every_kind_of_list_is_reported_with_its_size(ours: Member) -> None:
             assert too_long["response"] == f"size:{stats['response size']}", name
 
 
-def test_slow_requests_have_phases_that_add_up_and_no_values(ours: Member) -> None:
+def test_slow_requests_have_phases_that_add_up_and_no_values(node: Member) -> None:
     def recorded() -> bool:  # the calls of an earlier test may have used up this second's sample
-        fill(ours, "/\x1b[2J/")
-        list_once(ours, "/\x1b[2J/")
-        [found] = asyncio.run(fetch_slow(Access([ours.url])))
+        fill(node, "/\x1b[2J/")
+        list_once(node, "/\x1b[2J/")
+        [found] = asyncio.run(fetch_slow(Access([node.url])))
         return {b"/\x1b[2J/", b"/\x1b[2J/5"} <= {each.key for each in found.response.calls}
 
     until(recorded)
-    slow, text = report(ours, "slow", "--limit=512"), quorate(ours, "slow", "--limit=512").stdout
+    slow, text = report(node, "slow", "--limit=512"), quorate(node, "slow", "--limit=512").stdout
     put = next(each for each in slow["requests"] if each["key"] == "/\x1b[2J/5")
     listing = next(each for each in slow["requests"] if each["key"] == "/\x1b[2J/")
     for call in slow["requests"]:
@@ -207,20 +207,20 @@ def test_slow_requests_have_phases_that_add_up_and_no_values(ours: Member) -> No
     assert 'KV/Range prefix "/\\x1b[2J/" from 127.0.0.1:' in text
 
 
-def test_the_response_is_bounded_and_sorted(ours: Member) -> None:
-    host, _, port = ours.endpoint.rpartition(":")
+def test_the_response_is_bounded_and_sorted(node: Member) -> None:
+    host, _, port = node.endpoint.rpartition(":")
     with ExitStack() as stack:
         for _ in range(300):
             sock = stack.enter_context(socket.create_connection((host, int(port))))
             sock.sendall(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
             sock.recv(4096)
-        with unread_gateway_watch(ours, "/quiet/", False) as address:
-            found = report(ours, "clients", "--sort=watches", "--limit=2")
+        with unread_gateway_watch(node, "/quiet/", False) as address:
+            found = report(node, "clients", "--sort=watches", "--limit=2")
     assert [each["watches"] for each in found["clients"]] == [1, 0]
     assert (found["clients"][0]["address"], found["clients"][0]["stalledNanos"]) == (address, 0)
     assert found["connections"] > 301
     assert found["omitted"] >= 300
-    assert "use one of sent, received" in quorate(ours, "clients", "--sort=size").stderr
+    assert "use one of sent, received" in quorate(node, "clients", "--sort=size").stderr
 
 
 def test_only_root_sees_clients_and_their_users() -> None:

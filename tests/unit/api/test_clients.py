@@ -142,6 +142,15 @@ def test_pages_count_as_one_list_and_lists_are_bounded_and_expire() -> None:
     assert (b"/a0" in traffic.lists, len(traffic.lists)) == (False, RANGES_MAX - 1)
 
 
+def test_browsing_key_names_is_not_listing() -> None:
+    call, method = Call(), Method(b"/etcdserverpb.KV/Range", "unary", None, None)
+    call.traffic, call.sent_bytes = Traffic(), MB
+    for end, keys_only, limit in ((b"names", True, 500), (b"all names", True, 0), (b"page", False, 500)):
+        request = pb.RangeRequest(key=b"a", range_end=end, keys_only=keys_only, limit=limit)
+        Bench().slow.notable(call, method, 0, request.SerializeToString(), MS)
+    assert list(call.traffic.lists) == [b"all names", b"page"]
+
+
 def connect_once(table: ClientTable, peer: str, at_ns: int, requests: int = 1) -> None:
     endpoint = Endpoint()
     endpoint.peer = peer

@@ -43,7 +43,7 @@ def stalled_watchers(state: ClusterState) -> Found:
         lag = f", and it is {each.lag_revisions} revisions behind" if each.lag_revisions else ""
         text = (
             f"{_client(each.address, user_text(each))} has not read its watch{watched} for "
-            f"{each.stalled_nanos // SECOND} s: {human_bytes(each.backlog_bytes)} wait on {member.endpoint}{lag}"
+            f"{each.stalled_nanos // SECOND} s: {member.endpoint} holds {human_bytes(each.backlog_bytes)} for it{lag}"
         )
         advice = "Restart or fix this client, because it acts on old data. See `quorate clients --sort backlog`."
         yield WARNING, text + _more(len(stalled), place), advice
