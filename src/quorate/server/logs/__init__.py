@@ -1,1 +1,1 @@
-"""Log lines for slow and failed requests. Reading order: `slow_log`, then `prototext` (requests as text)."""
+"""Log lines for slow and failed requests. Reading order: `slow_log`, `sampling`, `prototext` (requests as text)."""
