@@ -11,5 +11,6 @@ Reading order:
     lock, election
     insight                     Quorate's own service, for `quorate du` and `quorate history`
     no_quorum                   what a member serves if it restarts and finds no leader
+    clients, slow_calls         Quorate's own service, for `quorate clients` and `quorate slow`
     callstats                   the log line for slow calls
 """
