@@ -305,8 +305,8 @@ class Round:
         options, name, used = self._options, node.label, f"{human_bytes(node.in_use)} of {human_bytes(node.quota)}"
         if not options.compacts or options.keep_s is not None or options.keep_revisions is not None:
             return (
-                f"Keys and their history {verb} the quota of {name} ({used}). Run `quorate maintain` without options to "
-                "keep less history."
+                f"Keys and their history {verb} the quota of {name} ({used}). Run `quorate maintain` without options "
+                "to keep less history."
             )
         return (
             f"Live keys {verb} the quota of {name} ({used}). Delete keys (see `quorate du`) or raise "
