@@ -99,7 +99,7 @@ def test_every_acknowledged_write_is_recorded_once(rounds: int) -> None:
         (took,) = [member for member in cluster.members if ids[member.peer_url] == last["member"]]
         took.kill()
         leader_of(cluster)
-        shown = blame(cluster.running()[0], last["key"], "--dial-timeout=2s", "--command-timeout=5s", user=last["user"])
+        shown = blame(cluster.running()[0], last["key"], user=last["user"])
         assert shown.stdout.startswith(f"{last['key']} was last written by {last['user']} from {last['client']} ")
         assert f"Member {took.name} did not respond" in shown.stdout
 
@@ -109,9 +109,9 @@ def test_every_acknowledged_write_is_recorded_once(rounds: int) -> None:
 def test_upstream_members_apply_entries_that_have_an_origin(version: str) -> None:
     real_release(version, "etcd")
     with started([version, version, "ours"]) as cluster:
-        upstream, _, ours = cluster.members
-        enable_auth(ours, "alice")
-        for member in (ours, upstream):
+        upstream, _, quorate = cluster.members
+        enable_auth(quorate, "alice")
+        for member in (quorate, upstream):
             with Client(member.endpoint, user="alice", password="alice-secret", timeout_s=25) as alice:
                 lease = alice.lease_grant(600).ID
                 alice.put(f"/alice/{member.name}", "1", lease=lease)
@@ -120,7 +120,7 @@ def test_upstream_members_apply_entries_that_have_an_origin(version: str) -> Non
                 alice.lease_revoke(lease)
         upstream.kill()  # and it replays them from its WAL
         upstream.start()
-        with Client(ours.endpoint, **ROOT) as root:
+        with Client(quorate.endpoint, **ROOT) as root:
             root.auth_disable()
         assert cluster.agree() == 5
         found = json.loads(blame(upstream, "/alice/", "--prefix", "-w", "json").stdout)

@@ -139,9 +139,9 @@ def test_bad_setting_stops_the_start(flag: str, text: str) -> None:
 
 
 def test_embedded_member_takes_the_flags(tmp_path: Path) -> None:
-    with EmbeddedMember(audit_log=str(tmp_path / "log"), audit_log_rules="skip prefix=b") as member:
-        with Client(member.endpoint) as writer:
-            writer.put("a", "")
-            writer.put("b", "")
+    embedded = EmbeddedMember(audit_log=str(tmp_path / "log"), audit_log_rules="skip prefix=b")
+    with embedded as member, Client(member.endpoint) as writer:
+        writer.put("a", "")
+        writer.put("b", "")
     written = [json.loads(line) for line in (tmp_path / "log").read_text().splitlines()]
     assert [line.get("key") or line.get("event") for line in written[-2:]] == ["a", "stop"]

@@ -51,10 +51,10 @@ def files(tmp_path: Path) -> Iterator[AuditFiles]:
 
 def test_rotation_bounds_the_total_and_keeps_the_newest(files: AuditFiles) -> None:
     folder = Path(files.path).parent
-    (folder / "audit.log.20260101").write_text("not ours")
+    (folder / "audit.log.20260101").write_text("unrelated")
     for revision in range(2, 500):
         files.append(line(revision))
-        assert sum(each.stat().st_size for each in folder.iterdir()) <= 16_000 + len("not ours")
+        assert sum(each.stat().st_size for each in folder.iterdir()) <= 16_000 + len("unrelated")
     (folder / "audit.log.20260101").unlink()
     assert {each.stat().st_mode & 0o777 for each in folder.iterdir()} == {0o600}
     found = search(files, AuditSearchRequest(limit=1000))

@@ -7,15 +7,18 @@ member may have gaps, and because only the member that took a request records a 
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.method import Method
 from quorate.client.methods import MEMBER_LIST
-from quorate.errors import INVALID_ARGUMENT, UNIMPLEMENTED
+from quorate.errors import INVALID_ARGUMENT, UNAVAILABLE, UNIMPLEMENTED
 from quorate.ops.probe.access import Access, find_endpoints
+from quorate.ops.probe.ports import connect
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.audit_pb2 import AuditGap, AuditRecord, AuditSearchRequest, AuditSearchResponse
 
@@ -84,12 +87,24 @@ async def search(
     return merge(members, limit, cursors or {})
 
 
+async def _connect(access: Access, endpoint: str) -> Client:
+    """Return a client, or raise EtcdError at once if the member is down. A client would retry until its timeout."""
+    try:
+        async with asyncio.timeout(max(access.connect_timeout_s, access.timeout_s)):
+            _, writer = await connect(access.target(endpoint))
+    except OSError as error:
+        reason = os.strerror(error.errno).lower() if error.errno and error.errno > 0 else str(error) or "timed out"
+        raise EtcdError(UNAVAILABLE, f"cannot connect: {reason}") from None
+    writer.transport.abort()
+    return access.client(endpoint)
+
+
 async def _find_members(access: Access) -> list[MemberLog]:
     """Return the started members, each with the endpoint to use."""
 
     async def greet(endpoint: str) -> pb.MemberListResponse | EtcdError:
         try:
-            async with access.client(endpoint) as client:
+            async with await _connect(access, endpoint) as client:
                 return await client.channel.unary(MEMBER_LIST, pb.MemberListRequest())
         except EtcdError as error:
             return error
@@ -115,7 +130,7 @@ async def _search_member(access: Access, member: MemberLog, request: AuditSearch
         return
     until_s = time.monotonic() + SEARCH_S
     try:
-        async with access.client(member.endpoint) as client:
+        async with await _connect(access, member.endpoint) as client:
             while True:
                 request.limit = min(limit - len(member.records), _PAGE_MAX)
                 answer = await client.channel.unary(SEARCH, request)

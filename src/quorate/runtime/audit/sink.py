@@ -1,7 +1,7 @@
 """Writes the audit log in one thread and searches it in another, so that its disk never blocks the member.
 
-Batches wait in a bounded queue. If the queue is full or a write fails, the lines are dropped and counted, and a gap line
-takes their place as soon as the file can be written again.
+Batches wait in a bounded queue. If the queue is full or a write fails, the lines are dropped and counted, and a gap
+line takes their place as soon as the file can be written again.
 
 The database commits only after the lines of its entries are written, so that a restart can make any lost line again
 from the Raft log. A commit waits for this at most COMMIT_WAIT_S, and not at all while the file is stuck.

@@ -79,6 +79,7 @@ def method_of(kind: int, request: object) -> str:
 
 
 def target_of(kind: int, request: object) -> str:
+    """Describe what a recorded request acts on, other than keys and leases."""
     return _KINDS[kind][1](request)
 
 
@@ -108,6 +109,7 @@ def attempts_of(request: object) -> list[Change]:
 
 
 def member_target(member_id: int, urls: list[str], learner: bool = False) -> str:
+    """Describe a member. Its ID is 0 if it was not added."""
     words = ["learner" if learner else "member", f"{member_id:x}" if member_id else "", ",".join(urls)]
     return " ".join([word for word in words if word])
 

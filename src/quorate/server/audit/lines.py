@@ -113,6 +113,7 @@ def local_line(unix_ms: int, who: bytes, after: Position, fields: bytes) -> byte
 
 
 def event_line(unix_ms: int, after: Position, event: str) -> bytes:
+    """Return a line about the log itself."""
     return local_line(unix_ms, b"", after, text_field("event", event))
 
 

@@ -99,6 +99,8 @@ class Origins:
         else:
             return self._internal
         address, cert = call.peer(), call.common_name()
+        if cert is None:
+            cert = call.gateway_cert
         origin = self._by_address.get(address)
         if origin is None or (origin.cert is not cert and origin.cert != cert):
             if len(self._by_address) >= _CACHED_MAX:
