@@ -13,7 +13,8 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cluster.harness import Cluster, cluster
-from tests.support.oracle import Member, run
+from tests.e2e.ops.terminal import Terminal
+from tests.support.oracle import Member, environment, run
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
@@ -90,6 +91,12 @@ def test_doctor_reports_the_lost_quorum(lost: Cluster) -> None:
     first = json.loads(done.stdout)["findings"][0]
     assert first["text"].startswith("quorum lost: 1 of 3 members up; all writes fail")
     assert "quorate recover" in first["advice"]
+
+
+@pytest.mark.slow
+def test_top_reports_the_lost_quorum(lost: Cluster) -> None:
+    with Terminal([*QUORATE, f"--endpoints={lost.members[0].url}", "top", "--interval=500ms"], environment()) as screen:
+        screen.until(lambda: "quorum lost: 1 of 3 members up" in screen.text and "quorate recover" in screen.text)
 
 
 def test_the_member_becomes_ready_when_quorum_returns(lost: Cluster) -> None:

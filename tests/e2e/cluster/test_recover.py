@@ -30,7 +30,7 @@ from tests.e2e.cluster.harness import Cluster, cluster
 from tests.support.oracle import Member, environment, run, today_only
 from tests.support.waiting import until
 
-pytestmark = today_only("older releases recover from .snap files only")
+pytestmark = today_only("older releases lack --snapshot-catchup-entries")
 
 FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=8", "--snapshot-catchup-entries=4"]
 QUORATE = (sys.executable, "-m", "quorate.cli.quorate.main")
@@ -148,6 +148,17 @@ def test_three_of_five_lost_and_added_again_after_a_mistyped_url(kind: str, tmp_
         made.agree()
         best.kill()
         assert keys_of(made, behind) == [*KEYS, "meanwhile"]
+
+
+@SLOW
+@pytest.mark.parametrize("release", ["3.6", "3.5"])
+def test_older_releases_start_on_their_recovered_directory(release: str) -> None:
+    with cluster([release] * 3, FLAGS[:3]) as made:
+        survivor = write_and_lose_all(made)
+        done = run(*QUORATE, "recover", f"--data-dir={survivor.data_dir}", "--yes")
+        assert done.returncode == 0, done.stderr
+        survivor.start()
+        assert (keys_of(made, survivor), names_of(made, survivor)) == (KEYS, [survivor.name])
 
 
 class Interrupted(BaseException):

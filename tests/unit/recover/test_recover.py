@@ -33,11 +33,13 @@ from quorate.raft.types import (
     Entry,
     HardState,
 )
+from quorate.sched.limits import UNSAVED_BYTES
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.kv.ranges import run_range
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.parts import ServerParts
 from quorate.sim.disk import PowerCut, SimDisk
+from quorate.storage.wal_reader import list_segments
 from tests.unit.storage.loop import FakeLoop
 
 URLS = {name: [f"http://{name}:2380"] for name in ("a", "b", "c")}
@@ -73,7 +75,7 @@ def create(disk: SimDisk, changes: Sequence[Change], committed: int, name: str =
         parts.wal.sync()
         end = parts.wal.offset
     wal = Paths(f"/{name}", wal_dir).wal
-    with closing(disk.open(f"{wal}/{disk.list_dir(wal)[0]}")) as segment:
+    with closing(disk.open(f"{wal}/{list_segments(disk, wal, NullLog())[-1]}")) as segment:
         segment.truncate(end + 4096)  # less to copy
         segment.sync()
 
@@ -113,6 +115,14 @@ def test_entries_that_are_applied_in_chunks_are_kept() -> None:
     create(disk, [*[put(f"k{number}") for number in range(3000)], compact, delete, put("last")], 0)
     run(disk)
     assert keys_of_sole_member(disk) == [b"last"]
+
+
+@pytest.mark.slow
+def test_a_log_that_needs_several_database_commits_is_kept() -> None:
+    disk, keys = SimDisk(), [f"{number:03}" for number in range(2 + (UNSAVED_BYTES >> 20))]
+    create(disk, [put(key, 1 << 20) for key in keys], 0)
+    run(disk)
+    assert keys_of_sole_member(disk) == [key.encode() for key in keys]
 
 
 @pytest.mark.parametrize("bump", [0, DEFAULT_BUMP])
@@ -253,6 +263,12 @@ def test_the_last_term_decides_before_the_last_index_and_ties_are_the_same_every
     assert make_plan([survivor(1, 2, 90), survivor(2, 3, 10), survivor(3, 3, 11)]).best.member_id == 3
     tied = [survivor(2, 3, 10), survivor(1, 3, 10)]
     assert make_plan(tied).best == make_plan(tied[::-1]).best
+
+
+def test_a_log_that_lacks_committed_entries_is_not_chosen() -> None:
+    """The leader of term 4 has committed entries of term 2, and replaced those of term 3."""
+    catching_up = replace(survivor(1, 2, 90), term=4, commit_index=90)
+    assert make_plan([survivor(2, 3, 10), catching_up]).best == catching_up
 
 
 def test_mixed_clusters_are_refused() -> None:

@@ -238,6 +238,7 @@ def _commit(disk: Disk, wal: str, snapshot: Snapshot, set_owner: Callable[[str],
     with closing(disk.open(temporary, create=True)) as file:
         set_owner(temporary)
         file.truncate(0)
+        file.allocate(SEGMENT_BYTES)
         file.write_at(framer.take(), 0)
         file.sync()
     number = parse_wal_name(last)

@@ -75,10 +75,13 @@ def make_plan(survivors: list[Survivor]) -> Plan:
     if len(places) > 1:
         named = ", ".join(f"{hex_id(cluster_id)} ({place})" for cluster_id, place in places.items())
         raise BackupError(f"the survivors belong to different clusters: {named}; pass those of one cluster only")
-    ranked = sorted(
-        survivors,
-        key=lambda each: (-each.last_term, -each.last_index, each.member_id not in each.voters, each.member_id),
-    )
+
+    def rank(one: Survivor) -> tuple[bool, int, int, bool, int]:
+        # A deposed leader's last term can be the highest, although a later leader has committed a longer log.
+        is_superseded = any(each.commit_index > one.last_index and each.term > one.last_term for each in survivors)
+        return is_superseded, -one.last_term, -one.last_index, one.member_id not in one.voters, one.member_id
+
+    ranked = sorted(survivors, key=rank)
     if not ranked[0].members:
         raise BackupError("no survivor has any data; restore a backup instead (see `quorate restore --help`)")
     return Plan(ranked)
