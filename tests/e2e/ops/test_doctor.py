@@ -27,6 +27,7 @@ from quorate.ops.doctor.finding import ERROR, WARNING
 from quorate.ops.probe import cluster as cluster_module
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.certificates import Validity, authorities
+from quorate.ops.probe.client_load import ClientLoad
 from quorate.ops.probe.cluster import ClusterState, MemberState, _compare_hashes, fetch_state
 from quorate.ops.probe.metrics import Growth, Metrics
 from quorate.ops.probe.ports import PortProbe
@@ -251,6 +252,8 @@ FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
     "hot-key": (WARNING, _hot),
     "backups": (WARNING, _no_backup),
     "continuous-backup": (WARNING, said("quorate_backup_last_upload_timestamp_seconds 0")),
+    "stalled-watchers": (WARNING, at_member("clients", ClientLoad(seconds=3, slow_watchers=2))),
+    "heavy-listers": (WARNING, at_member("clients", ClientLoad(seconds=3, ranges=100, sent_bytes=10**10))),
     "slow-sync": (WARNING, slow("etcd_disk_wal_fsync_duration_seconds")),
     "slow-commit": (WARNING, slow("etcd_disk_backend_commit_duration_seconds")),
     "slow-peers": (WARNING, slow("etcd_network_peer_round_trip_time_seconds")),
