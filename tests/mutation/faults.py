@@ -567,7 +567,7 @@ AUTOPILOT: Final = (
     Fault(
         "two-defragmentations",
         "Autopilot defragments the next member while the previous one is still defragmenting.",
-        Seeds(1, "--autopilot on --members 3 --faults transfer"),
+        Seeds(2, "--autopilot on --members 3 --faults transfer"),
         (
             Edit(
                 "server/autopilot/defrag.py",
@@ -579,7 +579,7 @@ AUTOPILOT: Final = (
     Fault(
         "predecessor-forgotten",
         "A new leader does not wait for the defragmentation that the previous leader has started.",
-        Seeds(1, "--autopilot on --members 3 --faults transfer"),
+        Suite("tests/sim/test_autopilot.py -k new_leader"),
         (
             Edit(
                 "server/autopilot/defrag.py",

@@ -108,6 +108,25 @@ def test_defragmentation_waits_for_a_manual_one() -> None:
     assert cluster.actions("defragment")
 
 
+def test_new_leader_waits_for_the_defragmentation_that_its_predecessor_started() -> None:
+    cluster = Cluster()
+    first, second = sorted(cluster.followers, key=lambda node: node.member_id)
+    backend = first.member()[0].backend
+    cluster.fragment()
+    while not backend.defragmenting:
+        cluster.run(0.0001)
+    first.loop.call(backend.suspend)
+    assert cluster.call(pb.MoveLeaderRequest(targetID=second.member_id)).error is None
+    cluster.run(5)
+    successor = second.member()[0].autopilot.journal
+    assert backend.defragmenting
+    assert cluster.actions("defragment") == [(first.member_id, "unknown")]
+    assert not successor.actions
+    first.loop.call(backend.resume)
+    cluster.run(5)
+    assert [each.member_id for each in successor.actions] == [cluster.leader.member_id, second.member_id]
+
+
 def test_members_without_the_flag_or_disk_space_are_skipped() -> None:
     cluster = Cluster()
     plain, full = cluster.followers
