@@ -201,6 +201,29 @@ def test_quota_warning_names_the_prefix_and_live_keys_are_kept() -> None:
     assert cluster.warnings() == {}
 
 
+def test_under_nospace_history_is_compacted_before_any_defragmentation() -> None:
+    cluster = Cluster(QUOTA // 2)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("quorate.server.autopilot.poll.Poller.begin", lambda *_: None)
+        cluster.fragment()  # this deletes a lot, but the next puts reuse the pages
+        while cluster.put("key").error is None:
+            pass
+        cluster.run(1)
+        for node in cluster.world.nodes.values():
+            node.member()[0].quota.limit_bytes = node.member()[0].backend.size_of_data()
+    cluster.run(8)
+    assert [each.action for each in cluster.journal.actions][:5] == ["compact", *["defragment"] * 3, "disarm"]
+    assert cluster.put("key").error is None
+
+
+def test_near_the_quota_a_compaction_keeps_pace_with_the_writes() -> None:
+    cluster = Cluster()
+    cluster.server.store.compactor._batch_limit, cluster.server.store.compactor._sleep_ns = 1, 100 * MILLISECOND
+    for _ in range(250):  # at one record per step, the compaction would fall behind
+        assert cluster.put("key").error is None
+    assert cluster.actions("compact")
+
+
 def test_corrupt_alarm_stays() -> None:
     cluster = Cluster()
     cluster.alarm(cluster.leader.member_id)

@@ -33,6 +33,7 @@ from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.pins import Pins
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_key, sub_of
+from quorate.sched.limits import ITERATION_NS
 from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.backend import Backend
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, META, SCHEDULED_COMPACT_REV
@@ -88,6 +89,7 @@ class Compactor:
         self.pause_ms = Histogram(exponential(1, 2, 13))
         self.index_pause_ms = Histogram(exponential(0.5, 2, 14))  # of the index alone, summed over the slices
         self.total_ms = Histogram(exponential(100, 2, 14))
+        self.owed = 0  # entries that should be scanned soon; until they are, steps last up to ITERATION_NS
         self._batch_limit = batch_limit
         self._sleep_ns = sleep_ns
         self._loop = loop
@@ -148,6 +150,10 @@ class Compactor:
         else:
             try:
                 self._slice()
+                while self.owed > 0 and self._jobs and self._jobs[0] is job:
+                    if self._loop.monotonic_ns() - now_ns > ITERATION_NS:
+                        break
+                    self._slice()
             except CorruptError as error:
                 self._loop.fatal(error)
 
@@ -167,6 +173,7 @@ class Compactor:
             self._pins.deleted_rev = job.rev
         rows, job.next = job.backend.part(KEY, job.next, job.end, self._batch_limit - job.since_pause)
         hasher.add(rows)
+        self.owed -= min(self.owed, len(rows))
         index_begin_ns = self._loop.monotonic_ns()
         self._delete_superseded(job, rows)
         job.index_ns += self._loop.monotonic_ns() - index_begin_ns

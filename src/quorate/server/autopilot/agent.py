@@ -18,6 +18,7 @@ from functools import partial
 from quorate.errors import reason_of
 from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
 from quorate.server.apply.applier import Applier
+from quorate.server.autopilot import policy
 from quorate.server.kv.quota import Quota
 from quorate.server.shared.parts import ServerParts
 
@@ -38,6 +39,7 @@ class Agent:
         self._committed = 0
         self._defragmented = 0
         self._committing = False
+        self._puts = 0  # the store's counter at the previous tick
 
     def respond(self, poll: Poll) -> MemberReport | None:
         """Obey a poll's command, if any, and return a report. Return None if the poll is refused."""
@@ -96,6 +98,13 @@ class Agent:
             self._committing = True
             self._parts.backend.commit(partial(self._note_commit, compactor.bytes_deleted))
         return self._committing
+
+    def pace_compaction(self) -> None:
+        """Near the quota, make a running compaction outpace the writes. A busy member gives it too few steps."""
+        store, quota = self._parts.store, self._quota.limit_bytes
+        puts, self._puts = store.counts.puts - self._puts, store.counts.puts
+        near = quota > 0 and 100 * self._parts.backend.size_of_data() >= quota * policy.TARGET_PERCENT
+        store.compactor.owed = store.compactor.owed + policy.PACE * puts if near and store.compactor.busy() else 0
 
     def _note_commit(self, deleted: int) -> None:
         self._committing, self._committed = False, deleted

@@ -102,6 +102,7 @@ class Autopilot:
         self._old_rev.note(now_ns, self._parts.store.current_rev)
         self._old_commit.note(now_ns, self._raft.committed_index)
         self._measure_growth(now_ns)
+        self.agent.pace_compaction()
         term = self._leading_term()
         if term != self._term:
             self._term, self._poll_ns = term, now_ns

@@ -15,7 +15,8 @@ from quorate.storage.defrag import RESERVED_BYTES
 # Percentages of the quota.
 WARN_PERCENT: Final = 80
 FULL_PERCENT: Final = 90
-TARGET_PERCENT: Final = 60  # in use after a compaction
+TARGET_PERCENT: Final = 60  # in use after a compaction,
+TARGET_MIN_PERCENT: Final = 40  # or down to this, if the next one would otherwise be due within URGENT_S
 ROOM_PERCENT: Final = 5  # must be left before NOSPACE is disarmed
 DEFRAG_GAIN_PERCENT: Final = 5  # the smallest gain that is worth a defragmentation
 COMPACT_GAIN_PERCENT: Final = 1  # the smallest gain that is worth a compaction
@@ -24,8 +25,9 @@ FRAGMENTED_PERCENT: Final = 45  # of the file is free,
 FRAGMENTED_BYTES: Final = 100_000_000  # and the file has this size, or DEFRAG_GAIN_PERCENT of a small quota
 GAIN_MIN_BYTES: Final = 64 << 10  # ordinary commits leave about this much free, even in a new file
 
-URGENT_S: Final = 3  # compact before FULL_PERCENT if the quota would be reached within this time
+URGENT_S: Final = 5  # compact before FULL_PERCENT if the quota would be reached within this time
 GROWING_S: Final = 60  # compact before defragmenting if the quota would be reached within this time
+PACE: Final = 4  # above TARGET_PERCENT, a compaction scans this many records for each new put
 DEFRAG_BYTES_PER_S: Final = 50_000_000  # a low estimate
 
 FRAGMENTED: Final = "fragmented"
@@ -53,17 +55,32 @@ def has_room(report: MemberReport) -> bool:
     return report.size < room_limit(report)
 
 
-def excess(report: MemberReport) -> int:
+def excess(report: MemberReport, growth: float) -> int:
     """Return how many bytes a compaction should free."""
-    target = min(share(report, TARGET_PERCENT), room_limit(report) - report.quota * DEFRAG_GAIN_PERCENT // 100)
-    return max(0, report.in_use - target)
+    lasting = max(share(report, TARGET_MIN_PERCENT), share(report, 100) - int(2 * URGENT_S * growth))
+    with_room = room_limit(report) - report.quota * DEFRAG_GAIN_PERCENT // 100
+    return max(0, report.in_use - min(share(report, TARGET_PERCENT), lasting, with_room))
+
+
+def nears_compaction(report: MemberReport, growth: float) -> bool:
+    """Return whether it is time to find out how far to compact."""
+    return report.in_use >= share(report, WARN_PERCENT) or fills_within(report, growth, GROWING_S)
 
 
 def needs_compaction(report: MemberReport, growth: float, alarm: bool) -> bool:
     """Return whether a member is so full that a defragmentation alone would not help for long."""
     full = report.size >= share(report, FULL_PERCENT) and report.in_use >= share(report, WARN_PERCENT)
-    blocked = alarm and report.in_use >= room_limit(report)
-    return excess(report) > 0 and (full or blocked or fills_within(report, growth, URGENT_S))
+    return excess(report, 0) > 0 and (full or _blocks(report, alarm) or fills_within(report, growth, URGENT_S))
+
+
+def compacts_first(report: MemberReport, growth: float, alarm: bool) -> bool:
+    """Return whether a needed compaction cannot wait to see what a defragmentation gains."""
+    return _blocks(report, alarm) or fills_within(report, growth, GROWING_S)
+
+
+def _blocks(report: MemberReport, alarm: bool) -> bool:
+    """Return whether a member would keep NOSPACE raised even without its free pages."""
+    return alarm and report.in_use >= room_limit(report)
 
 
 def defrag_reason(report: MemberReport, growth: float, alarm: bool) -> str:

@@ -1,7 +1,8 @@
 """Keeps the database under the quota: warns, and compacts the oldest history.
 
 All members have the same history, so the leader scans its own to find the lowest revision that frees enough on the
-fullest member. The scan begins with the warning, so that little is left to read when the compaction is due.
+fullest member. The scan begins early, so that little is left to read when the compaction is due.
+Scans have the priority of client jobs, because background work gets little time under the load that makes them urgent.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from quorate.mvcc.history_scan import RecentWrites, Reclaimable
 from quorate.proto.autopilot_pb2 import AutopilotAction
 from quorate.proto.autopilot_peer_pb2 import MemberReport
 from quorate.proto.rpc_pb2 import CompactionRequest
-from quorate.sched.scheduler import BACKGROUND
+from quorate.sched.scheduler import CLIENT
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.journal import Journal
 from quorate.server.autopilot.poll import Round
@@ -71,7 +72,7 @@ class Space:
         if writes is not self._writes:
             return
         if writes.step():
-            self._parts.loop.scheduler.submit(BACKGROUND, partial(self._sample, writes))
+            self._parts.loop.scheduler.submit(CLIENT, partial(self._sample, writes))
             return
         name, percent = writes.top()
         self._prefix = f" {percent}% of the recently written bytes went to {quote(name)}." if name else ""
@@ -89,18 +90,19 @@ class Space:
         reports = list(current.reports.values())
         full = [each for each in reports if policy.needs_compaction(each, growth, bool(current.alarms))]
         if defrag_first:
-            full = [each for each in full if policy.fills_within(each, growth, policy.GROWING_S)]
-        high = full or [each for each in reports if each.in_use >= policy.share(each, policy.WARN_PERCENT)]
-        report = max(high, key=policy.excess, default=None)
+            full = [each for each in full if policy.compacts_first(each, growth, bool(current.alarms))]
+        high = full or [each for each in reports if policy.nears_compaction(each, growth)]
+        report = max(high, key=lambda each: (policy.excess(each, growth), -each.quota), default=None)
         if report is None:
             self._stuck_ns = 0
             return False
-        scan = self._continue_scan(policy.excess(report), last_rev)
+        least = policy.share(report, policy.WARN_PERCENT - policy.TARGET_PERCENT)  # that a compaction will need
+        scan = self._continue_scan(max(policy.excess(report, growth), 0 if full else least), last_rev)
         if not full:
             self._stuck_ns = 0
             return False
         # Under load, what is wanted grows with every round. What the scan has found so far is then enough.
-        enough = scan.size >= policy.excess(report) * 3 // 4 and policy.fills_within(report, growth, policy.GROWING_S)
+        enough = scan.size >= least // 2 and policy.fills_within(report, growth, policy.GROWING_S)
         if self._scanning and not enough:
             return True
         if scan.size < max(1, policy.share(report, policy.COMPACT_GAIN_PERCENT)):
@@ -140,10 +142,9 @@ class Space:
     def _continue_scan(self, wanted: int, last_rev: int) -> Reclaimable:
         scan = self._scan
         # A scan that an earlier, fuller state has driven too far would compact more than needed.
-        if scan is None or scan.stale() or wanted < self._wanted * 3 // 4:
+        if scan is None or scan.stale() or wanted < scan.size // 2:
             scan = self._scan = Reclaimable(self._parts.store)
-            self._wanted = 0
-        self._wanted, self._last_rev = max(wanted, self._wanted), last_rev
+        self._wanted, self._last_rev = wanted, last_rev
         if not self._scanning:
             self._scan_step()
         return scan
@@ -156,7 +157,7 @@ class Space:
         scan.step(self._wanted, self._last_rev)
         if not scan.done(self._wanted, self._last_rev):
             self._scanning = True
-            self._parts.loop.scheduler.submit(BACKGROUND, self._scan_step)
+            self._parts.loop.scheduler.submit(CLIENT, self._scan_step)
 
 
 def _usage(size: int, report: MemberReport) -> str:
