@@ -41,7 +41,8 @@ def test_help_has_examples_and_fits_80_columns(command: Command, capsys: Capture
     text = capsys.readouterr().out
     assert f"Usage:\n  quorate {command.name}" in text
     assert "Examples:" in text
-    assert ("--endpoints" in text) == (command in QUORATE_COMMANDS or command.name in ("backup", "restore", "undo"))
+    online = ("backup", "restore", "undo", "maintain", "member", "clients", "slow", "blame")
+    assert ("--endpoints" in text) == (command in QUORATE_COMMANDS or command.name in online)
     assert widest(text) < 80
     assert Quorate(ROOT).run(["help", command.name]) == 0
     assert capsys.readouterr().out == text
