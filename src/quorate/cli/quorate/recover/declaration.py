@@ -8,7 +8,7 @@ from quorate.cli.framework.flags import UINT, Flag, Kind, number, strings, switc
 _PATHS = Kind(" string", lambda value: [value])  # not split at commas, which a path may contain
 
 RECOVER = Command(
-    "recover --data-dir DIR [options]",
+    "recover --data-dir DIR [flags]",
     "Restart a cluster that has permanently lost quorum",
     "recover.command:run",
     [
@@ -31,7 +31,7 @@ RECOVER = Command(
     "majority of the voters is permanently lost. If you can start them again, do that instead: it loses no writes."
     "\n\nStop all surviving members first. The command works on the files of Quorate and of upstream etcd. It shows "
     "what may be lost, asks, keeps a copy of the old data, and then prints how to add the other members again. It is "
-    "safe to interrupt and to run again.",
+    "safe to interrupt and to run again. With -w json it prints one JSON object.",
     example="""\
 # One member has survived
 quorate recover --data-dir=/var/lib/etcd
@@ -39,4 +39,5 @@ quorate recover --data-dir=/var/lib/etcd
 # Two have survived: make a report on one machine, and use it on the other
 quorate recover --data-dir=/var/lib/etcd --write-report=etcd2.json
 quorate recover --data-dir=/var/lib/etcd --report=etcd2.json""",
+    plain=True,  # it connects to no cluster
 )
