@@ -168,15 +168,15 @@ def test_pages_follow_the_signed_in_user(page: Browser, active: Member) -> None:
     sign_in(page, EVE)
     for place, text in {
         "clients": "Only users with the root role can see clients",
-        "clients?slow=1": "Only users with the root role can see clients",
         "audit": "Only users with the root role can see all records",
+        "clients?slow=1": "Only users with the root role can see clients",
         "audit?key=/secret": "only the records of keys that you may read",
         "audit?key=/app/&prefix=1": "put /app/own",
         "leases": "Listing leases requires permission",
         f"leases?id={lease:x}": "You may not read all of its keys",
         "overview": "Only users with the root role can see its actions",
     }.items():
-        at(page, f"#/{place}")
+        page.run(f"location.hash = '#/{place}'")
         assert "/secret" not in page.until(f"{TEXT}.includes({text!r}) && {TEXT}"), place
 
 
