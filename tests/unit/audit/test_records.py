@@ -224,14 +224,13 @@ def test_bad_rule_is_named(rules: str, text: str) -> None:
 
 @given(st.lists(st.integers(0, 3000) | st.integers(0, 1 << 63)))
 def test_counter_encodes_any_sequence(numbers: list[int]) -> None:
-    counter = Counter(b"n")
+    counter = Counter(b"n", b"s")
     for number in numbers:
         tail = counter.tail(number)
-        assert counter.head + tail == b"n%d" % number
+        assert counter.head + tail == b"n%ds" % number
 
 
 def test_clock_encodes_times_in_any_order() -> None:
     clock = Clock()
     for unix_ms, text in ((1_000_000_000_999, "40.999"), (1_000_000_001_000, "41.000"), (1_000_000_000_007, "40.007")):
-        tail = clock.tail(unix_ms)
-        assert json.loads(clock.head + tail + b"}")["time"] == f"2001-09-09T01:46:{text}Z"
+        assert json.loads(clock.stamp(unix_ms) + b"}")["time"] == f"2001-09-09T01:46:{text}Z"

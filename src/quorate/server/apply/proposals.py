@@ -135,8 +135,8 @@ class Proposals:
         if origins is not None:
             origins.update_time(begun_ns)
             origin, unix_ms = origins.of_call(done), origins.unix_ms
-            extra = len(origin.header) + len(origins.time_header)
-            header = origin.header + origins.time_header + header
+            added = origin.timed_header(origins.time_header)
+            header, extra = added + header, len(added)
         data = entry_data(kind, raw, header)
         if len(data) - extra > max_bytes:
             return False

@@ -60,39 +60,44 @@ def lease_field(lease: int) -> bytes:
 class Counter:
     """Encodes a slowly growing number as `head` plus three digits from a table, which is faster than formatting it."""
 
-    def __init__(self, prefix: bytes) -> None:
+    def __init__(self, prefix: bytes, suffix: bytes = b"") -> None:
         self.head = prefix
         self._prefix = prefix
         self._base = 0
-        self._tails = _UNPADDED
+        self._unpadded = [tail + suffix for tail in _UNPADDED] if suffix else _UNPADDED
+        self._padded = [tail + suffix for tail in _PADDED] if suffix else _PADDED
+        self._tails = self._unpadded
 
     def tail(self, number: int) -> bytes:
-        """Update `head`, and return the bytes that follow it."""
+        """Update `head`, and return the bytes that follow it, including the suffix."""
         low = number - self._base
         if low < 0 or low >= 1000:
             low = number % 1000
             self._base = number - low
             self.head = self._prefix + b"%d" % (number // 1000) if self._base else self._prefix
-            self._tails = _PADDED if self._base else _UNPADDED
+            self._tails = self._padded if self._base else self._unpadded
         return self._tails[low]
 
 
 class Clock:
-    """Like `Counter`, for the start of a line up to its time. The date is formatted once per second."""
+    """Encodes the start of a line, up to its time. The date is formatted once per second."""
 
     def __init__(self) -> None:
-        self.head = b""
-        self._base = -1000
+        self._second = -1
+        self._head = b""
+        self._unix_ms = -1
+        self._stamp = b""
 
-    def tail(self, unix_ms: int) -> bytes:
-        """Update `head`, and return the bytes that follow it."""
-        low = unix_ms - self._base
-        if low < 0 or low >= 1000:
-            low = unix_ms % 1000
-            self._base = unix_ms - low
-            second = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(unix_ms // 1000))
-            self.head = f'{{"v":{VERSION},"time":"{second}.'.encode()
-        return _MILLISECONDS[low]
+    def stamp(self, unix_ms: int) -> bytes:
+        if unix_ms != self._unix_ms:
+            second = unix_ms // 1000
+            if second != self._second:
+                self._second = second
+                text = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second))
+                self._head = f'{{"v":{VERSION},"time":"{text}.'.encode()
+            self._unix_ms = unix_ms
+            self._stamp = self._head + _MILLISECONDS[unix_ms % 1000]
+        return self._stamp
 
 
 class Position:
@@ -106,10 +111,8 @@ class Position:
 
 def local_line(unix_ms: int, who: bytes, after: Position, fields: bytes) -> bytes:
     """Return a line that no Raft entry caused. `after` is the last entry that the member had applied."""
-    clock = Clock()
-    tail = clock.tail(unix_ms)
     position = b',"term":%d,"index":%d,"revision":%d,"local":true' % (after.term, after.index, after.revision)
-    return b"".join((clock.head, tail, who, position, fields, END))
+    return b"".join((Clock().stamp(unix_ms), who, position, fields, END))
 
 
 def event_line(unix_ms: int, after: Position, event: str) -> bytes:

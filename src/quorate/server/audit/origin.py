@@ -56,13 +56,28 @@ class Origin:
         self._fields += text_field("member", f"{member:x}" if member else "")
         self._user = ""
         self._who = self._fields
+        self._suffix = b""
+        self._joined = self._fields
+        self._time_header = b""
+        self._timed = self.header
 
-    def who(self, user: str) -> bytes:
-        """Return the fields that name the caller. The member's own requests run as root, but have no user here."""
-        if user != self._user and not self.internal:
+    def who(self, user: str, suffix: bytes = b"") -> bytes:
+        """Return the fields that name the caller, and `suffix`. The member's own requests have no user, not root."""
+        if user is not self._user and user != self._user and not self.internal:
             self._user = user
             self._who = text_field("user", user) + self._fields
-        return self._who
+            self._joined = self._who + self._suffix
+        if suffix is not self._suffix:
+            self._suffix = suffix
+            self._joined = self._who + suffix
+        return self._joined
+
+    def timed_header(self, time_header: bytes) -> bytes:
+        """Return `header` and `time_header`. The requests that a connection sends together share the result."""
+        if time_header is not self._time_header:
+            self._time_header = time_header
+            self._timed = self.header + time_header
+        return self._timed
 
 
 def _encode(text: str) -> bytes:
@@ -80,6 +95,8 @@ class Origins:
         self._member_id = member_id
         self._internal = Origin(member_id, "", None, True)
         self._by_address: dict[str, Origin] = {}
+        self._last_address = ""
+        self._last: Origin | None = None
         self._by_header: dict[bytes, Origin] = {}
         self._valid_until_ns = -(1 << 60)
 
@@ -101,11 +118,12 @@ class Origins:
         address, cert = call.peer(), call.common_name()
         if cert is None:
             cert = call.gateway_cert
-        origin = self._by_address.get(address)
+        origin = self._last if address is self._last_address else self._by_address.get(address)
         if origin is None or (origin.cert is not cert and origin.cert != cert):
             if len(self._by_address) >= _CACHED_MAX:
                 self._by_address = {}
             origin = self._by_address[address] = Origin(self._member_id, address, cert, False)
+        self._last_address, self._last = address, origin
         return origin
 
     def of_header(self, encoded: bytes) -> Origin:
