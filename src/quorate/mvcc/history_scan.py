@@ -10,6 +10,7 @@ from typing import Final
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.store import Store
+from quorate.storage.bolt.tree import PART_BYTES
 from quorate.storage.schema import KEY
 
 STEP: Final = 200  # records
@@ -43,7 +44,7 @@ class Reclaimable:
         store = self._store
         end = revision_key(last_rev + 1, 0)
         rows, rest = store.backend.part(KEY, self._next, end, STEP)
-        stop = min(wanted, self.size + store.options.page_bytes)
+        stop = min(wanted, self.size + 2 * PART_BYTES)
         for revision, record in rows:
             if self.size >= stop:
                 rest = revision

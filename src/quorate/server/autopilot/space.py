@@ -85,22 +85,27 @@ class Space:
 
         `defrag_first` says that a defragmentation is due or running, which may make a compaction unnecessary.
         """
-        if self._proposing or current.compacting(self._parts.store.compact_rev):
+        if self._proposing:
             return True
+        # During a compaction the sizes are out of date, but the scan for the next one can already run.
+        compacting = current.compacting(self._parts.store.compact_rev)
         reports = list(current.reports.values())
         full = [each for each in reports if policy.needs_compaction(each, growth, bool(current.alarms))]
-        if defrag_first:
+        if compacting:
+            full = []
+        elif defrag_first:
             full = [each for each in full if policy.compacts_first(each, growth, bool(current.alarms))]
         high = full or [each for each in reports if policy.nears_compaction(each, growth)]
         report = max(high, key=lambda each: (policy.excess(each, growth), -each.quota), default=None)
         if report is None:
             self._stuck_ns = 0
-            return False
+            return compacting
         least = policy.share(report, policy.WARN_PERCENT - policy.TARGET_PERCENT)  # that a compaction will need
-        scan = self._continue_scan(max(policy.excess(report, growth), 0 if full else least), last_rev)
+        wanted = least if compacting else max(policy.excess(report, growth), 0 if full else least)
+        scan = self._continue_scan(wanted, last_rev)
         if not full:
             self._stuck_ns = 0
-            return False
+            return compacting
         # Under load, what is wanted grows with every round. What the scan has found so far is then enough.
         enough = scan.size >= least // 2 and policy.fills_within(report, growth, policy.GROWING_S)
         if self._scanning and not enough:
