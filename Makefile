@@ -149,6 +149,11 @@ bench: build .venv/.dev
 bench-backup: build .venv/.dev
 	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m bench.backup --kind $(or $(KIND),ours)
 
+# Autopilot under sustained overwrites, after NOSPACE, and its effect on latency. RUNS selects among them.
+.PHONY: bench-autopilot
+bench-autopilot: build .venv/.dev
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m bench.autopilot $(RUNS)
+
 # Check that `quorate benchmark` and h2load measure the same throughput.
 agreement: build .venv/.dev
 	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=. $(BIN)/python -m bench.agreement
@@ -230,7 +235,8 @@ raft-scripts: build $(if $(DIR),,$(RAFT))
 
 # Simulate clusters on all cores: make sim SEED=7, SEEDS=1..4000 or MINUTES=10. A failure prints its seed.
 sim: build
-	$(BIN)/python -m quorate.sim $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),1)) $(if $(MINUTES),--minutes $(MINUTES))
+	$(BIN)/python -m quorate.sim $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),1)) $(if $(MINUTES),--minutes $(MINUTES)) \
+	  $(if $(AUTOPILOT),--autopilot $(AUTOPILOT))
 
 # Check that the tests find known bugs: make mutation [NAMES="name ..."]. `planted` is an alias.
 mutation planted: build .venv/.dev
