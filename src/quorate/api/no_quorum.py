@@ -2,7 +2,7 @@
 
 A member normally accepts clients only after it has published its attributes through the Raft log. If it has been
 without a leader for a few election timeouts by then, it starts to answer the calls that need no quorum: status, and the
-member list and reads if they are serializable. All other calls fail at once with NO_LEADER, so that clients fail over.
+member list and reads if they are serializable. All other calls are refused at once, so that clients fail over.
 Authentication applies as usual. A password login needs quorum, so only client certificates and JWTs work.
 
 This never applies to a member that has not been ready before, because its store may be empty, nor before the member has
@@ -18,7 +18,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from quorate.errors import NO_LEADER
+from quorate.errors import NOT_READY, NOT_READY_GO
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.core import Server
 from quorate.server.kv.txn import is_serializable
@@ -98,7 +98,7 @@ class _Restricted:
         if self._unary is not None and self._allows(raw):
             self._unary(call, raw)
         else:
-            call.fail(NO_LEADER)
+            _refuse(call)
 
     def _open(self, call: ServerCall) -> None:
         stream = self._stream
@@ -107,7 +107,7 @@ class _Restricted:
         def take(raw: bytes) -> None:
             call.on_message = None
             if not self._allows(raw):
-                call.fail(NO_LEADER)
+                _refuse(call)
                 return
             stream(call)
             _deliver(call, raw)
@@ -115,9 +115,14 @@ class _Restricted:
         if self._server.raft.leader != 0:
             stream(call)
         elif self._is_serializable is None:
-            call.fail(NO_LEADER)
+            _refuse(call)
         else:
             call.on_message = take
+
+
+def _refuse(call: ServerCall) -> None:
+    """Refuse with an error that clients retry. After etcd's plain "no leader", the Go client ends its watches."""
+    call.fail(NOT_READY if call.metadata(b"client-api-version") is None else NOT_READY_GO)
 
 
 def _deliver(call: ServerCall, raw: bytes) -> None:

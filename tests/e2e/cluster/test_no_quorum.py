@@ -11,10 +11,11 @@ from pathlib import Path
 import grpc
 import pytest
 
+from quorate.client import BlockingClient
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.ops.terminal import Terminal
-from tests.support.oracle import Member, environment, run
+from tests.support.oracle import Member, environment, real_release, run, running
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
@@ -74,7 +75,19 @@ def test_status_member_list_and_serializable_reads_are_served(lost: Cluster) -> 
 def test_other_calls_fail_with_no_leader(lost: Cluster, method: str, message: pb.RangeRequest) -> None:
     with lost.channel(lost.members[0]) as channel, pytest.raises(grpc.RpcError) as caught:
         next(channel.unary_stream(f"/etcdserverpb.{method}")(message.SerializeToString(), timeout=20))
-    assert (caught.value.code(), caught.value.details()) == (grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")
+    assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
+    assert caught.value.details() == "etcdserver: no leader since this member started"
+
+
+def test_clients_fail_over_to_a_member_that_has_quorum(lost: Cluster) -> None:
+    with running("ours") as healthy:
+        endpoints = [lost.members[0].endpoint, healthy.endpoint]
+        upstream = (real_release("3.7", "etcdctl"), f"--endpoints={','.join(endpoints)}")
+        for etcdctl in [upstream] * 8 + [(*QUORATE, "ctl", upstream[1])] * 2:  # each picks an endpoint at random
+            done = run(*etcdctl, "put", "k", "v")
+            assert done.returncode == 0, done.stderr
+        with BlockingClient(endpoints) as client:
+            assert client.put("k", "last").header.revision == 12
 
 
 def test_the_member_is_alive_but_not_ready(lost: Cluster) -> None:
