@@ -99,7 +99,7 @@ class AuthService:
     def _hash(
         self, kind: int, request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest, call: ServerCall
     ) -> None:
-        refused = self._server.authorizer.call_error(NEEDS_ROOT, call)
+        refused = self._server.authorizer.call_error(NEEDS_ROOT, call, request)
         if refused is not None:
             call.fail(refused)
             return

@@ -189,7 +189,7 @@ class UnaryMethod(Generic[M]):
                     return
                 raw = canonical
         if enabled and self.need:
-            error = guard.server.authorizer.call_error(self.need, call)
+            error = guard.server.authorizer.call_error(self.need, call, request)
             if error is not None:
                 call.fail(error)
                 return

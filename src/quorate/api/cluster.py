@@ -63,7 +63,7 @@ class ClusterService:
         except ValueError:
             call.fail(errors.MEMBER_BAD_URLS)
             return
-        refused = self._server.authorizer.call_error(NEEDS_ROOT, call)
+        refused = self._server.authorizer.call_error(NEEDS_ROOT, call, request)
         if refused is not None:
             call.fail(refused)
             return

@@ -53,7 +53,7 @@ class MaintenanceService:
 
     def alarm(self, call: ServerCall, request: pb.AlarmRequest, raw: bytes) -> None:
         need = NEEDS_USER if request.action == pb.AlarmRequest.GET else NEEDS_ROOT
-        error = self._server.authorizer.call_error(need, call)
+        error = self._server.authorizer.call_error(need, call, request)
         if error is not None:
             call.fail(error)
         elif request.action not in pb.AlarmRequest.AlarmAction.values() or request.alarm not in pb.AlarmType.values():

@@ -110,8 +110,8 @@ def test_logins_refusals_and_administration_are_recorded(audited: Member) -> Non
         root.member_remove(added)
     recorded(audited, method="Authenticate", user=name, outcome="denied")
     recorded(audited, key="/stolen", outcome="denied", error="etcdserver: invalid auth token")
-    for method in ("Compact", "RoleAdd", "MemberRemove"):
-        recorded(audited, method=method, user="bob", outcome="denied")
+    for method, target in (("Compact", "revision 1"), ("RoleAdd", 'role "mine"'), ("MemberRemove", "member 1")):
+        recorded(audited, method=method, target=target, user="bob", outcome="denied")
     recorded(audited, method="Compact", user="root", outcome="ok")
     recorded(audited, method="RoleGrantPermission", target='role "bob" readwrite ["/bob/", "/bob0")')
     recorded(audited, method="MemberAdd", target=f"learner {added:x} http://127.0.0.1:1")

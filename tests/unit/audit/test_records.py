@@ -14,6 +14,7 @@ from quorate.client import ops
 from quorate.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.audit_pb2 import AuditSearchRequest
+from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from quorate.runtime.audit.search import search
 from quorate.server.audit.lines import Clock, Counter
 from quorate.server.audit.origin import Origin
@@ -95,6 +96,16 @@ def test_expiry_and_revocation_record_each_key(node: Audited) -> None:
         *[("LeaseRevoke", 16, "192.0.2.7:4000", f"2/{number}") for number in range(7)],
         *[("LeaseExpire", 17, None, f"1/{number}") for number in range(7)],
     ]
+
+
+@pytest.mark.parametrize(("user", "recorded"), [("root", None), ("alice", "alice")])
+def test_lease_end_without_an_origin_is_not_attributed_to_root(node: Audited, user: str, recorded: str | None) -> None:
+    node.grant(1, 600)
+    node.put(b"k", b"", lease=1)
+    entry = InternalRaftRequest(header=RequestHeader(ID=1, username=user), lease_revoke=pb.LeaseRevokeRequest(ID=1))
+    node.server.node.propose([entry.SerializeToString()])
+    node.loop.advance(SECOND)
+    assert node.table("method", "user")[-1] == ("LeaseEnd", recorded)
 
 
 def test_failed_write_is_recorded_with_a_bounded_key(node: Audited) -> None:

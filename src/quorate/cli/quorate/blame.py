@@ -113,12 +113,14 @@ def _action(record: AuditRecord) -> str:
     return action if record.outcome == "ok" else f"{record.outcome.upper()}: {action}"
 
 
-def _last_change(records: list[AuditRecord]) -> AuditRecord | None:
-    """Return the record that gave a key its present state, or None if the records do not show it."""
+def _last_change(found: Findings) -> AuditRecord | None:
+    """Return the record that gave a key its present state, or None if the records do not show it for certain."""
     deletion = None
-    for record in records:
+    for record in found.records:
         if record.history or record.outcome != "ok":
             continue
+        if any(gap.last_revision > record.revision for gap in found.gaps):
+            return None
         if record.op == "put":
             return deletion or record
         if record.deleted and not record.range_end:
@@ -130,15 +132,15 @@ def _last_change(records: list[AuditRecord]) -> AuditRecord | None:
 
 def _summary(key: bytes, found: Findings) -> str:
     """Answer the question in one sentence, unless missing records could make the answer wrong."""
-    record = _last_change(found.records)
-    if record is None or any(gap.last_revision > record.revision for gap in found.gaps):
-        return ""
-    if all(member.has_rules for member in found.members if member.state == ON):
+    record = _last_change(found)
+    if record is None or all(member.has_rules for member in found.members if member.state == ON):
         return ""
     what = "last written" if record.op == "put" else "deleted"
     who = f"by {_user(record) or 'a client'}{f' from {_show(record.client)}' if record.client else ''}"
     if record.method == "LeaseExpire":
         who = f"when lease {record.lease} expired"
+    elif record.method == "LeaseEnd" and not record.user:
+        who = f"when lease {record.lease} expired or was revoked"
     elif not record.client and not record.user:
         who = "through a member without an audit log"
     when = f"{show_time(record.unix_nanos / 1e9)}, revision {record.revision}"

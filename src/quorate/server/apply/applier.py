@@ -330,7 +330,7 @@ class Applier:
         if self._auth.enabled or parsed.kind >= kinds.AUTH_FIRST:
             self.machine.info = AuthInfo(parsed.username, parsed.auth_revision)
         if self.audit is not None:
-            self.audit.begin_remote(entry, parsed.username, parsed.header)
+            self.audit.begin_remote(entry, parsed.kind, parsed.username, parsed.header)
         try:
             self._execute(parsed.kind, parsed.request, False)
         except RpcError as error:

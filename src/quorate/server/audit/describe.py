@@ -83,6 +83,18 @@ def target_of(kind: int, request: object) -> str:
     return _KINDS[kind][1](request)
 
 
+def target_of_call(method: str, request: object) -> str:
+    """Like `target_of`, for the request of an RPC. It may be None."""
+    if isinstance(request, pb.DowngradeRequest):
+        return "end" if request.action == pb.DowngradeRequest.CANCEL else f"to version {request.version}"
+    if request is not None and method.startswith("Member"):
+        return member_target(getattr(request, "ID", 0), list(getattr(request, "peerURLs", [])))
+    for name, describe in _KINDS.values():
+        if name == method and request is not None:
+            return describe(request)
+    return ""
+
+
 def lease_of(request: object) -> int:
     """Return the lease that a request grants or revokes, or 0."""
     return request.ID if isinstance(request, pb.LeaseGrantRequest | pb.LeaseRevokeRequest) else 0

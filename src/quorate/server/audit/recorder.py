@@ -202,12 +202,14 @@ class Recorder:
         self._origin = self.origins.unknown if origin is None else origin
         self._unix_ms = unix_ms if 0 < unix_ms < _UNIX_MS_MAX else self._now_ms()
 
-    def begin_remote(self, entry: Entry, user: str, header: RequestHeader | None) -> None:
+    def begin_remote(self, entry: Entry, kind: int, user: str, header: RequestHeader | None) -> None:
         """Like `begin`, for an entry that this process did not propose."""
         if header is None:
             self.begin(entry, user, None, 0)
         else:
             self.begin(entry, user, self.origins.of_header(header.quorate_origin), header.quorate_unix_ms)
+        if kind == kinds.LEASE_REVOKE and user == "root" and not self._origin.member:
+            self._user = ""  # a leader revokes expired leases as root, so this does not show that root did it
 
     def put(self, key: bytes, lease: int) -> None:
         """Record a successful put."""
@@ -317,11 +319,11 @@ class Recorder:
         if method and not attempts:
             self.call(done, method, describe.target_of(kind, request), error)
 
-    def refused_call(self, done: Completion, error: RpcError) -> None:
+    def refused_call(self, done: Completion, request: object, error: RpcError) -> None:
         """Record a call that lacks a user or the root role, if its method is one that is recorded."""
         method = done.path.decode().rpartition("/")[2] if isinstance(done, ServerCall) else ""
         if method in describe.METHODS:
-            self.call(done, method, "", error)
+            self.call(done, method, describe.target_of_call(method, request), error)
 
     def failed_login(self, done: Completion, name: str, error: RpcError) -> None:
         cut = b',"truncated":true' if len(name) > UNTRUSTED_MAX else b""

@@ -24,17 +24,17 @@ class Authorizer:
         self._auth = auth
         self._access = access
         self._permissions = Permissions(auth, lessor)
-        self.on_refused: Callable[[Completion, RpcError], None] | None = None  # called by `call_error`
+        self.on_refused: Callable[[Completion, object, RpcError], None] | None = None  # called by `call_error`
 
     def _user(self, call: Completion) -> AuthInfo | RpcError | None:
         """Return the call's user, an error if its credentials are invalid, or None if authentication is disabled."""
         return self._access.authenticated_user(call) if self._auth.enabled else None
 
-    def call_error(self, need: int, call: Completion) -> RpcError | None:
-        """Check a call that needs a user or the root role (auth.access.NEEDS_...)."""
+    def call_error(self, need: int, call: Completion, request: object = None) -> RpcError | None:
+        """Check a call that needs a user or the root role (auth.access.NEEDS_...). `request` is for the audit log."""
         error = self._access.refusal(need, call) if self._auth.enabled else None
         if error is not None and self.on_refused is not None:
-            self.on_refused(call, error)
+            self.on_refused(call, request, error)
         return error
 
     def read_error(self, call: Completion, key: bytes, end: bytes) -> RpcError | None:

@@ -1,0 +1,28 @@
+"""The sentence with which `quorate blame` answers."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.cli.quorate.blame import as_text
+from quorate.ops.keys.audit import ON, Findings, MemberLog
+from quorate.proto.audit_pb2 import AuditGap, AuditRecord
+
+PUT = AuditRecord(revision=10, user="alice", method="Put", op="put", key=b"/a/k", outcome="ok")
+
+
+def first_line(deletion, gaps=()):
+    member = MemberLog("1", "m1", "", state=ON)
+    return as_text(Findings([deletion, PUT], [member], list(gaps), {}), b"/a/k").splitlines()[0]
+
+
+@pytest.mark.parametrize(("gap", "certain"), [(5, True), (15, False), (25, False)])
+def test_range_deletion_is_blamed_only_if_nothing_is_missing_since_the_put(gap, certain):
+    deletion = AuditRecord(revision=20, user="bob", op="delete", key=b"/a/", range_end=b"/a0", deleted=1, outcome="ok")
+    line = first_line(deletion, [AuditGap(first_revision=gap, last_revision=gap)])
+    assert line.startswith("/a/k was deleted by bob" if certain else "REVISION")
+
+
+def test_end_of_a_lease_without_a_user_names_the_lease():
+    ended = AuditRecord(revision=20, method="LeaseEnd", lease="7", op="delete", key=b"/a/k", deleted=1, outcome="ok")
+    assert first_line(ended).startswith("/a/k was deleted when lease 7 expired or was revoked")
