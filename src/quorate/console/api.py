@@ -268,7 +268,11 @@ async def space(request: Request) -> Response:
     report = reports.get(client, prefix, "again" in params)
     if report.done and report.problem is None:  # permissions may have been revoked since the scan
         await _check_permission(client, prefix)
-    return JSONResponse({**report.as_json(), **_problem_json(report.problem)})
+    allowed: list[bytes] = []
+    if isinstance(report.problem, PermissionDeniedError):
+        with suppress(EtcdError):  # the prefixes are only a suggestion
+            allowed = await accounts.readable_prefixes(client, request.state.session.access)
+    return JSONResponse({**report.as_json(), **_problem_json(report.problem), "allowed": [*map(quote_key, allowed)]})
 
 
 async def findings(request: Request) -> Response:

@@ -96,8 +96,12 @@ class Health:
         return self._pool
 
     async def autopilot(self) -> dict[str, Any]:
-        """Return the actions and warnings of autopilot, for JSON."""
-        return await autopilot.status(self.pool(), await self._recorder.next())
+        """Return the actions and warnings of autopilot, for JSON. Wait for members that are still loading."""
+        pool = self.pool()
+        moment = await self._recorder.next()
+        while moment.loading:
+            moment = await self._recorder.next(moment)
+        return await autopilot.status(pool, moment)
 
     async def outage(self) -> dict[str, Any]:
         """Return the members that are down and whether quorum is lost, for JSON."""
@@ -122,6 +126,7 @@ class Health:
         return {
             "leader": moment.leader_name,
             "margin": moment.margin,
+            "loading": moment.loading,
             "members": [_as_json(moment, each) for each in moment.members],
             "at": [round(group[-1].at) for group in groups],
             "series": {

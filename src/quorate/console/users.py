@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from quorate.client import Client, EtcdError
+from quorate.client.ranges import prefix_end
 from quorate.console.browse import Ranges, joined
 from quorate.console.urls import range_json
 from quorate.errors import USER_NOT_FOUND
@@ -57,6 +58,16 @@ async def name(client: Client, access: Access) -> str:
 
 async def readable(client: Client, access: Access) -> Ranges:
     """Return the ranges that the current user may read; none if there is no such user. Raises EtcdError."""
+    return joined([(each.key, each.range_end or each.key + b"\0") for each in await _read_permissions(client, access)])
+
+
+async def readable_prefixes(client: Client, access: Access) -> list[bytes]:
+    """Return the prefixes that the current user's roles may read, sorted. Raises EtcdError."""
+    permissions = await _read_permissions(client, access)
+    return sorted({each.key for each in permissions if each.range_end == prefix_end(each.key)})
+
+
+async def _read_permissions(client: Client, access: Access) -> list[Permission]:
     user = access.name() or _certified(access)
     if not user:
         return []
@@ -67,8 +78,7 @@ async def readable(client: Client, access: Access) -> Ranges:
             raise
         return []
     roles = await _each(client.role_get, owned)
-    permissions = [each for role in roles for each in role if each.permType != Permission.WRITE]
-    return joined([(each.key, each.range_end or each.key + b"\0") for each in permissions])
+    return [each for role in roles for each in role if each.permType != Permission.WRITE]
 
 
 def _certified(access: Access) -> str:

@@ -175,9 +175,13 @@ def test_pages_follow_the_signed_in_user(page: Browser, active: Member) -> None:
         "leases": "Listing leases requires permission",
         f"leases?id={lease:x}": "You may not read all of its keys",
         "overview": "Only users with the root role can see its actions",
+        "space?in=/other/": "only if you may read all of its keys",
+        "space": "Only users who may read all keys",
     }.items():
         page.run(f"location.hash = '#/{place}'")
         assert "/secret" not in page.until(f"{TEXT}.includes({text!r}) && {TEXT}"), place
+    page.click("/app/")
+    page.until(f"{TEXT}.includes('Show keys')")
 
 
 def test_autopilot_actions_and_warnings(page: Browser, active: Member) -> None:

@@ -634,6 +634,8 @@ def test_space_areas_agree_with_their_labels(page: Browser, client: BlockingClie
     assert {150, 90, 60, 120} < set(sizes)
     assert sum(sizes) in (470, 620)  # upstream etcd does not report the history
     assert [share for _, share in tiles] == pytest.approx([size / sum(sizes) for size in sizes], rel=0.01)
+    other = page.run("[...document.querySelector('tbody tr:last-child').cells].map(cell => cell.innerText)")
+    assert (other[0], other[3], other[5]) == ("(other keys)", "120 kB", "1")  # "/start" is in the row "/"
 
 
 def test_space_parts_what_has_nearly_all(page: Browser, client: BlockingClient) -> None:
@@ -745,10 +747,10 @@ def test_signing_in(page: Browser, client: BlockingClient, member: Member) -> No
         page.until("document.querySelector('nav .user').textContent === 'ada'")
         assert not page.run("document.querySelector('dialog')?.open")
         at(page, "#/space")
-        page.until(f"{TEXT}.includes('permission denied')")
+        page.until(f"{TEXT}.includes('Only users who may read all keys')")
         page.size(1000, 800)
         page.run("new Promise(drawn => requestAnimationFrame(() => requestAnimationFrame(drawn)))")
-        assert "permission denied" in page.run(TEXT)
+        assert "Only users who may read all keys" in page.run(TEXT)
     finally:
         with BlockingClient(member.endpoint, user="root", password="word") as root:
             root.auth_disable()

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorate.client import Client, TlsOptions
+from quorate.console.health import Health
 from quorate.ops.probe import recorder, sampler
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.cluster import fetch_state
@@ -30,9 +31,7 @@ from tests.support.oracle import free_port
 async def settled(recording: Recorder, members: int) -> Moment:
     """Return the first moment for which all had the time to answer."""
     moment = await recording.next()
-    while len(moment.members) < members or any(
-        each.error == "waiting for the first response" for each in moment.members
-    ):
+    while len(moment.members) < members or moment.loading:
         moment = await recording.next(moment)
     return moment
 
@@ -78,6 +77,32 @@ def test_only_the_second_sample_comes_sooner(monkeypatch: pytest.MonkeyPatch) ->
 
     asyncio.run(work())
     assert pauses[0] <= recorder.SOON_S < min(pauses[1:])
+
+
+def test_member_is_loading_until_it_misses_its_first_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def never(_: Sampler) -> None:
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(Sampler, "_ask", never)
+    monkeypatch.setattr(sampler, "FIRST_SILENT_S", math.inf)
+    monkeypatch.setattr(recorder, "MAX_WAIT_S", 0.01)
+    monkeypatch.setattr(recorder, "SOON_S", 0.01)
+
+    async def work() -> None:
+        health = Health(Access(["a:1"]))
+        try:
+            autopilot = asyncio.create_task(health.autopilot())
+            metrics, outage = await health.member_metrics(), await health.outage()
+            assert (metrics["loading"], metrics["members"][0]["down"]) == (True, False)
+            assert (outage["down"], outage["silent"], autopilot.done()) == ([], False, False)
+            monkeypatch.setattr(sampler, "FIRST_SILENT_S", 0)
+            assert (await autopilot)["state"] == "unknown"
+            metrics, outage = await health.member_metrics(), await health.outage()
+            assert (metrics["loading"], metrics["members"][0]["down"], outage["silent"]) == (False, True, True)
+        finally:
+            await health.close()
+
+    asyncio.run(asyncio.wait_for(work(), 30))
 
 
 def test_clock_set_back_does_not_block_waiters(monkeypatch: pytest.MonkeyPatch) -> None:

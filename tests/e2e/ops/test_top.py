@@ -51,6 +51,14 @@ def texts(lines: list[frame.Line]) -> list[str]:
     return ["".join([text for text, _ in line]) for line in lines]
 
 
+def test_member_that_is_loading_raises_no_alarm() -> None:
+    loading = Reading("a:1", "waiting for the first response", loading=True)
+    for moment in (Moment(1e9, (loading,)), Moment(1e9, (reading(1), reading(2), loading))):
+        head, row = frame.head(moment, None)[0], frame.members(moment, 80)[-1]
+        assert all("connecting" in text for text in texts([head, row]))
+        assert not {style for _, style in [*head, *row]} & {frame.RED, frame.YELLOW}
+
+
 def test_all_that_matters_fits_into_eighty_columns() -> None:
     moment = Moment(1e9, (reading(1), reading(2), reading(3)))
     lines = texts(frame.members(moment, 80))

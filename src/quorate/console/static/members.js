@@ -23,9 +23,10 @@ const ALL = {
 
 export function members(all, columns = FEW) {
 	const rows = all.map((member) => {
-		const { name, endpoint, id, error, down, leads, learner } = member;
+		const { name, endpoint, id, error, down, loading, leads, learner } = member;
 		const label = [h(down ? "i.dot.down" : leads ? "i.dot.lead" : "i.dot"), name || endpoint || id, h("span.note", leads ? " leader" : learner ? " learner" : "")];
 		const cells = Object.values(columns).map(([field, write]) => (member[field] == null ? "–" : write(member[field])));
+		if (loading) return [label, h("td.note", { colspan: cells.length }, "Connecting…")];
 		return [label, ...(error ? [h(down ? "td.problem" : "td", { colspan: cells.length }, down ? `Down${id === "0" ? "" : ` (ID ${id})`}: ` : "Unreachable from the console: ", error)] : cells)];
 	});
 	return table("numbers", rows, ["Member", ...Object.keys(columns)]);
@@ -33,12 +34,13 @@ export function members(all, columns = FEW) {
 
 // Poll the metrics while `part` is in the document.
 export async function follow(part, show) {
+	let metrics;
 	try {
-		show(await get("pulse"));
+		show((metrics = await get("pulse")));
 	} catch (error) {
 		part.replaceChildren(failure(error));
 	}
-	setTimeout(() => part.isConnected && follow(part, show), POLL_MS);
+	setTimeout(() => part.isConnected && follow(part, show), metrics?.loading ? 500 : POLL_MS);
 }
 
 class Members extends HTMLElement {

@@ -76,7 +76,8 @@ function verdict(findings) {
 	return counts.length ? `${counts.join(" and ")} found` : "No problems found";
 }
 
-function summary({ members, margin, leader }) {
+function summary({ members, margin, leader, loading }) {
+	if (loading && !(margin < 0)) return facts("Connecting to the members…");
 	const versions = [...new Set(members.map(({ version }) => version).filter(Boolean))];
 	return facts(
 		plural(members.length, "member"),

@@ -1,6 +1,6 @@
 // The Space page: a treemap and a table.
 
-import { bytes, clock, count, facts, failure, get, h, plural, quoted, readable, stylesheet, table, tinted } from "./dom.js";
+import { Refused, bytes, clock, count, empty, facts, failure, get, h, plural, quoted, readable, stylesheet, table, tinted } from "./dom.js";
 import { head, link, path } from "./main.js";
 
 const POLL_MS = 400;
@@ -26,13 +26,13 @@ class Space extends HTMLElement {
 		try {
 			const found = await get("space", { in: level, again });
 			if (this.level !== level || !this.isConnected) return;
-			if (found.problem) throw new Error(found.problem);
+			if (found.problem) throw new Refused(502, { ...found, error: found.problem });
 			this.found = found;
 			this.draw();
 			if (!found.done) this.next = setTimeout(() => this.show(params), POLL_MS);
 		} catch (error) {
 			this.found = null;
-			this.replaceChildren(this.head(), failure(error, () => this.show(params, 1)));
+			this.replaceChildren(this.head(), error.answer?.denied ? denied(this.level, error.answer) : failure(error, () => this.show(params, 1)));
 		}
 	}
 
@@ -62,14 +62,15 @@ class Space extends HTMLElement {
 	table(top) {
 		// If there are few levels, list their children too.
 		const shown = top.below.length > 3 ? top.below : top.below.flatMap((level) => [level, ...level.below]);
-		const rows = shown.map((level) => [
-			h("a.key", { href: link("space", { in: level.name }) }, readable(level.name)),
+		const rest = other(top);
+		const rows = [...shown, ...(rest.keys || totalSize(rest) ? [rest] : [])].map((level) => [
+			level.rest ? h("span", { title: "Keys that are in none of the listed prefixes" }, "(other keys)") : h("a.key", { href: link("space", { in: level.name }) }, readable(level.name)),
 			bytes(totalSize(level)),
 			share(level, this.found),
 			bytes(level.size),
-			level.history == null ? "–" : bytes(level.history),
+			top.history == null ? "–" : bytes(level.history),
 			count(level.keys),
-			bytes(level.largest),
+			level.rest ? "–" : bytes(level.largest),
 			h("a", { href: link("keys", { in: level.name }) }, "Keys"),
 		]);
 		return h("div.wide", table("numbers", rows, ["Prefix", "Total", "Share", "Current", "History", "Keys", "Largest value", ""]));
@@ -83,12 +84,19 @@ function share(level, top) {
 	return `${part.toFixed(part < 10 ? 1 : 0)}%`;
 }
 
-// The children of a level, and one part for its own keys and its unlisted children, so that the sizes add up.
-function parts(level) {
-	const rest = (field) => level.below.reduce((left, below) => left - below[field], level[field]);
-	const other = { name: level.name, rest: true, size: rest("size"), history: rest("history"), keys: rest("keys"), below: [] };
-	return [...level.below, other].sort((one, another) => totalSize(another) - totalSize(one));
+function denied(level, { allowed = [] }) {
+	const why = level ? "You can measure a prefix only if you may read all of its keys." : "Only users who may read all keys can measure the whole keyspace.";
+	const links = allowed.map((name) => h("li", h("a.key", { href: link("space", { in: name }) }, readable(name))));
+	return empty("Permission denied", `${why} ${links.length ? "Select a prefix that you may read." : "Sign in as a user who may read them."}`, h("ul.allowed", links));
 }
+
+// A level's own keys and its unlisted children, so that the sizes add up.
+function other(level) {
+	const rest = (field) => level.below.reduce((left, below) => left - below[field], level[field]);
+	return { name: level.name, rest: true, size: rest("size"), history: rest("history"), keys: rest("keys"), below: [] };
+}
+
+const parts = (level) => [...level.below, other(level)].sort((one, another) => totalSize(another) - totalSize(one));
 
 // Replace a tile with its parts if the largest part can be labeled, and again for parts that are larger than `large`.
 // The parts fill the tile completely, so all tiles have the same scale.

@@ -27,7 +27,7 @@ from quorate.proto import rpc_pb2 as pb
 INTERVAL_S = 5.0
 KEPT_S = 3600.0
 MOMENTS_MAX = 1800  # with a short interval, this limits the history to less than KEPT_S
-SOON_S = 1.0  # the longest delay before the second sample, because rates need two
+SOON_S = 1.0  # the longest delay before the second sample, because rates need two, and while a member is loading
 MAX_WAIT_S = 1.0  # how long a moment waits for slow members
 ELECTIONS_MAX = 1000
 
@@ -38,6 +38,11 @@ class Moment:
 
     at: float  # Unix time
     members: tuple[Reading, ...]
+
+    @property
+    def loading(self) -> bool:
+        """Whether the first sample of any member is still in flight."""
+        return any(each.loading for each in self.members)
 
     @property
     def term(self) -> int:
@@ -154,7 +159,7 @@ class Recorder:
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
-        pause_s = min(self.interval_s, SOON_S)
+        first = True
         while True:
             begun_s = loop.time()
             await self._ask(self._samplers)
@@ -164,8 +169,9 @@ class Recorder:
             self._record()
             self._recorded.set()
             self._recorded = asyncio.Event()
+            pause_s = min(self.interval_s, SOON_S) if first or self.moments[-1].loading else self.interval_s
+            first = False
             await asyncio.sleep(max(begun_s + pause_s - loop.time(), 0))
-            pause_s = self.interval_s
 
     async def _ask(self, samplers: list[Sampler]) -> None:
         """Sample the members, and stop waiting for slow ones after MAX_WAIT_S."""
@@ -198,13 +204,12 @@ class Recorder:
         latest = [(each, _of_member(each.member, reading, answers)) for each, reading in samples]
         peers = [each.peers for each, reading in samples if not reading.error and each.peers is not None]
         # If a different member responds at the endpoint, only peer connections can show that this one is down.
-        silent = {
-            reading.id: each.hung for each, reading in latest if reading.error and (peers or not each.answered_by)
-        }
+        failed = {each: reading for each, reading in latest if reading.error and not reading.loading}
+        silent = {reading.id: each.hung for each, reading in failed.items() if peers or not each.answered_by}
         has_quorum = any(reading.read_s is not None for _, reading in latest if not reading.error)
         down = find_down(silent, peers, self._listed, has_quorum)
         known = [
-            replace(reading, down=bool(reading.error) and reading.id in down and not each.metrics_only)
+            replace(reading, down=each in failed and reading.id in down and not each.metrics_only)
             for each, reading in latest
         ]
         readings = [*known, *[_unlisted(each, peers) for each in self._listed if each.ID not in self._endpoints]]

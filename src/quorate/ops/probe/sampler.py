@@ -27,6 +27,7 @@ from quorate.proto import rpc_pb2 as pb
 WINDOW_S = 60.0
 READ_S = 1.0
 SILENT_S = 3.0  # a member that takes longer is shown as unresponsive
+FIRST_SILENT_S = 6.0  # the same for the first sample, which also connects and logs in
 
 COMMITS = "etcd_disk_backend_commit_duration_seconds"
 # etcd 3.7 always has the first histogram. Older versions have the second with --metrics=extensive.
@@ -49,6 +50,7 @@ class Reading:
     endpoint: str
     error: str = ""
     down: bool = False  # no other member reaches it either
+    loading: bool = False  # its first sample is still in flight; it has an `error`, but nothing has failed
     id: int = 0
     name: str = ""
     learner: bool = False
@@ -96,7 +98,7 @@ class Sampler:
         self.peers: set[str] | None = None  # IDs of the member that served the metrics and of its connected peers
         self.hung = False  # the endpoint accepts connections but does not respond
         self.metrics_only = False  # only /metrics responds, as when logins fail for lack of quorum
-        self._reading = Reading(endpoint, "waiting for the first response")
+        self._reading = Reading(endpoint, "waiting for the first response", loading=True)
         self._access = access
         self._client: Client | None = None
         self._task: asyncio.Task[None] | None = None
@@ -115,7 +117,8 @@ class Sampler:
     def latest(self) -> Reading:
         """Return the latest sample. It may be an error, or come from a different member than expected."""
         waited_s = time.monotonic() - self._asked_s
-        if self._task is not None and not self._task.done() and waited_s > SILENT_S:
+        limit_s = FIRST_SILENT_S if self._reading.loading else SILENT_S
+        if self._task is not None and not self._task.done() and waited_s > limit_s:
             return Reading(self.endpoint, f"no response for {waited_s:.0f} s")
         return self._reading
 

@@ -132,7 +132,9 @@ def members(moment: Moment, columns: int) -> list[Line]:
 
     lines = [row(("MEMBER", DIM), [(each.title, DIM) for each in chosen])]
     for number, member in enumerate(moment.members):
-        if member.error:
+        if member.loading:
+            lines.append([_aligned((called[number], BOLD), first, left=True), ("  connecting", DIM)])
+        elif member.error:
             why = ("  down  ", RED) if member.down else ("  not reachable from here  ", YELLOW)
             lines.append([_aligned((called[number], BOLD), first, left=True), why, (member.error, PLAIN)])
         else:
@@ -154,6 +156,8 @@ def head(moment: Moment, before: Moment | None) -> list[Line]:
     answering = [each for each in moment.members if not each.error]
     count = f"{len(moment.members)} member{'s' * (len(moment.members) != 1)}"
     state: list[Span] = [(count, BOLD)]
+    if not answering and moment.loading:
+        return [[("connecting to the cluster", DIM)], []]
     if not answering:
         return [[*state, ("  no member responds", RED)], []]
     if moment.quorum_lost:
@@ -161,7 +165,9 @@ def head(moment: Moment, before: Moment | None) -> list[Line]:
     leader = clean(moment.leader_name)
     state += [("  leader ", DIM), (leader, PLAIN)] if leader else [("  no leader", RED)]
     state += [("  term ", DIM), (str(moment.term), PLAIN)]
-    if moment.margin is None:
+    if moment.loading and (moment.margin is None or moment.margin >= 0):
+        state.append(("  connecting", DIM))
+    elif moment.margin is None:
         is_proxy = any(each.proxy for each in answering)
         reason = "no member list (gRPC proxy)" if is_proxy else "only learners respond"
         state.append((f"  {reason}", YELLOW))
