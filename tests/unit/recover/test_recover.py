@@ -254,6 +254,28 @@ def test_directories_that_are_in_use_changed_or_full_are_refused() -> None:
     assert disk.list_dir("/a/member") == ["snap", "wal"]
 
 
+def test_the_wal_of_another_cluster_is_refused() -> None:
+    disk, urls = SimDisk(), {"x": ["http://x:2380"]}
+    create(disk, [put("1")], 1, wal_dir="/wal")
+    create(disk, [put("1")], 1, name="b")
+    replay(disk, "/b", FIRST + 1)
+    config = ServerConfig(name="x", data_dir="/x", dedicated_wal_dir="/other")
+    options = BootstrapOptions(urls, peer_urls=urls["x"])
+    with closing(Bootstrap(FakeLoop(), disk, NullLog(), config, options).run()) as parts:
+        change = encode_conf_change(ConfChange(0, ADD_NODE, 7, member_json(Member(7, urls["x"]))))
+        parts.wal.save(HardState(1, 0, 1), [Entry(ENTRY_CONF_CHANGE, 1, 1, change)])
+    with pytest.raises(BackupError, match=r"/other does not belong to /b: .* another cluster, with the members a, b"):
+        inspect(disk, "host", "/b", "/other")
+    with pytest.raises(BackupError, match=r"WAL of member a of .* /b/member/wal is the WAL of member b of"):
+        inspect(disk, "host", "/b", "/wal")
+    assert inspect(disk, "host", "/b", "/b/member/wal").member_id == IDS["b"]
+
+
+def test_the_plan_names_the_member_that_a_separate_wal_belongs_to() -> None:
+    plan = make_plan([replace(survivor(2, 2, 3), wal_dir="/wal")])
+    assert "The WAL in /wal belongs to m2. Continue only if /data is" in text.plan(plan, KEEP, "/copy")
+
+
 def survivor(member_id: int, term: int, index: int, voters: int = 5) -> Survivor:
     members = [Member(each, [f"http://m{each}:2380"], f"m{each}") for each in range(1, voters + 1)]
     return Survivor(f"host{member_id}", "/data", "", 9, member_id, term, term, index, 1, members, False)

@@ -33,7 +33,7 @@ def run(context: Context) -> None:
     context.expect(0, "recover accepts no arguments; use --data-dir DIR")
     wants_json = simple_or_json(context)
     _check_flags(context)
-    with _explained():
+    with _explained(any(context.strings("wal-dir"))):
         local = _inspect_all(context)
         if "write-report" in context.changed:
             _write_report(context, local)
@@ -109,13 +109,15 @@ def _owner_setter(db_path: str) -> Callable[[str], None]:
 
 
 @contextmanager
-def _explained() -> Iterator[None]:
+def _explained(has_wal_dir: bool) -> Iterator[None]:
     try:
         yield
     except (BackupError, StartError) as error:
         raise ExitError(ERROR, clean(str(error))) from None
     except CorruptError as error:
         advice = "Check the directory with `quorate utl verify`, and recover from another survivor or from a backup"
+        if has_wal_dir:
+            advice = f"This also happens if --wal-dir belongs to another member, so check that first. {advice}"
         raise ExitError(ERROR, clean(f"{error}. {advice}")) from None
     except BrokenPipeError:
         raise
@@ -128,6 +130,9 @@ def _inspect_all(context: Context) -> list[Survivor]:
     data_dirs = context.strings("data-dir")
     pairs = zip(data_dirs, context.strings("wal-dir") or [""] * len(data_dirs), strict=True)
     distinct = {os.path.abspath(data_dir): wal_dir and os.path.abspath(wal_dir) for data_dir, wal_dir in pairs}
+    for wal_dir in filter(None, distinct.values()):
+        if len(users := [data_dir for data_dir, each in distinct.items() if each == wal_dir]) > 1:
+            raise bad_args(clean(f"--wal-dir {wal_dir} is given for {' and '.join(users)}; each member has its own"))
     return [inspect(OsDisk(), socket.gethostname(), data_dir, wal_dir) for data_dir, wal_dir in distinct.items()]
 
 

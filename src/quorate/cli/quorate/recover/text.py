@@ -39,6 +39,7 @@ def survivors(plan: Plan, local: list[Survivor]) -> str:
         role = ("removed" if each.members else "empty") if each.own is None else "learner"
         role = "voter" if each.member_id in each.voters else role
         place = clean(each.data_dir if each in local else f"{each.host}:{each.data_dir}")
+        place += clean(f" (WAL: {each.wal_dir})") if each.wal_dir else ""
         rows.append((_name(each), role, str(each.last_term), str(each.last_index), str(each.commit_index), place))
     title = f"Survivors of cluster {hex_id(plan.best.cluster_id)}, the most complete Raft log first:"
     return f"{title}\n{columns(rows, '<<>>><')}\n"
@@ -91,7 +92,12 @@ def _losses(plan: Plan) -> list[str]:
 
 
 def _warnings(plan: Plan, options: Options) -> list[str]:
-    found = []
+    found = [
+        f"The WAL in {each.wal_dir} belongs to {_name(each)}. Continue only if {each.data_dir} is the data directory "
+        f"of {_name(each)} too: a database does not record its member, so this cannot be checked."
+        for each in plan.survivors
+        if each.wal_dir
+    ]
     if plan.best.own is None:
         found.append(f"{_name(plan.best)} was removed from the cluster. The other members may have much newer data.")
     elif plan.has_quorum:

@@ -65,9 +65,10 @@ def copy_path(survivor: Survivor, options: Options) -> str:
 def check(disk: Disk, survivor: Survivor, options: Options) -> None:
     """Raise BackupError if the recovery would lack the member's peer URL or disk space."""
     if survivor.own is None and not options.peer_urls:
+        owner = f", whose WAL is in {survivor.wal_dir}," if survivor.wal_dir else ""
         raise BackupError(
-            f"member {hex_id(survivor.member_id)} was removed from its cluster, so the other members may have much "
-            "newer data. To recover from it anyway, give its peer URL with --peer-urls"
+            f"member {hex_id(survivor.member_id)}{owner} was removed from its cluster, so the other members may have "
+            "much newer data. To recover from it anyway, give its peer URL with --peer-urls"
         )
     paths, kept = survivor.paths, copy_path(survivor, options)
     size = _size(disk, paths)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import dataclass
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, NullLog
 from quorate.membership.cluster import Cluster
-from quorate.membership.member import Member, parse_hex_id, parse_member_json
+from quorate.membership.member import Member, hex_id, parse_hex_id, parse_member_json
 from quorate.membership.v2store import Membership
 from quorate.ops.offline.contents import read_wal
 from quorate.ops.offline.files import BackupError, Paths, leaves, meta_value, reading
@@ -17,8 +18,8 @@ from quorate.server.boot.wal import newest_recorded, read_metadata
 from quorate.storage import schema
 from quorate.storage.snapfile import snap_db_name
 from quorate.storage.wal import has_segments
-from quorate.storage.wal_reader import valid_snapshots
-from quorate.storage.wal_record import WalSnapshot
+from quorate.storage.wal_reader import RecordReader, list_segments, valid_snapshots
+from quorate.storage.wal_record import METADATA, WalSnapshot
 
 
 @dataclass(frozen=True)
@@ -76,7 +77,8 @@ def _inspect(disk: Disk, host: str, paths: Paths, wal_dir: str) -> Survivor:
     if not has_segments(disk, paths.wal):
         raise BackupError(f"there is no WAL in {paths.wal}; if the member uses --wal-dir, pass the same directory")
     applied, applied_term, stored = _read_database(disk, paths.db)
-    newest = newest_recorded(valid_snapshots(disk, paths.wal, NullLog()), disk.list_dir(paths.snap), applied)
+    snapshots = valid_snapshots(disk, paths.wal, NullLog())
+    newest = newest_recorded(snapshots, disk.list_dir(paths.snap), applied)
     start = WalSnapshot() if newest is None else WalSnapshot(newest.index, newest.term, newest.conf_state)
     if applied < start.index and disk.exists(received := f"{paths.snap}/{snap_db_name(start.index)}"):
         applied, applied_term, stored = _read_database(disk, received)  # a start would install it
@@ -85,6 +87,8 @@ def _inspect(disk: Disk, host: str, paths: Paths, wal_dir: str) -> Survivor:
     contents = read_wal(disk, paths.wal, start, NullLog())
     member_id, cluster_id = read_metadata(contents.metadata, paths.wal)
     entries = contents.entries
+    if wal_dir:
+        _check_wal_dir(disk, paths, stored, _ids_until(applied, snapshots, entries))
     last_term, last_index = (entries[-1].term, entries[-1].index) if entries else (start.term, start.index)
     # If the WAL was copied before the database, it may end too early, or with entries that were overwritten later.
     is_stale = any(each.index == applied and applied_term not in (0, each.term) for each in entries)
@@ -105,6 +109,50 @@ def _inspect(disk: Disk, host: str, paths: Paths, wal_dir: str) -> Survivor:
         members=_members_after(stored, changes),
         is_changing=any(each.index > commit for each in changes),
     )
+
+
+def _ids_until(index: int, snapshots: list[WalSnapshot], entries: list[Entry]) -> set[int]:
+    """Return IDs that were certainly members at or before `index`. Only the changes of term 1 are never rejected."""
+    states = [each.conf_state for each in snapshots if each.index <= index and each.conf_state is not None]
+    initial = [each for each in entries if each.type == ENTRY_CONF_CHANGE and each.term == 1 and each.index <= index]
+    ids = {member_id for each in states for member_id in (*each.voters, *each.learners)}
+    return ids | {decode_conf_change(each.data or b"").node_id for each in initial}
+
+
+def _check_wal_dir(disk: Disk, paths: Paths, stored: Membership, wal_ids: set[int]) -> None:
+    """Raise BackupError if the files show that the WAL is not that of the data directory.
+
+    A database records neither its cluster's ID nor its own member's. The WAL of another member of the same cluster is
+    therefore noticed only if the data directory has a WAL too.
+    """
+
+    def describe(owner: tuple[int, int]) -> str:
+        member = stored.members.get(owner[0])
+        return f"member {(member and member.name) or hex_id(owner[0])} of cluster {hex_id(owner[1])}"
+
+    owner, default = _owner(disk, paths.wal), Paths(paths.data_dir).wal
+    problem = f"--wal-dir {paths.wal} does not belong to {paths.data_dir}: it is the WAL of {describe(owner)}"
+    if stored.members and wal_ids - set(stored.members) - stored.removed:
+        names = ", ".join(sorted(each.name or hex_id(each.id) for each in stored.members.values()))
+        raise BackupError(
+            f"{problem}, but the database is from another cluster, with the members {names}. Pass the --wal-dir that "
+            "this member was started with, if any"
+        )
+    if has_segments(disk, default) and (other := _owner(disk, default)) != owner:
+        raise BackupError(
+            f"{problem}, but {default} is the WAL of {describe(other)}. Omit --wal-dir, or move {default} away if it "
+            "is left over from an earlier member"
+        )
+
+
+def _owner(disk: Disk, wal: str) -> tuple[int, int]:
+    """Return the member ID and the cluster ID of a WAL."""
+    with closing(disk.open(f"{wal}/{list_segments(disk, wal, NullLog())[0]}", read_only=True)) as file:
+        reader = RecordReader([file])
+        while (kind := reader.next()) > 0:
+            if kind == METADATA:
+                return read_metadata(reader.data, wal)
+    raise CorruptError(wal, -1, "the first segment has no metadata")
 
 
 def _read_database(disk: Disk, path: str) -> tuple[int, int, Membership]:
