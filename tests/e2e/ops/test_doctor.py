@@ -453,20 +453,30 @@ def test_an_upgrade_waits_for_all_members_and_is_no_downgrade() -> None:
     assert advice(state) == "Finish the downgrade."
 
 
+def test_promotion_is_not_advised_for_a_learner_that_the_others_cannot_reach() -> None:
+    state = healthy()
+    _learner(state)
+    connected(*[(one, other) for one in (1, 2, 3, 4) for other in (1, 2, 3) if one != other])(state)
+    (found,) = [each.advice for each in run_checks(state) if each.check == "learners"]
+    assert found.startswith("Do not promote it yet")
+    assert state.listed()[3].peerURLs[0] in found
+
+
 def test_a_learner_gets_a_vote_only_where_that_costs_no_quorum() -> None:
     def advices(state: ClusterState) -> dict[str, str]:
         return {each.check: each.advice for each in run_checks(state)}
 
     state = healthy()
     _learner(state)
-    promote = "Run `ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdctl member promote 4`."
+    command = f"ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 quorate member replace {state.listed()[3].name}"
+    promote = f"Run `{command}`, which checks its peer URL and promotes it."
     assert advices(state) == {"learners": promote}
     state.members[3].status.raftAppliedIndex = 8000
     assert advices(state)["learners"].startswith("Check that it responds and has caught up")
     silent(4, down=False)(state)
     assert advices(state)["learners"].startswith("Check that it responds and has caught up")
     state.members[3].error = "etcdserver: rpc not supported for learner"  # as with users
-    assert advices(state)["learners"].startswith(f"{promote} The leader refuses until")
+    assert advices(state)["learners"].startswith(f"{promote} The command waits until")
     silent(4)(state)
     assert list(advices(state)) == ["members-down"]
     assert advices(state)["members-down"].endswith("add it again with --learner.")

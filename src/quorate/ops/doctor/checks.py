@@ -7,6 +7,7 @@ read.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from itertools import combinations
 
@@ -172,6 +173,12 @@ def member_lists_differ(state: ClusterState) -> Found:
 
 def peers_apart(state: ClusterState) -> Found:
     """Running members that are not connected to each other. Nothing else shows this while a third member leads."""
+    for one, other in _disconnected_pairs(state):
+        text = f"{one.endpoint} and {other.endpoint} are not connected, so the next election may fail"
+        yield WARNING, text, "Check the firewalls in both directions, and the peer URLs in `etcdctl member list`."
+
+
+def _disconnected_pairs(state: ClusterState) -> Iterator[tuple[MemberState, MemberState]]:
     known = {member.ID for member in state.listed()}
     settled = [
         (member, metrics.peers() | (member.before.peers() if member.before else set()))
@@ -182,9 +189,7 @@ def peers_apart(state: ClusterState) -> Found:
     ]
     for (one, reached), (other, reaching) in combinations(settled, 2):
         if f"{other.id:x}" not in reached or f"{one.id:x}" not in reaching:
-            text = f"{one.endpoint} and {other.endpoint} are not connected, so the next election may fail"
-            advice = "Check the firewalls in both directions, and the peer URLs in `etcdctl member list`."
-            yield WARNING, text, advice
+            yield one, other
 
 
 def leader_changes(state: ClusterState) -> Found:
@@ -262,9 +267,15 @@ def _promotion(state: ClusterState, learner: pb.Member) -> str:
     voters, running = len(state.voters()), state.running_voters()
     if running < voters or state.has_quorum is False:
         return "Start all voters before you promote it."
-    # As in etcd, a follower cannot forward the request for a user who authenticates with a certificate.
     leader = next((each.endpoint for each in state.answering() if each.id == each.status.leader), "LEADER_URL")
-    promote = f"Run `ETCDCTL_ENDPOINTS={leader} etcdctl member promote {learner.ID:x}`."
+    # A learner catches up even if its peer URL is wrong. Unlike `etcdctl member promote`, this command checks the URL.
+    command = f"ETCDCTL_ENDPOINTS={leader} quorate member replace {shlex.quote(learner.name)}"
+    if any(learner.ID in (one.id, other.id) for one, other in _disconnected_pairs(state)):
+        return (
+            "Do not promote it yet, because it is not connected to all members. Check that they can reach it at "
+            f"{','.join(learner.peerURLs)}. If that URL is wrong, run `{command} --peer-urls=CORRECT_URL`."
+        )
+    promote = f"Run `{command}`, which checks its peer URL and promotes it."
     if running <= (voters + 1) // 2:
         return f"Promote it only if a third member will follow, because two voters tolerate no failure. {promote}"
     last = max([member.status.raftIndex for member in state.answering()], default=0)
@@ -274,7 +285,7 @@ def _promotion(state: ClusterState, learner: pb.Member) -> str:
             return promote
     if any(NOT_SUPPORTED_FOR_LEARNER.text in each.error for each in state.members if each.id == learner.ID):
         # With authentication enabled, a learner rejects logins, so its progress cannot be read.
-        return f"{promote} The leader refuses until the learner has caught up."
+        return f"{promote} The command waits until the learner has caught up."
     return "Check that it responds and has caught up with the leader before you promote it."
 
 

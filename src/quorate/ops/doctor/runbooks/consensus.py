@@ -325,8 +325,9 @@ RUNBOOKS = {
             - Start any voter that is down. A promotion can raise the quorum size.
             - If the cluster has one voter, promote the learner only if a third member will follow. Two voters tolerate
               no failure.
-            - Promote the learner. The leader refuses until the learner has caught up, so retry if needed.
-              $ ETCDCTL_ENDPOINTS=LEADER_URL etcdctl member promote MEMBER_ID
+            - Promote the learner. This command first waits until the learner has caught up and accepts connections at
+              its peer URL. If that URL is wrong, add `--peer-urls` with the correct one, which replaces the learner.
+              $ quorate member replace NAME
         """,
     ),
     "versions-differ": runbook(
