@@ -1,6 +1,7 @@
 """Small modules that every package may use.
 
-- Formats: `units` (durations and sizes), `gotext` (Go's text formats), `protowire` (protobuf encoding).
+- Formats: `units` (durations and sizes), `gotext` (Go's text formats), `protowire` (protobuf encoding),
+  `promotion_mark` (in member IDs).
 - Network: `addresses`, `urls`, `dns`, `http_proxy`, `tls_errors`.
 - Settings and metrics: `flag` (declares a setting), `start_error`, `histogram`.
 """

@@ -48,23 +48,6 @@ def compute_member_id(peer_urls: list[str], token: str, now_s: int | None = None
     return int.from_bytes(hashlib.sha1(text.encode(), usedforsecurity=False).digest()[:8], "big")
 
 
-def with_promotion_mark(member_id: int, marked: bool) -> int:
-    """Return a similar ID that does or does not ask autopilot to promote the learner.
-
-    The mark is that the low 24 bits are a checksum of the upper 40. As part of the ID it is replicated and durable, and
-    it survives upstream members, which drop unknown fields of a member.
-    """
-    if not marked:
-        return member_id ^ 1 if wants_promotion(member_id) else member_id
-    upper = (member_id >> 24).to_bytes(5, "big")
-    return int.from_bytes(upper + hashlib.sha256(b"quorate-promote" + upper).digest()[:3], "big")
-
-
-def wants_promotion(member_id: int) -> bool:
-    """Return whether an ID has the mark of `with_promotion_mark`."""
-    return member_id == with_promotion_mark(member_id, True)
-
-
 def compute_cluster_id(member_ids: list[int]) -> int:
     """Return the id of a new cluster of these members."""
     packed = b"".join(member_id.to_bytes(8, "big") for member_id in sorted(member_ids))

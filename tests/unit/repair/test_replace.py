@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from quorate import errors
+from quorate.base.promotion_mark import with_promotion_mark
 from quorate.cli.quorate.repair.replace import _quoted
 from quorate.ops.repair.replace import Replacement, prepare
 from quorate.ops.repair.replace_plan import Plan, Request, make_plan, settings_of
@@ -110,6 +111,18 @@ def test_learner_is_marked_for_promotion_unless_it_stays_one() -> None:
     assert replace(learner, Request("m3", stays_learner=True)) == ["MemberRemove", "MemberAdd"]
     assert (voter.metadata, learner.metadata) == ([(b"quorate-promote", b"auto")], [])
     assert voter.requests[1].isLearner
+
+
+def test_marked_learner_is_replaced_or_refused_if_it_must_stay_one() -> None:
+    unstarted, running = FakeSession("up up unstarted"), FakeSession("up up learner")
+    for session in (unstarted, running):
+        session.state.nodes[2].member.ID = with_promotion_mark(FIRST_ID, True)
+        assert make_plan(session.state, Request("m3", (url(3),))).remove is None
+    request = Request("m3", (url(3),), stays_learner=True)
+    assert (replace(unstarted, request), unstarted.metadata) == (["MemberRemove", "MemberAdd"], [])
+    assert make_plan(unstarted.state, request).is_done
+    with pytest.raises(RepairError, match="m3 is running, and cannot be kept as a learner"):
+        replace(running, request)
 
 
 def test_promotion_by_the_autopilot_is_accepted() -> None:

@@ -6,6 +6,7 @@
 | neither NAME nor its peer URLs          | add, promote                                           |
 | an unstarted learner with other URLs    | remove that learner (a mistyped URL), add, promote     |
 | a learner with its peer URLs            | promote                                                |
+| the same, marked; --learner is given    | remove, add without the mark; refused if it is running |
 | NAME as a running voter                 | none                                                   |
 
 A finished replacement looks like any running voter. Such a member is therefore removed only if the user gives its ID,
@@ -18,6 +19,7 @@ import re
 from collections import Counter
 from dataclasses import dataclass, field
 
+from quorate.base.promotion_mark import wants_promotion
 from quorate.ops.repair.view import Node, RepairError, View, labels, reasons
 
 _ID = re.compile(r"[0-9a-f]{14,16}")  # shorter ones are rare, and containers have host names of 12 such digits
@@ -96,7 +98,14 @@ def _plan_replacement(request: Request, node: Node) -> Plan:
             raise RunningError(node, f", but its health could not be confirmed ({node.error})")
         plan.present, plan.is_done = node, True
     elif not by_id and not node.is_voter and is_same and (node.is_running or not node.member.name):
-        plan.present, plan.is_done = node, request.stays_learner and node.healthy
+        if request.stays_learner and wants_promotion(node.id):  # the mark is part of the ID, so it cannot be cleared
+            reason = "was added without --learner, so a leader with --autopilot will promote it"
+            if node.is_running:
+                raise RunningError(node, f", and cannot be kept as a learner: it {reason}")
+            plan.remove = node
+            plan.warnings.append(f"{plan.name} {reason}. To prevent that, it is removed and added again.")
+        else:
+            plan.present, plan.is_done = node, request.stays_learner and node.healthy
     else:
         plan.remove = node
     if not node.is_voter and node.member.name and not request.stays_learner:

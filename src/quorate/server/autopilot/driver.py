@@ -7,10 +7,10 @@ from functools import partial
 from typing import Final
 
 from quorate import errors
+from quorate.base.promotion_mark import wants_promotion
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
-from quorate.membership.member import wants_promotion
 from quorate.proto.autopilot_pb2 import AutopilotAction
 from quorate.server.apply.applier import Applier
 from quorate.server.autopilot import policy

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate import errors
+from quorate.base.promotion_mark import with_promotion_mark
 from quorate.base.units import SECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
@@ -22,7 +23,6 @@ from quorate.membership.member import (
     learner_json,
     member_json,
     promote_json,
-    with_promotion_mark,
 )
 from quorate.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from quorate.raft.types import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_NODE, ConfChange
