@@ -17,6 +17,7 @@ from quorate.http.collect import FAMILIES
 from quorate.ops.backup.status import METRICS
 from quorate.ops.doctor.checks import CHECKS, check_id, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
+from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from tests.e2e.ops.test_doctor import FAULTS, healthy
 from tests.support.oracle import OUR_ETCDCTL, ROOT, run
 
@@ -99,5 +100,5 @@ def test_monitoring_page_is_current_and_names_existing_metrics() -> None:
     done = run(sys.executable, str(Path(ROOT, "tools/gen_monitoring_doc.py")), "--check")
     assert (done.returncode, done.stderr) == (0, "")
     page = Path(ROOT, "docs/monitoring.md").read_text()
-    known = {*FAMILIES, *[name for _, name, _, _ in METRICS]}
+    known = {*FAMILIES, *AUDIT_FAMILIES, *[name for _, name, _, _ in METRICS]}
     assert set(re.findall(r"`((?:etcd|grpc_server|process|quorate)_\w+)`", page)) <= known

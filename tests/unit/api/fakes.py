@@ -253,7 +253,8 @@ class FakeServer(Server):
         self.responses = self._responses = Responses(parts, slow)
         self.times = RevisionTimes()
         self.raft = self.applier = self.proposer = self.reads = self.members = self.versions = self.transfers = self
-        self.leasing = self._applier = self
+        self.leasing = self._applier = self.autopilot = self
+        self.audit = None
         self._loop, self._lessor = self.loop, self.lessor
         self.hold = False
         self.held = []
@@ -366,7 +367,10 @@ class FakeServer(Server):
             view = LeaseView(lease.ttl_s, remaining, list(key_fields(lease)) if keys else [])
         then(view, self.outcome)
 
-    def add(self, peer_urls, is_learner, then):
+    def after_removal(self, member_id, then):
+        return then
+
+    def add(self, peer_urls, is_learner, then, auto_promote):
         self.asked.append(("add", peer_urls, is_learner))
         if self.outcome is not None:
             then(None, self.outcome)

@@ -285,6 +285,9 @@ def test_every_method_of_etcd_is_there(bench):
         "v3electionpb.Election": ["Campaign", "Proclaim", "Leader", "Observe", "Resign"],
         "grpc.health.v1.Health": ["Check", "List", "Watch"],
         "quorate.Insight": ["Space", "RevisionAt", "TimesOf"],
+        "quorate.Autopilot": ["AutopilotStatus"],
+        "quorate.Audit": ["Search"],
+        "quorate.Clients": ["List", "Slow"],
     }  # fmt: skip
     expected = {f"/{service}/{method}".encode() for service, methods in services.items() for method in methods}
     assert set(bench.router.methods) == expected

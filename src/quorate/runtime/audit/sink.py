@@ -46,7 +46,7 @@ FAMILIES: Final = {
     "quorate_audit_queued_bytes": ("gauge", "Bytes that wait to be written to the audit log."),
 }
 
-_CALLER: Final = "audit/sink.py"
+_CALLER: Final = "runtime/audit/sink.py"
 _DRAIN_S: Final = 1.0  # how long a search or a shutdown waits for the queue
 _TOO_SLOW: Final = "the file could not be written fast enough"
 _BUSY: Final = RpcError(RESOURCE_EXHAUSTED, "quorate: too many searches of the audit log are waiting; try again later")

@@ -37,7 +37,7 @@ BATCH_BYTES: Final = 256 << 10
 ALL_PARTS: Final = 1 << 60
 UNTRUSTED_MAX: Final = 1024  # a refused request's key or name is cut to this length, so that it cannot flush the log
 
-_CALLER: Final = "audit/recorder.py"
+_CALLER: Final = "server/audit/recorder.py"
 _UNIX_MS_MAX: Final = 1 << 47
 _PUT: Final = b',"method":"Put","op":"put","key":"'
 _PUT_END: Final = b'","outcome":"ok"}\n'
@@ -239,14 +239,14 @@ class Recorder:
         self._revision = self._before + 1
         self._record_changes(self._method(kind, request), _OK)
 
-    def applied(self, kind: int, request: object, error: RpcError | None) -> None:
+    def applied(self, kind: int, request: object, refusal: RpcError | None) -> None:
         """Record an entry other than a successful put."""
         self._revision = self._store.current_rev
         try:
-            self._record(kind, request, error)
-        except Exception as problem:
+            self._record(kind, request, refusal)
+        except Exception as error:
             self.changes.clear()
-            self._log.warn(_CALLER, "failed to make an audit record", index=self._index, error=repr(problem))
+            self._log.warn(_CALLER, "failed to make an audit record", index=self._index, error=repr(error))
             self._add(lines.gap_line(self._now_ms(), self._revision, self._position(), "internal error", 1))
 
     def _record(self, kind: int, request: object, error: RpcError | None) -> None:

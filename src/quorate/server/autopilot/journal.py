@@ -25,7 +25,7 @@ COUNTED: Final = (
 )
 """Every pair of action and reason."""
 
-_CALLER: Final = "autopilot/journal.py"
+_CALLER: Final = "server/autopilot/journal.py"
 
 
 class Journal:
