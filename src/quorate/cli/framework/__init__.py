@@ -5,5 +5,6 @@ declaration.
 
 Reading order: `command` (declarations), `flags` (parsing), `program` (dispatch and exit codes), `usage` (help in
 cobra's layout), `guide` (help for Quorate's own programs), `completion` (shell scripts), `builtin` (`version` and
-`options`), `process` (signals and standard streams), `terminal` (colours, tables, password prompts, progress bars).
+`options`), `process` (signals and standard streams), `terminal` (colours, tables, password prompts, progress bars),
+`confirm`.
 """

@@ -16,6 +16,7 @@ from quorate import errors
 from quorate.base.gotext import encode
 from quorate.cli.etcdctl.access import access_of, simple_or_json
 from quorate.cli.etcdctl.context import Context
+from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.process import STOP_SIGNALS
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
@@ -64,7 +65,7 @@ def run(context: Context) -> None:
                 context.print("Dry run: nothing was changed.\n")
             return
         if not context.on("yes"):
-            _confirm(plan, plan_text(plan, origin) if wants_json else "")
+            confirm((plan_text(plan, origin) if wants_json else "") + f"Change {plural(plan.count, 'key')}?")
         _apply(context, access, plan, origin, wants_json)
 
 
@@ -132,15 +133,6 @@ async def _plan(
         with closing(await source.read(scratch, progress)) as earlier:
             await plan.fill(client, earlier, progress)
     return source.origin
-
-
-def _confirm(plan: Plan, preface: str) -> None:
-    if not sys.stdin.isatty():
-        raise ExitError(ERROR, "nothing was changed, because there is no terminal to confirm on; add --yes")
-    sys.stderr.write(f"{preface}Change {plural(plan.count, 'key')}? [y/N] ")
-    sys.stderr.flush()
-    if sys.stdin.buffer.readline().strip().lower() not in (b"y", b"yes"):
-        raise ExitError(ERROR, "canceled; nothing was changed")
 
 
 def _apply(context: Context, access: Access, plan: Plan, origin: Origin, wants_json: bool) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 from quorate.base.start_error import StartError
 from quorate.cli.etcdctl.access import simple_or_json
 from quorate.cli.etcdctl.context import Context
+from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.recover import text
@@ -66,7 +67,7 @@ def _recover(context: Context, plan: Plan, wants_json: bool) -> None:
     if not wants_json:
         context.print(shown)
     if not context.on("yes"):
-        _confirm(shown if wants_json else "")
+        confirm((shown if wants_json else "") + "Recover?")
     revision = recover(disk, plan, options)
     done = _as_json(plan, "recovered", **facts, revision=revision) if wants_json else text.recovered(plan, revision)
     context.print(done)
@@ -157,15 +158,6 @@ def _read_report(path: str) -> list[Survivor]:
         return decode_report(data)
     except ValueError as error:
         raise BackupError(f"{path} is not a valid report: {error}; write it again with --write-report") from None
-
-
-def _confirm(preface: str) -> None:
-    if not sys.stdin.isatty():
-        raise ExitError(ERROR, "nothing was changed, because there is no terminal to confirm on; add --yes")
-    sys.stderr.write(f"{preface}Recover? [y/N] ")
-    sys.stderr.flush()
-    if sys.stdin.buffer.readline().strip().lower() not in (b"y", b"yes"):
-        raise ExitError(ERROR, "canceled; nothing was changed")
 
 
 def _as_json(plan: Plan, result: str, **facts: object) -> str:

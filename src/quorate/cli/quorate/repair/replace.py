@@ -16,6 +16,7 @@ import time
 from quorate.base.urls import UrlError, check_advertised, unique_urls
 from quorate.cli.etcdctl.access import access_of, simple_or_json
 from quorate.cli.etcdctl.context import Context
+from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean, columns
 from quorate.cli.quorate.hints import command_line
@@ -52,7 +53,7 @@ def run(context: Context) -> None:
         _say("Dry run: nothing was changed.")
         return
     if not context.on("yes"):
-        _confirm()
+        confirm("Continue?")
     # The user's endpoint may be the member that is about to be removed.
     staying = [each.endpoint for each in view.voters() if each.healthy and each is not plan.remove]
     endpoints = [] if set(staying) & set(access.endpoints) else staying
@@ -126,15 +127,6 @@ def _state(view: View, node: Node) -> list[str]:
         "healthy" if node.healthy else "not healthy" if node.is_running else "down" if node.endpoint else "unstarted"
     )
     return [clean(node.member.name or "-"), f"{node.id:x}", clean(",".join(node.urls)), role, state]
-
-
-def _confirm() -> None:
-    if not sys.stdin.isatty():
-        raise ExitError(ERROR, "nothing was changed, because there is no terminal to confirm on; add --yes")
-    sys.stderr.write("Continue? [y/N] ")
-    sys.stderr.flush()
-    if sys.stdin.buffer.readline().strip().lower() not in (b"y", b"yes"):
-        raise ExitError(ERROR, "canceled; nothing was changed")
 
 
 def _say(text: str) -> None:
