@@ -181,7 +181,7 @@ def test_pages_follow_the_signed_in_user(page: Browser, active: Member) -> None:
         page.run(f"location.hash = '#/{place}'")
         assert "/secret" not in page.until(f"{TEXT}.includes({text!r}) && {TEXT}"), place
     page.click("/app/")
-    page.until(f"{TEXT}.includes('Show keys')")
+    page.until(f"{TEXT}.startsWith('Space /app/') && / in \\d+ keys?/.test({TEXT})")
 
 
 def test_autopilot_actions_and_warnings(page: Browser, active: Member) -> None:
