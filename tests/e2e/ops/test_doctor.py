@@ -260,6 +260,7 @@ FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
     "slow-applies": (WARNING, said("etcd_server_slow_apply_total 5000\n")),
     "waiting": (WARNING, said("etcd_server_proposals_pending 4000\n")),
     "descriptors": (WARNING, said("process_open_fds 850\n")),
+    "audit-log": (WARNING, said("quorate_audit_failing 1\n")),
     "slow-watchers": (WARNING, said("etcd_debugging_mvcc_pending_events_total 1e+06\n")),
     "member-certificate": (WARNING, at_member("certificate", Validity(NOW - 345 * DAY, NOW + 20 * DAY))),
     "client-certificate": (ERROR, fault("client_certificate", Validity(NOW - 366 * DAY, NOW - DAY))),

@@ -144,8 +144,13 @@ def test_full_disk_leaves_no_torn_line_and_one_gap(files: AuditFiles, monkeypatc
     sink.write(batch(3))
     sink.write(batch(4))
     until(lambda: sink.metrics()["quorate_audit_dropped_total"] == 2)
+    assert sink.metrics()["quorate_audit_failing"] == 1
+    answers = []
+    sink.search(AuditSearchRequest(), answers.append)
+    until(lambda: answers)
+    assert (3, 4) in [(gap.first_revision, gap.last_revision) for gap in answers[0].gaps]
     full.clear()
-    until(lambda: log.info.called)  # without a further record
+    until(lambda: log.info.called and not sink.metrics()["quorate_audit_failing"])  # without a further record
     sink.close()
     assert content(files.path) == [(2,), (3, 4, 2)]
     assert [call.kwargs["error"] for call in log.warn.mock_calls] == ["no space left on device"]

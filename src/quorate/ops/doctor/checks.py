@@ -508,6 +508,14 @@ def descriptors(state: ClusterState) -> Found:
             yield WARNING, text, "Look for clients that leak connections, or raise the limit (LimitNOFILE= in systemd)."
 
 
+def audit_log(state: ClusterState) -> Found:
+    """Members that cannot write their audit log."""
+    for member, metrics in _metrics(state):
+        if metrics.value("quorate_audit_failing"):
+            text = f"{member.endpoint} cannot write its audit log, and drops the records"
+            yield WARNING, text, "Free space on the disk of --audit-log. The server log names the error."
+
+
 def slow_watchers(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         pending = metrics.value("etcd_debugging_mvcc_pending_events_total")
@@ -532,7 +540,7 @@ CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     members_down, members_unknown, no_leader, no_agreement, stuck, leaders_differ, clusters_differ, member_lists_differ,
     peers_apart, leader_changes, lagging, even_voters, unstarted, learners, versions_differ, old_version,
     downgrade_open, corrupt, no_space, quota, filling, fragmented, history, many_leases, hot_key, backups,
-    continuous_backup, stalled_watchers, heavy_listers,
+    continuous_backup, audit_log, stalled_watchers, heavy_listers,
     slow_sync, slow_commit, slow_peers, slow_applies, waiting, descriptors, slow_watchers, member_certificate,
     client_certificate, authority_certificate, open_to_all, open_peers, peer_urls, clocks,
 )  # fmt: skip

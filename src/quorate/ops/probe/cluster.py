@@ -16,7 +16,7 @@ from quorate.client import methods
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.target import parse_targets
-from quorate.errors import AUTH_NOT_ENABLED, UNAVAILABLE
+from quorate.errors import AUTH_NOT_ENABLED, NOT_READY, UNAVAILABLE
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.client_load import ClientLoad, measure_clients
@@ -226,9 +226,10 @@ async def _no_response_error(access: Access, given: list[MemberState]) -> EtcdEr
         return refusals[0]
     responses = await asyncio.gather(*[request_plaintext(access.target(each.endpoint)) for each in given])
     by_endpoint = {each.endpoint: response for each, response in zip(given, responses, strict=True)}
+    running = [each.endpoint for each in given if by_endpoint[each.endpoint] or NOT_READY.text in each.error]
     if waiting := [endpoint for endpoint, response in by_endpoint.items() if response is None]:
         text = f"connections to {', '.join(waiting)} are accepted but get no response, as when a member waits for"
-    elif access.user and (running := [endpoint for endpoint, response in by_endpoint.items() if response]):
+    elif access.user and running:
         text = f"cannot log in to {', '.join(running)}: the member is running, but a login requires"
     else:
         return EtcdError(UNAVAILABLE, given[0].error)

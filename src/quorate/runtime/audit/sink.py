@@ -44,6 +44,7 @@ FAMILIES: Final = {
     "quorate_audit_records_total": ("counter", "Lines written to the audit log."),
     "quorate_audit_dropped_total": ("counter", "Lines dropped because the audit log's disk was full, failed or slow."),
     "quorate_audit_queued_bytes": ("gauge", "Bytes that wait to be written to the audit log."),
+    "quorate_audit_failing": ("gauge", "1 while the audit log cannot be written, otherwise 0."),
 }
 
 _CALLER: Final = "runtime/audit/sink.py"
@@ -88,6 +89,7 @@ class FileSink(Sink):
         self._overdue = 0  # a commit has stopped waiting for this batch
         self._written = 0  # lines
         self._dropped = 0  # lines
+        self._loss: _Loss | None = None  # the gap that the file does not have yet
         self._closing = False
         self._searches: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._writer = threading.Thread(target=self._write_all, name="audit", daemon=True)
@@ -96,7 +98,8 @@ class FileSink(Sink):
 
     def metrics(self) -> dict[str, float]:
         """Return the values of FAMILIES."""
-        return dict(zip(FAMILIES, (self._written, self._dropped, self._queued_bytes), strict=True))
+        values = (self._written, self._dropped, self._queued_bytes, int(self._loss is not None))
+        return dict(zip(FAMILIES, values, strict=True))
 
     def write(self, batch: Batch) -> None:
         with self._changed:
@@ -151,8 +154,8 @@ class FileSink(Sink):
             self._overdue = batches
 
     def _write_all(self) -> None:
-        loss: _Loss | None = None  # the gap that the file does not have yet
         while True:
+            loss = self._loss
             with self._changed:
                 self._changed.wait_for(lambda: self._queue or self._closing, RETRY_S if loss else None)
                 item = self._queue.popleft() if self._queue else None
@@ -165,7 +168,7 @@ class FileSink(Sink):
                 self._append(None, loss)
                 self._files.close(sync=True)
                 return
-            loss = self._append(item, loss)
+            loss = self._loss = self._append(item, loss)
             if item is not None:
                 with self._changed:
                     self._queued_bytes -= len(item.data) + 256
@@ -201,9 +204,13 @@ class FileSink(Sink):
 
     def _search(self, request: AuditSearchRequest, batches: int, done: Callable[[object], None]) -> None:
         self._wait_for(batches, _DRAIN_S)
+        loss = self._loss
         answer: object
         try:
-            answer = search(self._files, request)
+            answer = found = search(self._files, request)
+            if loss is not None:
+                reason = f"the audit log cannot be written: {loss.reason}"
+                found.gaps.add(first_revision=loss.first_revision, last_revision=loss.last.revision, reason=reason)
         except Exception as error:
             reason = reason_of(error) if isinstance(error, OSError) else repr(error)
             answer = RpcError(INTERNAL, f"quorate: failed to read the audit log: {reason}")

@@ -127,7 +127,7 @@ class Recorder:
         elif last is not None:
             self._recorded_index, self._recorded_part = last.index, part
             if last.revision < now.revision:
-                reason = "the member ran without --audit-log, or crashed before it wrote them"
+                reason = "the member ran without --audit-log, crashed before it wrote them, or was recovered"
                 self._add(lines.gap_line(self._now_ms(), last.revision + 1, now, reason))
         self._add(lines.event_line(self._now_ms(), now, lines.START))
 

@@ -120,6 +120,19 @@ RUNBOOKS = {
               $ systemctl restart etcd
         """,
     ),
+    "audit-log": runbook(
+        "A member cannot write its audit log",
+        meaning="The last write to a member's `--audit-log` file has failed. This is a warning.",
+        impact="The member keeps serving, but drops its audit records. The other members still record all writes.",
+        confirm="""
+            - On the member's machine, find the file and the error in the server log.
+              $ journalctl -u etcd | grep 'dropping audit records'
+        """,
+        fix="""
+            - Free space on that disk, or repair it. The member then continues the log, and records the gap.
+            - If the log itself fills the disk, lower `--audit-log-max-bytes`.
+        """,
+    ),
     "slow-watchers": runbook(
         "Events are queued for slow watchers",
         meaning=f"""
