@@ -540,7 +540,7 @@ CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     members_down, members_unknown, no_leader, no_agreement, stuck, leaders_differ, clusters_differ, member_lists_differ,
     peers_apart, leader_changes, lagging, even_voters, unstarted, learners, versions_differ, old_version,
     downgrade_open, corrupt, no_space, quota, filling, fragmented, history, many_leases, hot_key, backups,
-    continuous_backup, audit_log, stalled_watchers, heavy_listers,
-    slow_sync, slow_commit, slow_peers, slow_applies, waiting, descriptors, slow_watchers, member_certificate,
-    client_certificate, authority_certificate, open_to_all, open_peers, peer_urls, clocks,
+    continuous_backup, stalled_watchers, heavy_listers,
+    slow_sync, slow_commit, slow_peers, slow_applies, waiting, descriptors, audit_log, slow_watchers,
+    member_certificate, client_certificate, authority_certificate, open_to_all, open_peers, peer_urls, clocks,
 )  # fmt: skip
