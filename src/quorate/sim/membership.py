@@ -43,6 +43,8 @@ class Membership:
         if member_id == 0 or member_id in self.removed:
             return False
         if kind == REMOVE_NODE:
+            if self.urls.keys() - self.learners == {member_id}:
+                return False  # Raft needs a voter
             if known:
                 del self.urls[member_id]
                 self.learners.discard(member_id)
