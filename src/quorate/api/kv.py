@@ -59,7 +59,7 @@ class KVService:
 
     def put(self, call: ServerCall, request: pb.PutRequest, raw: bytes) -> None:
         if not self._server.proposer.has_capacity(cost_of_put(request)):
-            call.fail(errors.NO_SPACE)
+            self._server.proposer.refuse_no_space(call)
             return
         error = self._validator.check_put(request)
         if error is not None:
@@ -77,7 +77,7 @@ class KVService:
         """Serve Txn, for a client or for a service here that is built on transactions."""
         form = self._validator.examine_txn(request)
         if form.left >= 0 and not self._server.proposer.has_capacity_for_txn(request, len(raw)):
-            done.fail(errors.NO_SPACE)
+            self._server.proposer.refuse_no_space(done)
         elif form.error is not None:
             done.fail(form.error)
         elif form.duplicate:

@@ -51,7 +51,7 @@ class LeaseService:
 
     def grant(self, call: ServerCall, request: pb.LeaseGrantRequest, raw: bytes) -> None:
         if not self._server.proposer.has_capacity(LEASE_COST):
-            call.fail(errors.NO_SPACE)
+            self._server.proposer.refuse_no_space(call)
         else:
             self._server.leasing.grant(request, raw, call)
 

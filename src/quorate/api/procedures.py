@@ -204,7 +204,7 @@ def grant_lease(server: Server) -> Ask[pb.LeaseGrantResponse]:
     def begin(done: Completion) -> None:
         request = pb.LeaseGrantRequest(TTL=_SESSION_TTL_S)
         if not server.proposer.has_capacity(LEASE_COST):
-            done.fail(errors.NO_SPACE)
+            server.proposer.refuse_no_space(done)
         else:
             server.leasing.grant(request, request.SerializeToString(), done)
 

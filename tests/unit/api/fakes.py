@@ -404,6 +404,9 @@ class FakeServer(Server):
     def has_capacity(self, cost):
         return cost == 0 or self.room
 
+    def refuse_no_space(self, done):
+        done.fail(errors.NO_SPACE)
+
     def has_capacity_for_txn(self, request, size):
         assert size == request.ByteSize()
         return self.has_capacity(cost_of_txn(request))

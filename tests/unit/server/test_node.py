@@ -11,7 +11,7 @@ import pytest
 from quorate import errors
 from quorate.base.start_error import StartError
 from quorate.errors import RpcError
-from quorate.interfaces import File, NullLog
+from quorate.interfaces import Completion, File, NullLog
 from quorate.membership.version import V3_7
 from quorate.proto.membership_pb2 import ClusterVersionSetRequest
 from quorate.proto.rpc_pb2 import (
@@ -218,6 +218,26 @@ def test_auto_compaction(mode: str) -> None:
         assert node.server.store.compact_rev == rev
     else:
         assert node.server.store.compact_rev == rev - 5
+
+
+@pytest.mark.parametrize("checked_first", [True, False])
+def test_client_gets_no_space_only_after_the_alarm_is_raised(checked_first: bool) -> None:
+    node = Node(config=ServerConfig(quota_bytes=1)).start()
+    node.loop.advance(SECOND)
+    proposer, seen = node.server.proposer, []
+
+    class Call(Completion):
+        def fail(self, error: RpcError) -> None:
+            seen.append((error, node.server.alarms.no_space))
+
+    if checked_first:
+        assert not proposer.has_capacity(100)
+        proposer.refuse_no_space(Call())
+    else:
+        request = PutRequest(key=b"k")
+        proposer.submit(PUT, request, request.SerializeToString(), Call())
+    node.loop.advance(SECOND)
+    assert seen == [(errors.NO_SPACE, True)]
 
 
 def test_no_space_and_disarm() -> None:

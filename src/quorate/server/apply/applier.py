@@ -33,7 +33,7 @@ from collections.abc import Callable
 from typing import cast
 
 from quorate.auth.store import AuthInfo, AuthStore
-from quorate.errors import COMPACTED, CorruptError, RpcError
+from quorate.errors import COMPACTED, NO_SPACE, CorruptError, RpcError
 from quorate.interfaces import Completion
 from quorate.membership.version import V3_6
 from quorate.proto import rpc_pb2 as pb
@@ -57,6 +57,9 @@ class Applier:
 
     on_revoked: Callable[[int], None]
     """Called with the ID of a lease that has been revoked."""
+
+    refuse_no_space: Callable[[Completion], None]
+    """Responds to a write that has exceeded the quota."""
 
     def __init__(
         self,
@@ -279,6 +282,8 @@ class Applier:
             answer = answers[place]
             if isinstance(answer, Parts):
                 self._deliver(done, answer)
+            elif answer is NO_SPACE:
+                self.refuse_no_space(done)
             else:
                 done.resolve(answer)
 

@@ -15,7 +15,7 @@ from quorate.auth.store import NOBODY, AuthStore, check_name
 from quorate.errors import RpcError
 from quorate.interfaces import Callback, Completion
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, AuthRoleAddRequest, AuthUserAddRequest, TxnRequest
-from quorate.sched.limits import APPLY_BACKLOG, PRIORITY_APPLY_BACKLOG
+from quorate.sched.limits import APPLY_BACKLOG, PRIORITY_APPLY_BACKLOG, PROPOSALS_MAX
 from quorate.server.apply.applier import Applier
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.kv.quota import Quota
@@ -63,7 +63,9 @@ class Proposer:
         self._access = access
         self._quota = quota
         self._raising_alarm = False
+        self._refused: list[Completion] = []  # calls that wait for that alarm
         applier.machine.on_full = self._raise_no_space
+        applier.refuse_no_space = self.refuse_no_space
 
     # -- Clients' requests. `raw` is the message as received, and becomes part of the entry.
 
@@ -110,12 +112,19 @@ class Proposer:
         return backlog > (PRIORITY_APPLY_BACKLOG if urgent else APPLY_BACKLOG)
 
     def has_capacity(self, cost: int) -> bool:
-        """Return whether a write fits the quota. If not, raise the NOSPACE alarm; the caller responds with NO_SPACE."""
+        """Return whether a write fits the quota. If not, raise the NOSPACE alarm; the caller uses `refuse_no_space`."""
         return self._alarm_unless(self._quota.available(cost))
 
     def has_capacity_for_txn(self, request: TxnRequest, size: int) -> bool:
         """Like `has_capacity`, for a transaction of `size` bytes."""
         return self._alarm_unless(self._quota.available_for_txn(request, size))
+
+    def refuse_no_space(self, done: Completion) -> None:
+        """Fail a call with NO_SPACE. As in etcd, that waits for the alarm, so that the client can list it at once."""
+        if self._raising_alarm and len(self._refused) < PROPOSALS_MAX:
+            self._refused.append(done)
+        else:
+            done.resolve(errors.NO_SPACE)
 
     def _alarm_unless(self, fits: bool) -> bool:
         if not fits:
@@ -156,3 +165,6 @@ class Proposer:
     def _alarm_raised(self, _error: RpcError | None) -> None:
         """If the alarm could not be raised, the next write that exceeds the quota tries again."""
         self._raising_alarm = False
+        refused, self._refused = self._refused, []
+        for done in refused:
+            done.resolve(errors.NO_SPACE)
