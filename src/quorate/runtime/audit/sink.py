@@ -207,10 +207,10 @@ class FileSink(Sink):
         loss = self._loss
         answer: object
         try:
-            answer = found = search(self._files, request)
-            if loss is not None:
+            answer = search(self._files, request)
+            if loss is not None and not isinstance(answer, RpcError):
                 reason = f"the audit log cannot be written: {loss.reason}"
-                found.gaps.add(first_revision=loss.first_revision, last_revision=loss.last.revision, reason=reason)
+                answer.gaps.add(first_revision=loss.first_revision, last_revision=loss.last.revision, reason=reason)
         except Exception as error:
             reason = reason_of(error) if isinstance(error, OSError) else repr(error)
             answer = RpcError(INTERNAL, f"quorate: failed to read the audit log: {reason}")
