@@ -358,7 +358,7 @@ def send_quietly(plain, data):
         plain.sendall(data)
 
 
-def test_a_client_that_never_reads_is_not_read_from_and_costs_little():
+def test_a_client_that_never_reads_is_not_served_further_and_costs_little():
     limits = Limits()
     limits.max_queued_bytes = 4 << 20
     world = World(limits)
@@ -372,9 +372,11 @@ def test_a_client_that_never_reads_is_not_read_from_and_costs_little():
                 for number in range(9_000):
                     stream = 2 * number + 1
                     plain.sendall(headers(stream, b"/test.Echo/Big") + data(stream, b"100000"))
+            world.until(lambda: world.listener.group.sockets)
             sock = next(iter(world.listener.group.sockets))
-            world.until(lambda: sock.read_paused)
+            world.until(lambda: sock.write_paused and len(sock.endpoint.streams) > 1_000, 30)  # the requests wait
             assert world.do(sock.endpoint.backlog) < 8 << 20
+            assert world.router.methods[b"/test.Echo/Big"].sent < 500
             # Once it reads, all is served.
             total = 0
             plain.settimeout(5)
