@@ -56,7 +56,7 @@ class PeerNet(WireTransport):
                 sizes[message.to] = sizes.get(message.to, 0) + len(data)
             if not target.alive or (node.name, target.name) in world.network.cut:
                 self.unreachable(message.to)
-            arrive = partial(_arrive, target, data)
+            arrive = partial(_arrive, target, data, node.url)
             world.network.send(node.name, target.name, arrive, now_ns, repeatable=message.type != MSG_PROP)
         for member_id, size in sizes.items():
             self._empty_ns[member_id] = max(now_ns, self._empty_ns.get(member_id, 0)) + size * _BYTE_NS
@@ -87,13 +87,15 @@ class PeerNet(WireTransport):
         return False
 
 
-def _arrive(target: Node, data: bytes) -> None:
-    """Deliver a Raft message to the target's current process."""
+def _arrive(target: Node, data: bytes, sender_url: str) -> None:
+    """Deliver a Raft message to the target's current process. As in POST /raft, an unknown sender is registered."""
 
     def step() -> None:
         if target.parts is not None:
             message = decode_message(data)
             assert isinstance(target.parts.transport, PeerNet)
+            if message.frm not in target.parts.cluster.removed:
+                target.parts.transport.add_remote(message.frm, [sender_url])
             target.parts.transport.received(message.frm, [message])
 
     if target.alive:
