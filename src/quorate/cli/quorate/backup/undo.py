@@ -23,6 +23,7 @@ from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.backup.common import ProgressLine, explained, opened, plural, target_of, warn
 from quorate.cli.quorate.backup.undo_report import as_json, plan_text, result_text
 from quorate.cli.quorate.hints import undo_command
+from quorate.cli.quorate.interrupt import cancel_on_stop_signals
 from quorate.client.errors import DeadlineError, EtcdError
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.objects import now_us, show_time
@@ -158,15 +159,8 @@ def _apply(context: Context, access: Access, plan: Plan, origin: Origin, wants_j
 
 
 async def _write(access: Access, applier: Applier, progress: Progress) -> None:
-    task, received = asyncio.current_task(), []
-    assert task is not None
-
-    def stop(number: int) -> None:
-        received.append(number)
-        task.cancel()
-
-    for number in STOP_SIGNALS:
-        asyncio.get_running_loop().add_signal_handler(number, stop, number)
+    received: list[int] = []
+    cancel_on_stop_signals(received)
     try:
         async with access.client() as client:
             await applier.prepare(client)

@@ -11,6 +11,7 @@ from quorate import errors
 from quorate.cli.framework.process import STOP_SIGNALS
 from quorate.cli.framework.program import BAD_CONNECTION, ERROR, ExitError
 from quorate.cli.framework.terminal import clean
+from quorate.cli.quorate.interrupt import cancel_on_stop_signals
 from quorate.client.errors import EtcdError
 from quorate.ops.probe.access import Access
 from quorate.ops.repair.session import Session
@@ -24,15 +25,8 @@ def in_session(access: Access, work: Callable[[Session], Awaitable[Answer]]) -> 
     received: list[int] = []
 
     async def run() -> Answer:
-        task, session = asyncio.current_task(), Session(access)
-        assert task is not None
-
-        def stop(number: int) -> None:
-            received.append(number)
-            task.cancel()
-
-        for number in STOP_SIGNALS:
-            asyncio.get_running_loop().add_signal_handler(number, stop, number)
+        session = Session(access)
+        cancel_on_stop_signals(received)
         try:
             return await work(session)
         finally:

@@ -27,7 +27,7 @@ class Plan:
 
     @property
     def is_done(self) -> bool:
-        """Whether the best survivor is the only voter, and therefore has quorum by itself."""
+        """Whether the best survivor is the only voter, and therefore needs no other member for quorum."""
         return self.best.voters == {self.best.member_id} and not self.best.is_changing
 
     @property
