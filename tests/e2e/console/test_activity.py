@@ -6,11 +6,12 @@ import asyncio
 import json
 import shlex
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from quorate.client import BlockingClient
+from quorate.client import BlockingClient, EtcdError
 from quorate.client.ops import put
 from quorate.console import audit
 from quorate.console.audit import PAGE
@@ -28,7 +29,7 @@ pytestmark = [pytest.mark.process, pytest.mark.long]
 ROWS = "[...document.querySelectorAll('.records tbody tr')].map(row => [...row.cells].map(cell => cell.innerText))"
 FITS = "(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))"
 ALL_SLOW = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"]
-EVE = f"-{HTML}\u202e'{'e' * 200}"  # may read and write /app/
+EVE = f"-{HTML}\u202e'{'e' * 200}"  # may read and write /app/ and /log/
 EVE_SHOWN = EVE.replace("\u202e", r"\u{202e}")
 
 
@@ -36,11 +37,12 @@ EVE_SHOWN = EVE.replace("\u202e", r"\u{202e}")
 def active(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
     """A member with autopilot, an audit log and authentication, on which every request counts as slow."""
     log = tmp_path_factory.mktemp("audit") / "audit.log"
-    flags = ["--autopilot", "--quota-backend-bytes=8000000", f"--audit-log={log}", "--bcrypt-cost=4", *ALL_SLOW]
+    flags = ["--autopilot", f"--audit-log={log}", "--bcrypt-cost=4", *ALL_SLOW]
     with running("ours", flags=flags) as member:
         with BlockingClient(member.endpoint) as client:
             client.role_add("app")
-            client.role_grant("app", "readwrite", "/app/", prefix=True)
+            for prefix in ("/app/", "/log/"):  # only the test that counts audit records writes to /log/
+                client.role_grant("app", "readwrite", prefix, prefix=True)
             for user, role in (("root", "root"), (EVE, "app")):
                 client.user_add(user, "word")
                 client.user_grant_role(user, role)
@@ -54,13 +56,17 @@ def served(active: Member) -> Iterator[Console]:
         yield served
 
 
-@pytest.fixture
-def page(browser: Browser, served: Console) -> Iterator[Browser]:
-    """A new session as root. The pages must log no error."""
+def open_session(browser: Browser, served: Console) -> None:
     browser.open("about:blank")
     browser.open(served.next_address())
     browser.until("document.querySelector('nav')")
     browser.problems.clear()
+
+
+@pytest.fixture
+def page(browser: Browser, served: Console) -> Iterator[Browser]:
+    """A new session as root. The pages must log no error."""
+    open_session(browser, served)
     yield browser
     assert browser.problems == []
 
@@ -111,16 +117,16 @@ def test_refreshing_does_not_log_in_again(active: Member) -> None:
 
 
 def test_audit_from_a_key_to_filters_and_older_records(page: Browser, active: Member) -> None:
-    key = f"/app/{HTML}"
+    key = f"/log/{HTML}"
     with client_of(active, "root") as root, client_of(active, EVE) as eve:
         root.txn([], [put(f"/many/{number}", "") for number in range(PAGE + 5)])
         root.put(key, "")
-        eve.put("/app/other", "")
-        revision = eve.delete("/app/", prefix=True).header.revision
-    at(page, "#/keys?in=/app/")
+        eve.put("/log/other", "")
+        revision = eve.delete("/log/", prefix=True).header.revision
+    at(page, "#/keys?in=/log/")
     page.click("Audit log")
     rows = page.until(f"{ROWS}.length === 3 && {ROWS}")
-    assert [rows[0][1], *rows[0][3:]] == [str(revision), "DeleteRange", "delete /app/… (2 keys)", "ok", "m1"]
+    assert [rows[0][1], *rows[0][3:]] == [str(revision), "DeleteRange", "delete /log/… (2 keys)", "ok", "m1"]
     assert rows[0][2].startswith(f"{EVE_SHOWN}\n127.0.0.1:")
     assert rows[2][4] == f"put {key}"
     check_layout(page)
@@ -184,16 +190,26 @@ def test_pages_follow_the_signed_in_user(page: Browser, active: Member) -> None:
     page.until(f"{TEXT}.startsWith('Space /app/') && / in \\d+ keys?/.test({TEXT})")
 
 
-def test_autopilot_actions_and_warnings(page: Browser, active: Member) -> None:
-    with client_of(active, "root") as root:
+def test_autopilot_actions_and_warnings(browser: Browser) -> None:
+    """This needs its own member, because it fills the quota."""
+    page, flags = browser, ["--autopilot", "--quota-backend-bytes=8000000"]
+    with (
+        running("ours", flags=flags) as member,
+        console(member.endpoint) as served,
+        BlockingClient(member.endpoint) as root,
+    ):
+        open_session(page, served)
         for _ in range(4):
             revision = root.put("/rewritten", "x" * 500_000).header.revision
         root.compact(revision, physical=True)
         page.until(f"{ROWS}.some(row => row.slice(1, 4).join() === 'Defragment,m1,done')", 60)
         check_layout(page)
-        for number in range(12):
-            root.put(f"/live/{number}", "x" * 500_000)
+        with suppress(EtcdError):  # the last puts may exceed the quota
+            for number in range(12):
+                root.put(f"/live/{number}", "x" * 500_000)
         page.until("document.querySelector('.findings').innerText.match(/Autopilot: .*\\/live\\//)", 60)
+        assert page.problems == []
+        page.open("about:blank")
 
 
 @pytest.mark.parametrize(
