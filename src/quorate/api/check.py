@@ -141,6 +141,7 @@ class UnaryMethod(Generic[M]):
 
     With `logged`, the bytes may go into the Raft log, so they are made canonical by serializing the parsed request
     again. That adds half a microsecond to a put. `check` rejects large requests that would take too long to parse.
+    `shortcut` gets the bytes before they are parsed, and returns whether it has served the call.
     """
 
     def __init__(
@@ -152,6 +153,7 @@ class UnaryMethod(Generic[M]):
         logged: bool,
         need: int,
         check: Callable[[bytes], RpcError | None] | None,
+        shortcut: Callable[[ServerCall, bytes], bool] | None,
     ) -> None:
         self.guard = guard
         self.message = message
@@ -161,6 +163,7 @@ class UnaryMethod(Generic[M]):
         self.logged = logged
         self.need = need
         self.check = check
+        self.shortcut = shortcut
 
     def handle(self, call: ServerCall, raw: bytes) -> None:
         guard = self.guard
@@ -173,6 +176,8 @@ class UnaryMethod(Generic[M]):
             error = self.check(raw)
         if error is not None:
             call.fail(error)
+            return
+        if self.shortcut is not None and self.shortcut(call, raw):
             return
         try:
             request = self.parse(raw)
@@ -219,9 +224,10 @@ def add_raw(
     logged: bool = True,
     need: int = NEEDS_NOTHING,
     check: Callable[[bytes], RpcError | None] | None = None,
+    shortcut: Callable[[ServerCall, bytes], bool] | None = None,
 ) -> None:
     """Register a unary method whose handler also gets the request's bytes."""
-    router.unary(path, UnaryMethod(guard, message, serve, learner, logged, need, check).handle)
+    router.unary(path, UnaryMethod(guard, message, serve, learner, logged, need, check, shortcut).handle)
 
 
 class StreamMethod:

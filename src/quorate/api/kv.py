@@ -5,6 +5,7 @@
     Txn    quota -> structure, depth first -> puts and deletes of one branch do not touch the same key twice
 
 The call itself is passed to the server as the Completion, so a put allocates nothing here except its parsed request.
+Plain puts and Kubernetes' transactions are scanned by `server.kv.key_write`, which accepts only valid requests.
 
 Source: etcd's server/etcdserver/api/v3rpc/{key,quota}.go.
 """
@@ -19,7 +20,8 @@ from quorate.auth.access import NEEDS_ROOT
 from quorate.interfaces import Completion
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.core import Server
-from quorate.server.kv.quota import cost_of_put
+from quorate.server.kv.key_write import KeyWrite, scan_put, scan_txn
+from quorate.server.kv.quota import cost_of_key_write, cost_of_put
 from quorate.server.kv.txn import is_read_only
 from quorate.server.read.range_stream import RangeStream
 from quorate.server.shared.entry import COMPACTION, DELETE_RANGE, PUT, TXN
@@ -37,9 +39,10 @@ class KVService:
         prefix = "/etcdserverpb.KV/"
         add_raw(router, guard, prefix + "Range", pb.RangeRequest, self.range, LEARNER_SERIALIZABLE, logged=False)
         add_server_stream(router, guard, prefix + "RangeStream", pb.RangeRequest, self.range_stream)
-        add_raw(router, guard, prefix + "Put", pb.PutRequest, self.put)
+        add_raw(router, guard, prefix + "Put", pb.PutRequest, self.put, shortcut=self._scanned_put)
         add_raw(router, guard, prefix + "DeleteRange", pb.DeleteRangeRequest, self.delete_range)
-        add_raw(router, guard, prefix + "Txn", pb.TxnRequest, self.txn, check=self._validator.check_txn_bytes)
+        check = self._validator.check_txn_bytes
+        add_raw(router, guard, prefix + "Txn", pb.TxnRequest, self.txn, check=check, shortcut=self._scanned_txn)
         add_raw(router, guard, prefix + "Compact", pb.CompactionRequest, self.compact, need=NEEDS_ROOT)
 
     def range(self, call: ServerCall, request: pb.RangeRequest, raw: bytes) -> None:
@@ -56,6 +59,23 @@ class KVService:
             call.fail(error)
         else:
             RangeStream(self._server.reads, request, call, self._server.config.max_request_bytes).start()
+
+    def _scanned_put(self, call: ServerCall, raw: bytes) -> bool:
+        return self._submit(call, scan_put(raw, 0, len(raw)))
+
+    def _scanned_txn(self, call: ServerCall, raw: bytes) -> bool:
+        return self._server.config.max_txn_ops > 0 and self._submit(call, scan_txn(raw, 0, len(raw)))
+
+    def _submit(self, call: ServerCall, write: KeyWrite | None) -> bool:
+        """Submit a scanned write, and return whether there was one."""
+        if write is None:
+            return False
+        proposer = self._server.proposer
+        if proposer.has_capacity(cost_of_key_write(write)):
+            proposer.submit(write.kind, write, write.data, call)
+        else:
+            proposer.refuse_no_space(call)
+        return True
 
     def put(self, call: ServerCall, request: pb.PutRequest, raw: bytes) -> None:
         if not self._server.proposer.has_capacity(cost_of_put(request)):

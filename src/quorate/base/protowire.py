@@ -41,7 +41,10 @@ def varint(value: int) -> bytes:
         if value >= 0:
             return _LAST[value]
         value &= _MASK64
-    return CONTINUED[value & 0x7F] + varint(value >> 7)
+    # mypyc compiles a format of only %b to one allocation, without the list and the buffers that `join` needs.
+    if value < 0x800 << 7:
+        return CONTINUED[value & 0x7F] + _LAST[value >> 7]
+    return b"%b%b%b" % (CONTINUED[value & 0x7F], CONTINUED[value >> 7 & 0x7F], varint(value >> 14))
 
 
 def varint_size(value: int) -> int:
@@ -69,7 +72,7 @@ def bytes_field(number: int, value: bytes) -> bytes:
 
 def message_field(number: int, value: bytes) -> bytes:
     """Return a length-delimited field even when it is empty, as a present message is."""
-    return varint(number << 3 | BYTES) + varint(len(value)) + value
+    return b"%b%b%b" % (varint(number << 3 | BYTES), varint(len(value)), value)
 
 
 def message_fields(number: int, values: list[bytes]) -> bytes:

@@ -24,6 +24,7 @@ from quorate.server.apply.state_machine import StateMachine
 from quorate.server.cluster.leasing import Leasing
 from quorate.server.core import Server
 from quorate.server.kv.authorizer import Authorizer
+from quorate.server.kv.key_write import KeyWrite
 from quorate.server.kv.quota import Quota, cost_of_txn
 from quorate.server.logs.slow_log import SlowLog
 from quorate.server.maintenance.revision_times import RevisionTimes
@@ -301,6 +302,9 @@ class FakeServer(Server):
         self._run(lambda: execute(request), done)
 
     def submit(self, kind, request, raw, done):
+        if isinstance(request, KeyWrite):
+            self._logged(lambda _: self.machine.key_write(request, True), request.message(), raw, done)
+            return
         execute = {
             entry.PUT: self.machine.put,
             entry.DELETE_RANGE: self.machine.delete_range,

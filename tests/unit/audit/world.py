@@ -9,7 +9,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from quorate.errors import RpcError
-from quorate.interfaces import Disk
+from quorate.interfaces import Disk, Log
 from quorate.runtime.audit.files import AuditFiles
 from quorate.runtime.audit.search import newest
 from quorate.server.audit.recorder import Batch, Recorder, Sink
@@ -26,6 +26,9 @@ class Call(ServerCall):
 
     def peer(self) -> str:
         return self.address
+
+    def metadata(self, name: bytes) -> bytes | None:
+        return None
 
     def common_name(self) -> str | None:
         return self.cert
@@ -50,9 +53,14 @@ class DirectSink(Sink):
 
 class Audited(Node):
     def __init__(
-        self, path: Path, disk: Disk | None = None, config: ServerConfig | None = None, rules: str = ""
+        self,
+        path: Path,
+        disk: Disk | None = None,
+        config: ServerConfig | None = None,
+        rules: str = "",
+        log: Log | None = None,
     ) -> None:
-        super().__init__(disk, config)
+        super().__init__(disk, config, log=log)
         self.path = path
         self.files = AuditFiles(str(path), 1 << 30)
         self.files.open()

@@ -45,6 +45,7 @@ from quorate.server.apply.proposals import Pending, Proposals
 from quorate.server.apply.state_machine import StateMachine
 from quorate.server.audit.lines import Position
 from quorate.server.audit.recorder import Recorder
+from quorate.server.kv.key_write import EntryScanner, KeyWrite
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.encode import Parts
@@ -82,6 +83,7 @@ class Applier:
         self._proposals = proposals
         self._slow = slow
         self._deliver = deliver
+        self._scanner = EntryScanner()
         self.machine = machine
         self.membership = MembershipApplier(parts)
         self.audit: Recorder | None = None
@@ -238,8 +240,11 @@ class Applier:
         if audit is not None:
             if isinstance(answer, RpcError):
                 audit.applied(kind, request, answer)
+            elif isinstance(request, KeyWrite) and request.stored:
+                audit.put(kind, request.key, request.lease)
             elif kind == kinds.PUT:
-                audit.put(self.machine.put_key, self.machine.put_lease)
+                put = cast(pb.PutRequest, request)
+                audit.put(kind, put.key, put.lease)
             else:
                 audit.applied(kind, request, None)
         end_ns = self._loop.monotonic_ns()
@@ -262,8 +267,6 @@ class Applier:
 
     def _answer_of(self, kind: int, request: object) -> object:
         try:
-            if kind == kinds.PUT:
-                return self.machine.put(cast(pb.PutRequest, request))
             return self._execute(kind, request, True)
         except RpcError as error:
             # These are shared constants, which would otherwise collect a traceback each time they are raised.
@@ -330,24 +333,35 @@ class Applier:
 
         Returns the time at which it finished, or `begin_ns` if it is unfinished.
         """
-        parsed = kinds.parse_entry(data, entry.index)
+        scanner, audit = self._scanner, self.audit
+        write = scanner.scan(data)
+        request: object = write
+        if write is not None:
+            kind, username, auth_revision = write.kind, scanner.username, scanner.auth_revision
+            if audit is not None:
+                audit.begin(entry, username, audit.origins.of_header(scanner.origin), scanner.unix_ms)
+        else:
+            parsed = kinds.parse_entry(data, entry.index)
+            kind, request, username, auth_revision = parsed.kind, parsed.request, parsed.username, parsed.auth_revision
+            if audit is not None:
+                audit.begin_remote(entry, kind, username, parsed.header)
+        if self._auth.enabled or kind >= kinds.AUTH_FIRST:
+            self.machine.info = AuthInfo(username, auth_revision)
         answer: object = None
-        if self._auth.enabled or parsed.kind >= kinds.AUTH_FIRST:
-            self.machine.info = AuthInfo(parsed.username, parsed.auth_revision)
-        if self.audit is not None:
-            self.audit.begin_remote(entry, parsed.kind, parsed.username, parsed.header)
         try:
-            self._execute(parsed.kind, parsed.request, False)
+            self._execute(kind, request, False)
         except RpcError as error:
             error.__traceback__ = None
             answer = error
         if self.machine.unfinished is not None:
-            self._unfinished = _Unfinished(entry, parsed.kind, parsed.request, None, begin_ns)
+            self._unfinished = _Unfinished(entry, kind, request, None, begin_ns)
             return begin_ns
-        return self._executed(parsed.kind, parsed.request, data, answer, None, begin_ns)
+        return self._executed(kind, request, data, answer, None, begin_ns)
 
     def _execute(self, kind: int, request: object, answer: bool) -> object:
         machine = self.machine
+        if isinstance(request, KeyWrite):
+            return machine.key_write(request, answer)
         if kind == kinds.PUT:
             return machine.put(cast(pb.PutRequest, request))
         if kind == kinds.TXN:

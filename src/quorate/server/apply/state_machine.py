@@ -23,14 +23,16 @@ from quorate.interfaces import Loop
 from quorate.lease.lessor import Lessor
 from quorate.mvcc.store import Store, WriteTxn
 from quorate.proto import rpc_pb2 as pb
+from quorate.server.kv.key_write import CREATE, MOD, KeyWrite
 from quorate.server.kv.permissions import Permissions
-from quorate.server.kv.quota import LEASE_COST, Quota, cost_of_put, cost_of_txn
+from quorate.server.kv.quota import LEASE_COST, Quota, cost_of_key_write, cost_of_put, cost_of_txn
 from quorate.server.kv.ranges import run_range
 from quorate.server.kv.txn import Execution, put_in
 from quorate.server.kv.writes import Change, LeaseRevocation, RangeDeletion, Write
 from quorate.server.shared.alarm import NONE, Alarms
 from quorate.server.shared.config import ServerConfig
-from quorate.server.shared.encode import MESSAGE_MAX, Headers, put_fields
+from quorate.server.shared.encode import MESSAGE_MAX, Headers, Parts, put_fields, range_fields, revision_header
+from quorate.server.shared.entry import TXN
 from quorate.storage.schema import encode_alarm
 
 WHOLE_BYTES: Final = 1 << 20  # a larger response is returned as `Parts` instead of being joined
@@ -63,10 +65,7 @@ class StateMachine:
         self._permissions = Permissions(auth, lessor)
         self.info = NOBODY
         self.unfinished: _Unfinished | None = None
-        # For the audit log: the key and lease of the last put and, if a list is set, the operations of other writes.
-        self.put_key = b""
-        self.put_lease = 0
-        self.changes: list[Change] | None = None
+        self.changes: list[Change] | None = None  # if set, collects executed operations for the audit log
         self.part_keys = config.write_part_keys
         self._request_max = config.max_request_bytes
         self._response_max = min(MESSAGE_MAX, max(WHOLE_BYTES, config.budgets().responses.limit))
@@ -80,12 +79,11 @@ class StateMachine:
             raise NO_SPACE
         if self._auth.enabled:
             _refuse(self._permissions.put_error(self.info, request))
-        lease = self.put_lease = request.lease
+        lease = request.lease
         if lease != 0 and not self._lessor.exists(lease):
             raise LEASE_NOT_FOUND
         fits = self._quota.available(cost_of_put(request))
         store = self._store
-        key = self.put_key = request.key
         if request.ignore_value or request.ignore_lease:
             txn = store.begin()
             try:
@@ -93,12 +91,77 @@ class StateMachine:
             finally:
                 txn.end()
         else:
-            prev = store.put(key, request.value, lease, request.prev_kv)
+            prev = store.put(request.key, request.value, lease, request.prev_kv)
         if not fits:
             self.on_full()
             raise NO_SPACE
         header = self._headers.header(store.current_rev)
         return header if prev is None else header + put_fields(prev)
+
+    def key_write(self, write: KeyWrite, answer: bool) -> object:
+        """Execute a scanned write exactly as `put` or `txn` would. If `answer` is False, the response may be empty."""
+        alarms = self._alarms
+        if alarms.corrupt:
+            raise CORRUPT
+        if alarms.no_space and not write.deletes:
+            raise NO_SPACE
+        if self._auth.enabled:
+            _refuse(self._permissions.key_write_error(self.info, write))
+        fits = self._quota.available(cost_of_key_write(write))
+        if write.kind == TXN and not self._holds(write):
+            return self._else_get(write, answer, fits)
+        if write.deletes:
+            return self._delete_key(write.key, answer)
+        lease = write.lease
+        if lease != 0 and not self._lessor.exists(lease):
+            raise LEASE_NOT_FOUND
+        store = self._store
+        store.put(write.key, write.value(), lease, False)
+        write.stored = True
+        if not fits:
+            if self.changes is not None:
+                self.changes.append(Change(write.key, b"", lease, -1))
+            self.on_full()
+            raise NO_SPACE
+        if not answer:
+            return b""
+        rev = store.current_rev
+        return self._headers.txn_put_response(rev) if write.kind == TXN else self._headers.header(rev)
+
+    def _holds(self, write: KeyWrite) -> bool:
+        """Evaluate a compare from the key index, without reading the record."""
+        store = self._store
+        store.counts.ranges += 1
+        mod, _ = store.index.current(write.key)
+        if mod == 0 or write.target == MOD:
+            return mod == write.expected
+        create, _, version = store.index.head(write.key)
+        return (create if write.target == CREATE else version) == write.expected
+
+    def _else_get(self, write: KeyWrite, answer: bool, fits: bool) -> object:
+        """Finish a scanned transaction whose compare has failed."""
+        response = Parts(self._response_max)
+        if answer and write.gets:
+            found = self._store.range(write.key, b"", 0, 0, False)
+            response.begin(3)
+            response.begin(1)
+            response.add(revision_header(found.rev))
+            response.add(range_fields(found.kvs, False, found.count))
+            response.end()
+            response.end()
+        return self._respond(response, fits)
+
+    def _delete_key(self, key: bytes, answer: bool) -> bytes:
+        """Finish a scanned transaction that deletes its key."""
+        txn = self._store.begin()
+        count, _ = txn.delete_range(key, b"", False)
+        txn.end()
+        if self.changes is not None:
+            self.changes.append(Change(key, b"", 0, count))
+        if not answer:
+            return b""
+        deleted = message_field(3, revision_header(self._store.current_rev) + varint_field(2, count))
+        return self.current_header() + b"\x10\x01" + message_field(3, deleted)
 
     def delete_range(self, request: pb.DeleteRangeRequest) -> object:
         """Execute a deletion. Raises CORRUPT and auth errors."""
@@ -152,10 +215,14 @@ class StateMachine:
 
     def _end(self, txn: WriteTxn, write: Write, fits: bool) -> object:
         txn.end()
+        return self._respond(write.response, fits)
+
+    def _respond(self, response: Parts, fits: bool) -> object:
+        """Return the response to an executed write, given its fields after the header."""
         if not fits:
             self.on_full()
             raise NO_SPACE
-        header, response = self._headers.header(self._store.current_rev), write.response
+        header = self._headers.header(self._store.current_rev)
         if response.length > WHOLE_BYTES:
             response.put_first(header)
             return response

@@ -10,6 +10,7 @@ from quorate.membership.member import parse_member_json
 from quorate.proto import auth_pb2
 from quorate.proto import rpc_pb2 as pb
 from quorate.raft.types import ADD_LEARNER_NODE, REMOVE_NODE, UPDATE_NODE, ConfChange
+from quorate.server.kv.key_write import KeyWrite
 from quorate.server.kv.writes import Change
 from quorate.server.shared import entry as kinds
 
@@ -102,6 +103,8 @@ def lease_of(request: object) -> int:
 
 def attempts_of(request: object) -> list[Change]:
     """Return the writes that a request asks for. For a transaction, these are the first writes of all its branches."""
+    if isinstance(request, KeyWrite):
+        return [Change(request.key, b"", request.lease, 0 if request.deletes else -1)]
     if isinstance(request, pb.PutRequest):
         return [Change(request.key, b"", request.lease, -1)]
     if isinstance(request, pb.DeleteRangeRequest):

@@ -40,6 +40,7 @@ UNTRUSTED_MAX: Final = 1024  # a refused request's key or name is cut to this le
 _CALLER: Final = "server/audit/recorder.py"
 _UNIX_MS_MAX: Final = 1 << 47
 _PUT: Final = b',"method":"Put","op":"put","key":"'
+_TXN_PUT: Final = b',"method":"Txn","op":"put","key":"'
 _PUT_END: Final = b'","outcome":"ok"}\n'
 _PUT_BYTES: Final = 128  # about the length of the other fields of a put
 _OK: Final = b',"outcome":"ok"'
@@ -106,6 +107,7 @@ class Recorder:
         self._clock = Clock()
         self._revisions = Counter(b',"revision":')
         self._put_revisions = Counter(b',"revision":', _PUT)
+        self._txn_revisions = Counter(b',"revision":', _TXN_PUT)
         self._indexes = Counter(b',"term":0,"index":')
         # The current entry, or the last one.
         self._term = 0
@@ -211,18 +213,20 @@ class Recorder:
         if kind == kinds.LEASE_REVOKE and user == "root" and not self._origin.member:
             self._user = ""  # a leader revokes expired leases as root, so this does not show that root did it
 
-    def put(self, key: bytes, lease: int) -> None:
-        """Record a successful put."""
+    def put(self, kind: int, key: bytes, lease: int) -> None:
+        """Record a successful Put or Txn whose only change is this put. It is faster than `applied`."""
+        method = "Put" if kind == kinds.PUT else "Txn"
         revision = self._revision = self._store.current_rev
         if self._index <= self._recorded_index:
             return
-        if self.rules and not is_selected(self.rules, "Put", self._user, self._origin.cert, key, b""):
+        if self.rules and not self._is_wanted(method, key, b""):
             return
         if not is_plain(key):
-            self._add(self._head() + _fields("Put", Change(key, b"", lease, -1), True) + _OK + lines.END)
+            self._add(self._head() + _fields(method, Change(key, b"", lease, -1), True) + _OK + lines.END)
             return
         end = b'"' + lease_field(lease) + _OK + lines.END if lease else _PUT_END
-        pieces, indexes, revisions = self._pieces, self._indexes, self._put_revisions
+        pieces, indexes = self._pieces, self._indexes
+        revisions = self._put_revisions if kind == kinds.PUT else self._txn_revisions
         index, rev = indexes.tail(self._index), revisions.tail(revision)
         who = self._origin.who(self._user, indexes.head)
         pieces.append(self._clock.stamp(self._unix_ms))
@@ -240,7 +244,7 @@ class Recorder:
         self._record_changes(self._method(kind, request), _OK)
 
     def applied(self, kind: int, request: object, refusal: RpcError | None) -> None:
-        """Record an entry other than a successful put."""
+        """Record an entry that has been executed or refused."""
         self._revision = self._store.current_rev
         try:
             self._record(kind, request, refusal)

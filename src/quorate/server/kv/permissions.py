@@ -25,6 +25,8 @@ from quorate.auth.store import AuthInfo, AuthStore
 from quorate.errors import PERMISSION_DENIED_ERROR, RpcError
 from quorate.lease.lessor import KeyCheck, Lease, Lessor
 from quorate.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
+from quorate.server.kv.key_write import KeyWrite
+from quorate.server.shared.entry import TXN
 
 _MANY_KEYS: Final = 100  # a lease with at least this many keys caches its permission checks
 _CHECKS_MAX: Final = 16
@@ -44,6 +46,14 @@ class Permissions:
             error = self.lease_error(info, request.lease)
         if error is None and request.prev_kv:
             error = self._auth.read_error(info, key, b"")
+        return error
+
+    def key_write_error(self, info: AuthInfo, write: KeyWrite) -> RpcError | None:
+        error = self._auth.read_error(info, write.key, b"") if write.kind == TXN else None
+        if error is None:
+            error = self._auth.write_error(info, write.key, b"")
+        if error is None and write.lease != 0:
+            error = self.lease_error(info, write.lease)
         return error
 
     def delete_error(self, info: AuthInfo, request: DeleteRangeRequest) -> RpcError | None:

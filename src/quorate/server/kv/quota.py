@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.proto.rpc_pb2 import PutRequest, TxnRequest
+from quorate.server.kv.key_write import KeyWrite
 from quorate.storage.backend import Backend
 
 LEASE_COST: Final = 64
@@ -21,6 +22,11 @@ _COST_A_BYTE: Final = KEY_COST // 4 + 1  # the maximum cost per request byte: a 
 def cost_of_put(request: PutRequest) -> int:
     """Return the estimated bytes that a put adds."""
     return KEY_COST + len(request.key) + len(request.value)
+
+
+def cost_of_key_write(write: KeyWrite) -> int:
+    """Return the estimated bytes that a scanned put or transaction adds."""
+    return 0 if write.deletes else KEY_COST + len(write.key) + write.value_end - write.value_start
 
 
 def cost_of_txn(request: TxnRequest) -> int:

@@ -21,6 +21,7 @@ from quorate.errors import COMPACTED, FUTURE_REV, LEASE_EXIST, LEASE_NOT_FOUND, 
 from quorate.interfaces import Log, Loop, Moment
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest, InternalRaftRequest
+from quorate.server.kv.key_write import KeyWrite
 from quorate.server.kv.txn import is_read_only
 from quorate.server.logs.prototext import LONGEST, Loggable, loggable
 from quorate.server.logs.sampling import Sampler
@@ -61,7 +62,7 @@ class _Request:
         self._data = data  # of the entry, which holds the header
 
     def __str__(self) -> str:
-        request = self._request
+        request = _parsed(self._request)
         if not isinstance(request, Message):
             return ""
         try:
@@ -78,6 +79,10 @@ class _Request:
         if isinstance(request, (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest, InternalAuthenticateRequest)):
             return f"header:<{header}> {name}:<name:{request.name[:LONGEST]}>"
         return f"header:{{{header}}} {name}:{{{loggable(request)}}}"
+
+
+def _parsed(request: object) -> object:
+    return request.message() if isinstance(request, KeyWrite) else request
 
 
 def _inner(kind: int, error: RpcError) -> str:
@@ -128,7 +133,7 @@ class SlowLog:
         """Log the trace of a write that arrived at `begun_ns` and took more than TRACE_NS."""
         if kind in _TRACED and self._traces.accepts(end_ns, end_ns - begun_ns):
             steps = [("process raft request", apply_ns - begun_ns), ("apply request", end_ns - apply_ns)]
-            self._trace(_TRACED[kind], _detail(request, _size(response)), steps)
+            self._trace(_TRACED[kind], _detail(_parsed(request), _size(response)), steps)
 
     def _count_slow(self, now_ns: int, took_ns: int) -> bool:
         """Count an entry or a read if it was slow, and return whether to log that."""

@@ -22,6 +22,9 @@ MESSAGE_MAX: Final = (1 << 31) - 1  # the largest gRPC message, in bytes
 BATCH_SIZE: Final = 1_000  # list elements per step
 BATCH_BYTES: Final = 256 << 10  # bytes per step, unless a single element is larger
 
+# succeeded: true, responses {response_put {header {revision: ...}}} up to the revision, by the length of its varint.
+_TXN_PUT: Final = [bytes((0x10, 1, 0x1A, size + 5, 0x12, size + 3, 0x0A, size + 1, 0x18)) for size in range(11)]
+
 
 class Parts:
     """A message under construction, kept as a list of parts. A nested message's length is filled in when it ends.
@@ -66,6 +69,7 @@ class Headers:
         self._start = varint_field(1, cluster_id) + varint_field(2, member_id)
         self._end = b""
         self._revision = -1
+        self._number = b""  # `_revision` as a varint
         self._cached = b""
 
     def set_term(self, term: int) -> None:
@@ -77,8 +81,16 @@ class Headers:
         """Return the header as field 1 of a response: tag, length, content."""
         if revision != self._revision:
             self._revision = revision
-            self._cached = message_field(1, self._start + varint_field(3, revision) + self._end)
+            self._number = number = varint(revision) if revision != 0 else b""
+            tag = b"\x18" if revision != 0 else b""
+            size = len(self._start) + len(tag) + len(number) + len(self._end)
+            self._cached = b"\n%b%b%b%b%b" % (varint(size), self._start, tag, number, self._end)
         return self._cached
+
+    def txn_put_response(self, revision: int) -> bytes:
+        """Return the TxnResponse of a transaction that has succeeded with one put, at a positive revision."""
+        header = self.header(revision)
+        return b"%b%b%b" % (header, _TXN_PUT[len(self._number)], self._number)
 
 
 def revision_header(revision: int) -> bytes:
@@ -100,7 +112,7 @@ def range_fields(kvs: list[bytes], more: bool, count: int) -> bytes:
     """Return the fields of a RangeResponse after its header."""
     if len(kvs) == 1 and not more:
         kv = kvs[0]
-        return b"".join((b"\x12", varint(len(kv)), kv, b"\x20", varint(count)))
+        return b"\x12%b%b\x20%b" % (varint(len(kv)), kv, varint(count))
     return kvs_fields(kvs) + range_end_fields(more, count)
 
 

@@ -108,7 +108,7 @@ class RequestIds:
         low = self._counter & 0x3FFF
         if low == 0:
             self._high = self._encode_high()
-        return self._head + CONTINUED[low & 0x7F] + CONTINUED[low >> 7] + self._high
+        return b"%b%b%b%b" % (self._head, CONTINUED[low & 0x7F], CONTINUED[low >> 7], self._high)
 
     def next_id(self) -> int:
         """Return the next ID as a number, for uses other than an entry's header."""
@@ -120,7 +120,7 @@ class RequestIds:
 
 def entry_data(kind: int, raw: bytes, suffix: bytes) -> bytes:
     """Return an entry's data: the request's bytes as field `kind`, then the header."""
-    return b"".join((varint(kind << 3 | BYTES), varint(len(raw)), raw, suffix))
+    return b"%b%b%b%b" % (varint(kind << 3 | BYTES), varint(len(raw)), raw, suffix)
 
 
 class ParsedEntry:
