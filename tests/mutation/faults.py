@@ -434,8 +434,8 @@ HISTORY: Final = (
         (
             Edit(
                 "mvcc/watch/hub.py",
-                "self._unsync([watcher], rev)",
-                "self._unsync([watcher], rev + 1)",
+                "watcher.min_rev = watcher.first_rev if",
+                "watcher.min_rev = watcher.first_rev + 1 if",
             ),
         ),
     ),

@@ -17,6 +17,9 @@ from quorate.mvcc.record import encode_key_value
 from quorate.mvcc.store import StoreOptions
 from quorate.mvcc.watch.group import prefix_end
 from quorate.mvcc.watch.hub import WatchError, WatchHub, WatchStream
+from quorate.mvcc.watch.watcher import encode_event
+from quorate.proto.kv_pb2 import Event, KeyValue
+from quorate.proto.rpc_pb2 import WatchResponse
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import COMPACTION_WAIT_NS, STALLED_WATCH_NS, WATCH_BATCH_BYTES
 from tests.unit.mvcc.fakes import Buckets, FakeBackend, Member, Seen, Sink, see
@@ -247,6 +250,58 @@ def test_an_event_is_encoded_once_for_all_who_share_its_shape() -> None:
     first = sink.parts[0][0]
     assert len(sink.calls) == 4
     assert all(parts[0] is first for parts in sink.parts)
+
+
+def test_revisions_of_one_applied_batch_are_merged_and_shared() -> None:
+    member = Member()
+    sink, stream = start(member)
+    for key, end in ((b"a", b"c"), (b"a", b"c"), (b"a", b"")):
+        watch(stream, key, end)
+    member.hub.hold()
+    for key in (b"a", b"b", b"b", b"other"):
+        member.store.put(key, b"1", 0, False)
+    assert sink.calls == []
+    member.hub.flush()
+    assert sorted((call[0], call[1], len(call[2])) for call in sink.calls) == [(0, 4, 3), (1, 4, 3), (2, 2, 1)]
+    assert len({id(parts[0]) for parts in sink.parts}) == 2
+    assert member.hub.slow_watchers() == 0
+
+
+@pytest.mark.parametrize("sizes", [[100_000] * 30, [10, WATCH_BATCH_BYTES - 20, 10], [200_000, 900_000, 1_500_000]])
+def test_merged_revisions_stay_below_the_batch_size(sizes: list[int]) -> None:
+    member = Member()
+    sink, stream = start(member)
+    watch(stream, b"a")
+    member.hub.hold()
+    for size in sizes:
+        member.store.put(b"a", bytes(size), 0, False)
+    member.hub.flush()
+    member.loop.run()
+    assert [len(fields[4]) for _, fields, _ in sink.seen(0)] == sizes
+    for call, parts in zip(sink.calls, sink.parts, strict=True):
+        assert len(call[2]) == 1 or sum(len(part.data) for part in parts) <= WATCH_BATCH_BYTES
+
+
+@pytest.mark.parametrize("keys", [1, 2000])
+def test_long_batch_of_small_writes_keeps_watchers_synced(keys: int) -> None:
+    member = Member()
+    sink, stream = start(member)
+    for n in range(max(keys, 100)):
+        watch(stream, b"%d" % (n % keys))
+    member.hub.hold()
+    for n in range(max(keys, 200)):
+        member.store.put(b"%d" % (n % keys), b"1", 0, False)
+    member.hub.flush()
+    assert member.hub.slow_watchers() == 0
+    assert sum(len(call[2]) for call in sink.calls) == (20_000 if keys == 1 else keys)
+
+
+@pytest.mark.parametrize("size", [0, 100, 120, 2040, 16_370, 20_000])
+def test_encoded_event_equals_protobufs(size: int) -> None:
+    record = encode_key_value(b"k", 2, 3, 2, bytes(size), 0)
+    for prev in (None, encode_key_value(b"k", 2, 2, 1, bytes(size // 2), 7)):
+        event = Event(kv=KeyValue.FromString(record), prev_kv=KeyValue.FromString(prev) if prev else None)
+        assert encode_event(b"k", record, 3, prev) == WatchResponse(events=[event]).SerializeToString()
 
 
 def test_a_watch_from_the_compacted_past_is_ended_and_keeps_its_id() -> None:

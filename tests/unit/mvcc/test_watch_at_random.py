@@ -6,6 +6,7 @@ Each watcher receives every event once and in order, or is canceled as compacted
 from __future__ import annotations
 
 import random
+from itertools import pairwise
 
 import pytest
 
@@ -33,19 +34,24 @@ class Client:
 class History:
     """What one seed does."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, batches: bool) -> None:
         self.dice = random.Random(seed)
+        self.batches = batches
         self.budgets = Budgets()
         self.budgets.watch_revisions.limit = self.dice.choice((1, 1 << 20))
-        hub = WatchHub(self.budgets, self.dice.choice((1, 4, 30, 5000)), self.dice.choice((10, 60, 1 << 20)))
+        part_bytes = (300, 1000, 1 << 20) if batches else (10, 60, 1 << 20)
+        hub = WatchHub(self.budgets, self.dice.choice((1, 4, 30, 5000)), self.dice.choice(part_bytes))
         self.member = Member(StoreOptions(compaction_batch_limit=3, cache_bytes=500), hub=hub)
         self.model = Model()
         self.clients = [Client(self.member, number) for number in range(3)]
         self.next_id = 1
 
     def run(self) -> None:
-        steps = (self.write, self.watch, self.cancel, self.make_room, self.turn, self.sleep, self.compact, self.receive)
-        weights = (45, 15, 3, 13, 10, 5, 8, 1)
+        steps = [self.write, self.watch, self.cancel, self.make_room, self.turn, self.sleep, self.compact, self.receive]
+        weights = [45, 15, 3, 13, 10, 5, 8, 1]
+        if self.batches:
+            steps.append(self.write_batch)
+            weights.append(30)
         for step in self.dice.choices(steps, weights, k=self.dice.randrange(10, 80)):
             step()
             self.check(complete=False)
@@ -69,6 +75,26 @@ class History:
                     self.watch()
         txn.end()
         self.model.end()
+
+    def write_batch(self) -> None:
+        """Apply several entries as the Raft loop does. A transaction that pauses ends the batch."""
+        hub = self.member.hub
+        hub.hold()
+        for _ in range(self.dice.randrange(1, 7)):
+            txn = self.member.store.begin()
+            for _ in range(self.dice.choice((1, 1, 1, 3, 9))):
+                self.change(txn)
+            if self.dice.random() < 0.1:
+                txn.pause()
+                hub.flush()
+                self.turn()
+                hub.hold()
+                self.change(txn)
+            txn.end()
+            self.model.end()
+            if self.dice.random() < 0.05:
+                self.compact()
+        hub.flush()
 
     def change(self, txn: WriteTxn) -> None:
         key = self.dice.choice(KEYS)
@@ -127,14 +153,18 @@ class History:
                 assert [event[:2] for event in got] == [event[:2] for event in wanted[: len(got)]]
                 headers = [call[1] for call in client.sink.calls if call[0] == watch_id]
                 assert not headers or all(event[1][2] > headers[-1] for event in wanted[len(got) :])
+                revs = [[see(event)[1][2] for event in call[2]] for call in client.sink.calls if call[0] == watch_id]
+                assert all(before[-1] < after[0] for before, after in pairwise(revs)), "a revision is never split"
+                assert all(each[-1] <= header for each, header in zip(revs, headers, strict=True))
                 if complete and watch_id not in ended:
                     assert len(got) == len(wanted)
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, 50))
-def test_nobody_misses_anything_unnoticed(first: int) -> None:
-    for seed in range(first, first + 50):
+@pytest.mark.parametrize("batches", [False, True])
+def test_nobody_misses_anything_unnoticed(first: int, batches: bool) -> None:
+    for seed in range(first, first + (20 if batches else 50)):
         try:
-            History(seed).run()
+            History(seed, batches).run()
         except AssertionError as error:
             raise AssertionError(f"seed {seed}") from error

@@ -165,7 +165,7 @@ class Batch:
             prev = self._history.record_at(key, main - 1)
             self._changes.cost += len(prev or b"") // _BYTES_PER_COST
         event = encode_event(key, record, main, prev)
-        if self._before and self.parts.size + len(event) + 8 >= merged_bytes:  # this revision starts the next batch
+        if self._before and self.parts.size + len(event) >= merged_bytes:  # this revision starts the next batch
             del self.parts.events[self._before :]
             self.events = self._before
             self._finish(main, True)

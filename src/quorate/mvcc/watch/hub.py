@@ -18,6 +18,10 @@ A watcher is in one of three states, and in at most one container:
 Guarantees: all events of a revision come in one call of the sink. The revision in that call never names an undelivered
 event. No sink is called from inside `watch`. Nothing is buffered for an unsynced watcher; it only has `min_rev`.
 
+Between `hold` and `flush`, which enclose a batch of applied entries, the revisions of a synced watcher are merged into
+one response, within the same size limit as a batch from the history. etcd merges revisions only for unsynced watchers.
+Its Go client spends about 8 microseconds on a response, so fewer responses are what makes a fan-out faster.
+
 A stream with unsynced watchers is a job of its client, and pins the history that they need (see `pins`). They take
 turns, one batch each (see `catch_up`).
 """
@@ -56,6 +60,8 @@ DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _WATCHER_COST: Final = 10  # of a response, or of a change of state
 _BYTES_PER_COST: Final = 1024
 
+_EVENT_OVERHEAD: Final = 40  # an upper bound of an event's tags, lengths and revision
+
 _COMPACTED: Final = -2  # the `min_rev` of a watcher that starts before the compact revision
 _STALE: Final = -1  # a pin's revision when it has to be calculated again
 
@@ -69,7 +75,7 @@ class WatchError(Exception):
 
 
 class _Response:
-    """Events of one revision, encoded once for all the watchers that get them."""
+    """Events of whole revisions, joined once for all the watchers that get them."""
 
     def __init__(self, events: list[bytes], part_bytes: int) -> None:
         parts = Parts(part_bytes, Allocation(0))
@@ -77,7 +83,7 @@ class _Response:
             parts.add(event)
         self.events = events
         self.parts = parts.join()
-        self.cost = _WATCHER_COST + len(events) + parts.size // _BYTES_PER_COST
+        self.cost = _WATCHER_COST + len(events) + parts.size // _BYTES_PER_COST  # for each watcher
 
 
 class WatchHub:
@@ -98,9 +104,13 @@ class WatchHub:
         self.event_seconds = Histogram(DISK_SECONDS)
         self._budgets = budgets
         self._part_bytes = part_bytes
+        self._merged_bytes = min(limits.WATCH_BATCH_BYTES, part_bytes)
+        self._holding = False
         self._notified: list[Watcher] = []  # those with pending events,
         self._matches = 0  # the number of these events,
-        self._bytes = 0  # and their size, each counted once
+        self._bytes = 0  # their size, each counted once,
+        self._sent_bytes = 0  # and counted for each watcher
+        self._held_cost = 0  # of sending the pending events of earlier transactions; 0 if there are none
         self._measured = (0, 0)  # `responses` and `events` at the last measurement
 
     def attach(self, history: StoreReader) -> None:
@@ -124,56 +134,83 @@ class WatchHub:
     def collect(self, watchers: list[Watcher], key: bytes, record: bytes | None, prev: bytes | None) -> None:
         """Take a put, or without `record` a deletion, of the transaction in progress for the key's synced watchers."""
         rev = self.history.current_rev + 1
+        size = len(record or key) + len(prev or b"") + _EVENT_OVERHEAD
         self._matches += len(watchers)
-        self._bytes += len(record or key) + len(prev or b"")
-        if self._matches > 4 * self.step_cost or self._bytes > 2 * self._part_bytes:
+        self._bytes += size
+        self._sent_bytes += size * len(watchers)
+        max_bytes = self._merged_bytes if self._held_cost else 2 * self._part_bytes
+        if not self.deferring and (self._matches > 4 * self.step_cost or self._bytes > max_bytes):
             self.defer()
         if self.deferring:
             self._unsync(watchers, rev)
             return
-        plain = with_prev = b""
+        plain: bytes | None = None
+        with_prev: bytes | None = None
         for watcher in watchers:
             if watcher.min_rev <= rev and not (watcher.no_delete if record is None else watcher.no_put):
                 if not watcher.pending:
                     self._notified.append(watcher)
+                    watcher.first_rev = rev
+                watcher.last_rev = rev
                 if watcher.prev_kv and prev is not None:
-                    with_prev = with_prev or encode_event(key, record, rev, prev)
+                    if with_prev is None:
+                        with_prev = encode_event(key, record, rev, prev)
                     watcher.pending.append(with_prev)
                 else:
-                    plain = plain or encode_event(key, record, rev, None)
+                    if plain is None:
+                        plain = encode_event(key, record, rev, None)
                     watcher.pending.append(plain)
 
     def defer(self) -> None:
         """Leave the transaction in progress to be read from the history, because it is large or pauses."""
         self.deferring = True
-        notified, self._notified = self._notified, []
-        self._unsync(notified, self.history.current_rev + 1)
+        rev = self.history.current_rev + 1
+        self._unsync([watcher for watcher in self._notified if watcher.last_rev == rev], rev)
+
+    def hold(self) -> None:
+        """Merge the events of the following transactions. Call `flush` before any other work runs on the loop."""
+        self._holding = True
+
+    def flush(self) -> None:
+        """Send the events that have been held back since `hold`."""
+        self._holding = False
+        if self._held_cost:
+            self._send_pending()
 
     def publish(self) -> None:
-        """Send the events of the transaction that has just become the current revision, as far as one step allows."""
+        """Send or hold back the events of the transaction that has just become the current revision."""
         self.deferring = False
-        self._matches = self._bytes = 0
+        if self._matches == 0:
+            return
+        if self._holding and self._bytes < self._merged_bytes // 4:  # the rest is for the next transaction
+            cost = _WATCHER_COST * len(self._notified) + self._matches + self._sent_bytes // _BYTES_PER_COST
+            if cost < self.step_cost:
+                self._held_cost = cost
+                return
+        self._send_pending()
+
+    def _send_pending(self) -> None:
+        """Send the pending events. The last transaction may add one step of work; further watchers become unsynced."""
+        cost = -self._held_cost
+        self._matches = self._bytes = self._sent_bytes = self._held_cost = 0
         if not self._notified:
             return
         notified, self._notified = self._notified, []
-        rev, began_ns = self.history.current_rev, self.history.loop.monotonic_ns()
-        stream = self.streams[notified[0].stream]
+        began_ns = self.history.loop.monotonic_ns()
         # Most watchers get the same events, with or without `prev_kv`, so the last two responses are kept.
         last = other = _Response(notified[0].pending, self._part_bytes)
-        cost = 0
         for watcher in notified:
             if watcher.state != SYNCED:
-                continue  # its sink has closed the stream
-            if watcher.stream != stream.serial:
-                stream = self.streams[watcher.stream]
+                continue  # it is left to the history, or its sink has closed the stream
+            stream = self.streams[watcher.stream]
             if cost >= self.step_cost or not stream.sink.ready():
-                self._unsync([watcher], rev)
+                self._unsync([watcher], watcher.first_rev)
                 continue
             events, watcher.pending = watcher.pending, []
             if events != last.events:
                 last, other = other if events == other.events else _Response(events, self._part_bytes), last
             cost += last.cost
-            self.send(stream, watcher, rev, last.parts, len(events))
+            self.send(stream, watcher, watcher.last_rev, last.parts, len(events))
         self.measure(began_ns)
 
     def restored(self, rev: int) -> None:
@@ -181,12 +218,12 @@ class WatchHub:
         self._unsync(self.synced.members(), rev + 1)
 
     def _unsync(self, watchers: list[Watcher], rev: int) -> None:
-        """Make synced watchers continue at `rev`, from the history."""
+        """Make synced watchers continue from the history: at their first pending event, or else at `rev`."""
         for watcher in watchers:
             if watcher.state == SYNCED:
                 self.synced.remove(watcher)
+                watcher.min_rev = watcher.first_rev if watcher.pending else max(watcher.min_rev, rev)
                 watcher.pending = []
-                watcher.min_rev = max(watcher.min_rev, rev)
                 self.streams[watcher.stream].enqueue(watcher)
 
     def send(self, stream: WatchStream, watcher: Watcher, rev: int, parts: list[Piece], events: int) -> None:

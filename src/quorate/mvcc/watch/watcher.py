@@ -7,8 +7,8 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.base.protowire import field_length, message_fields
-from quorate.mvcc.record import encode_delete_event, encode_deleted, encode_put_event
+from quorate.base.protowire import varint
+from quorate.mvcc.record import encode_delete_event, encode_deleted
 from quorate.sched.budget import Allocation
 from quorate.wire.pieces import Piece
 
@@ -23,7 +23,10 @@ SYNCED: Final = 0
 UNSYNCED: Final = 1
 ENDED: Final = 2
 
-_EVENTS: Final = 11  # the field number in a WatchResponse
+# Protobuf tags
+_EVENTS: Final = b"\x5a"  # WatchResponse.events
+_KV: Final = b"\x12"  # Event.kv
+_PREV_KV: Final = b"\x1a"  # Event.prev_kv
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -72,12 +75,24 @@ class Watcher:
         self.no_delete = FILTER_NO_DELETE in filters
         self.prev_kv = prev_kv
         self.state = UNSYNCED
-        self.pending: list[bytes] = []  # its events of the transaction in progress
+        self.pending: list[bytes] = []  # its events that the hub has yet to send,
+        self.first_rev = 0  # and the revisions of the first
+        self.last_rev = 0  # and the last of them
 
 
 def encode_event(key: bytes, record: bytes | None, main: int, prev: bytes | None) -> bytes:
-    """Return the Event of a put, or of a deletion if there is no `record`."""
-    return encode_delete_event(encode_deleted(key, main), prev) if record is None else encode_put_event(record, prev)
+    """Return the Event of a put, or of a deletion if there is no `record`, as a field of a WatchResponse."""
+    if record is None:
+        event = encode_delete_event(encode_deleted(key, main), prev)
+        return b"".join([_EVENTS, varint(len(event)), event])
+    # One join copies each value once. Nested `message_field` calls would copy it three times.
+    length = varint(len(record))
+    size = 1 + len(length) + len(record)
+    if prev is None:
+        return b"".join([_EVENTS, varint(size), _KV, length, record])
+    prev_length = varint(len(prev))
+    size += 1 + len(prev_length) + len(prev)
+    return b"".join([_EVENTS, varint(size), _KV, length, record, _PREV_KV, prev_length, prev])
 
 
 class Parts:
@@ -92,7 +107,8 @@ class Parts:
         self._allocation = allocation
 
     def add(self, event: bytes) -> None:
-        length = field_length(event)
+        """Add a result of `encode_event`."""
+        length = len(event)
         if self.size - self._joined + length >= self._part_bytes:
             self.join()
         self.events.append(event)
@@ -101,7 +117,7 @@ class Parts:
     def join(self) -> list[Piece]:
         """End the current part and return all parts."""
         if self.events:
-            self._parts.append(Piece(message_fields(_EVENTS, self.events), self._allocation))
+            self._parts.append(Piece(b"".join(self.events), self._allocation))
             self.events = []
             self._joined = self.size
         return self._parts
