@@ -11,7 +11,7 @@ from quorate.wire.http2 import Connection
 from quorate.wire.pieces import Piece
 
 NEVER: Final = 1 << 62
-LONG_BYTES: Final = 64 << 10  # a message of at least this size is sent separately from its prefix, to avoid a copy
+LONG_BYTES: Final = 16 << 10  # a message of at least this size is sent separately from its prefix, to avoid a copy
 
 
 class GrpcStream(Stream):
@@ -168,6 +168,8 @@ class GrpcStream(Stream):
 
     def send_message(self, message: bytes) -> None:
         """Send one message as windows permit."""
+        if self.conn.send_message(self, b"", message):
+            return
         size = len(message)
         prefix = size.to_bytes(PREFIX_BYTES, "big")
         if size < LONG_BYTES:

@@ -23,6 +23,7 @@ from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.endpoint import Sender, TransportStats
 from quorate.wire.frames import Http2Error
+from quorate.wire.grpc import PREFIX_BYTES
 from quorate.wire.headers import EMPTY_TABLE
 from quorate.wire.pieces import Piece, PieceQueue
 
@@ -147,11 +148,18 @@ class FlowControl(Sender):
         return self.out_bytes + self.queued_bytes
 
     def put(self, frame: bytes) -> None:
-        """Queue whole frames for the next write."""
+        """Queue whole frames, or the last part of a frame, for the next write."""
         self._out.append(frame)
         self.out_bytes += len(frame)
         if not self._signalled:
             self.signal()
+
+    def put_frame(self, prefix: bytes, stream: Stream, payload: bytes) -> None:
+        """Queue a frame that begins with `prefix`, a result of `frames.frame_prefix`."""
+        self._out.append(prefix)
+        self._out.append(stream.id_bytes)
+        self.out_bytes += frames.HEAD_BYTES
+        self.put(payload)
 
     def put_control(self, frame: bytes) -> None:
         """Queue a frame that responds to the peer. Raises Http2Error if too many such frames are unread."""
@@ -183,6 +191,25 @@ class FlowControl(Sender):
             self.put(b"".join(((size << 16).to_bytes(5, "big"), stream.id_bytes, piece)))
             return
         self.send_piece(stream, Piece(piece))
+
+    def send_message(self, stream: Stream, head: bytes, body: bytes) -> bool:
+        """Send the gRPC message `head + body` as one DATA frame without copying it, if `can_send` allows that."""
+        length = len(head) + len(body)
+        size = PREFIX_BYTES + length
+        if not self.can_send(stream, size):
+            return False
+        stream.send_window -= size
+        self.send_window -= size
+        self.sent_frames += 1
+        out = self._out
+        out.append((size << 16).to_bytes(5, "big"))
+        out.append(stream.id_bytes)
+        out.append(length.to_bytes(PREFIX_BYTES, "big"))
+        if head:
+            out.append(head)
+        self.out_bytes += frames.HEAD_BYTES + size - len(body)
+        self.put(body)
+        return True
 
     def send_piece(self, stream: Stream, piece: Piece) -> None:
         """Queue a non-empty piece on a stream without copying it, and send what the windows permit."""

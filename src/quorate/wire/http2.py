@@ -490,11 +490,11 @@ class Connection(AbuseLimits):
             if payload == DRAIN_PING:
                 self.drain_acknowledged()
             return
-        self.put_control(frames.PING_ACK + payload)
-        self.pinged()
+        self.pinged(payload)
 
-    def pinged(self) -> None:
-        """The peer has sent a PING, and its acknowledgment is queued."""
+    def pinged(self, payload: bytes) -> None:
+        """Acknowledge a PING."""
+        self.put_control(frames.PING_ACK + payload)
 
     def drain_acknowledged(self) -> None:
         """The peer has acknowledged the ping that followed the first GOAWAY."""

@@ -1,12 +1,13 @@
 """Server-side RPCs over HTTP/2: `RpcStream` faces the transport, and `Http2Call` faces the service.
 
 As in grpc-go, a unary call is dispatched as soon as its message is complete. Its response (HEADERS, DATA, trailers) is
-built with a single join of constant blocks and the message.
+queued as constant blocks and the message, which are copied only once, by `take_output`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from quorate import errors
 from quorate.errors import RpcError
@@ -18,6 +19,8 @@ from quorate.wire.http2 import Connection
 from quorate.wire.pieces import Piece
 from quorate.wire.request import RequestHead
 from quorate.wire.rpc import Method, ServerCall, StreamHandler
+
+_COMPRESSED_EVENT_BYTES: Final = 64 << 10  # longer events are shared between clients instead of compressed for each
 
 
 class RpcStream(GrpcStream):
@@ -217,40 +220,18 @@ class RpcStream(GrpcStream):
             if self.conn.small_table:
                 self.conn.put(self.conn.head(frames.FLAG_END_HEADERS, self.id, head.reply_block))
             else:
-                self.conn.put(b"".join((head.reply_prefix, self.id_bytes, head.reply_block)))
+                self.conn.put_frame(head.reply_prefix, self, head.reply_block)
 
     def reply(self, response: bytes) -> None:
         """Send one message and status OK."""
         conn = self.conn
-        size = len(response)
-        conn.stats.sent_bytes += size
-        if conn.small_table or self.recv_open or self.began or not conn.can_send(self, size + PREFIX_BYTES):
-            self.begin()
+        conn.stats.sent_bytes += len(response)
+        self.begin()
+        if conn.small_table or self.recv_open or not conn.send_message(self, b"", response):
             self.send_message(response)
             self.end(None)
             return
-        body = size + PREFIX_BYTES
-        self.send_window -= body
-        conn.send_window -= body
-        conn.sent_frames += 1
-        head = self.head
-        sid = self.id_bytes
-        conn.put(
-            b"".join(
-                (
-                    head.reply_prefix,
-                    sid,
-                    head.reply_block,
-                    (body << 16).to_bytes(5, "big"),
-                    sid,
-                    size.to_bytes(PREFIX_BYTES, "big"),
-                    response,
-                    OK_TRAILERS_PREFIX,
-                    sid,
-                    OK_TRAILERS,
-                )
-            )
-        )
+        conn.put_frame(OK_TRAILERS_PREFIX, self, OK_TRAILERS)
         self.send_open = False
         conn.forget(self)
 
@@ -367,13 +348,18 @@ class Http2Call(ServerCall):
 
     def send_pieces(self, head: bytes, rest: list[Piece]) -> None:
         """Queue a message of a stream. If `rest` is long, it is not copied."""
-        if len(rest) == 1 and len(rest[0].data) < LONG_BYTES:
-            self.send(head + rest[0].data)
-        elif not self.ended:
-            size = len(head) + sum([len(piece.data) for piece in rest])
-            self._begin_message(size)
-            self.count_sent(size)
-            self._stream.send_pieces(head, rest, size)
+        if self.ended:
+            return
+        stream = self._stream
+        size = len(head)
+        for piece in rest:
+            size += len(piece.data)
+        self._begin_message(size)
+        self.count_sent(size)
+        if len(rest) != 1 or size >= (_COMPRESSED_EVENT_BYTES if stream.gzip else LONG_BYTES):
+            stream.send_pieces(head, rest, size)
+        elif stream.gzip or not stream.conn.send_message(stream, head, rest[0].data):
+            stream.send_message(head + rest[0].data)
 
     def _begin_message(self, size: int) -> None:
         stream = self._stream

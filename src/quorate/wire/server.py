@@ -5,6 +5,11 @@ before the client has closed its side, RST_STREAM(NO_ERROR) follows it.
 
 A unary or HTTP request waits in `_waiting` while it is backpressured (see `flow`), when the connection has used its
 time slice, or after the iteration's deadline. Waiting requests are charged to the budget for requests.
+
+grpc-go estimates the bandwidth-delay product (BDP): whenever it receives DATA and has no such ping outstanding, it
+sends a WINDOW_UPDATE and a PING. With one request in flight, that doubles the reads and writes of both sides. So the
+acknowledgment of this ping is delayed until BDP_SAMPLE_BYTES have been sent, data waits for window, or the next tick.
+The client only uses it to enlarge its windows. All other pings, such as keepalive pings, are acknowledged immediately.
 """
 
 from __future__ import annotations
@@ -30,6 +35,8 @@ from quorate.wire.rpc import NEVER_NS, Method, Router
 from quorate.wire.web import HttpHandler
 
 GAPS_KEPT: Final = 64
+BDP_PING: Final = b"\x02\x04\x10\x10\x09\x0e\x07\x07"  # grpc-go: bdpPing
+BDP_SAMPLE_BYTES: Final = 128 << 10
 
 
 class ServerConnection(Connection):
@@ -46,6 +53,7 @@ class ServerConnection(Connection):
         self._heads: dict[bytes, RequestHead] = {}
         self._gaps: list[tuple[int, int]] = []  # ranges of ids that the client skipped
         self._pings = PingPolicy(limits)
+        self._bdp_left = 0  # bytes to send before the BDP ping is acknowledged; 0 if there is no such ping
         # Scheduling
         self._waiting: dict[int, tuple[Stream, bytes]] = {}  # by stream id, in order
         self._served = 0  # requests and messages served in this iteration
@@ -186,6 +194,11 @@ class ServerConnection(Connection):
 
     def take_output(self) -> bytes:
         """Return the output, then start a new time slice and serve the waiting requests."""
+        if self._bdp_left:
+            if self.out_bytes >= self._bdp_left or self.queued_bytes:
+                self._acknowledge_bdp()
+            else:
+                self._bdp_left -= self.out_bytes
         output = super().take_output()
         self._served = 0
         self._decompressed_bytes = 0
@@ -264,11 +277,22 @@ class ServerConnection(Connection):
     def tick(self, now_ns: int) -> None:
         """Run the timers."""
         super().tick(now_ns)
+        self._acknowledge_bdp()
         if self._waiting and not self.closed:
             self.signal()  # requests may be waiting for budget that other connections have since released
         if self.draining and not self.closed and now_ns - self._drain_ns >= self.limits.drain_ping_ns:
             self.drain_acknowledged()
 
-    def pinged(self) -> None:
-        """Enforce the keepalive policy (grpc-go: handlePing)."""
+    def pinged(self, payload: bytes) -> None:
+        """Acknowledge a PING, now or later, and enforce the keepalive policy (grpc-go: handlePing)."""
+        self._acknowledge_bdp()  # acknowledgments keep the order of their pings
+        if payload == BDP_PING and self.queued_bytes == 0:
+            self._bdp_left = BDP_SAMPLE_BYTES
+        else:
+            super().pinged(payload)
         self._pings.pinged(self.clock(), self.sent_frames, bool(self.streams))
+
+    def _acknowledge_bdp(self) -> None:
+        if self._bdp_left and not self.closed:
+            self._bdp_left = 0
+            self.put(frames.PING_ACK + BDP_PING)

@@ -18,6 +18,7 @@ from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields
 from quorate.wire.http2rpc import Http2Call, RpcStream
+from quorate.wire.server import BDP_PING, BDP_SAMPLE_BYTES
 from quorate.wire.web import STREAMED, FunctionHandler, HttpHandler
 from tests.unit.wire.rig import (
     SECOND,
@@ -655,6 +656,38 @@ def test_pings_are_answered_and_too_many_end_the_connection():
         peer.turn()
     assert peer.goaway == (frames.ENHANCE_YOUR_CALM, b"too_many_pings")
     assert server.conn.closed
+
+
+def ping_acks(data):
+    return [payload for kind, _, _, payload in split_frames(data) if kind == frames.PING]
+
+
+def test_bdp_ping_is_acknowledged_by_the_next_tick_or_before_another_ping():
+    peer = Peer()
+    peer.call(b"x")
+    conn = peer.server.conn
+    conn.receive(frames.PING_HEAD + BDP_PING)
+    assert not conn.has_output()
+    conn.tick(peer.server.clock.now_ns)
+    assert ping_acks(conn.take_output()) == [BDP_PING]
+    conn.tick(peer.server.clock.now_ns)
+    assert not conn.has_output()
+    conn.receive(frames.PING_HEAD + BDP_PING + frames.PING_HEAD + bytes(8))
+    assert ping_acks(conn.take_output()) == [BDP_PING, bytes(8)]
+
+
+def test_bdp_ping_is_acknowledged_after_a_sample_or_when_data_waits_for_window():
+    peer = Peer()
+    peer.call(b"x")
+    peer.h2.ping(BDP_PING)
+    for _ in range(BDP_SAMPLE_BYTES // 4096 - 1):
+        peer.call(bytes(4096))
+    assert peer.pings == 0
+    peer.call(bytes(4096))
+    assert peer.pings == 1
+    peer.h2.ping(BDP_PING)
+    peer.call(b"70000", "/test.Echo/Big")
+    assert peer.pings == 2
 
 
 def test_pings_without_calls_are_held_to_two_hours_and_answers_excuse_pings():
