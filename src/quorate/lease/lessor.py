@@ -29,6 +29,8 @@ from quorate.base.units import SECOND
 from quorate.errors import LEASE_EXIST, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, CorruptError
 from quorate.lease.lease_queue import LeaseQueue
 from quorate.mvcc.key_leases import KeyLeases
+from quorate.mvcc.key_map import KeyMap
+from quorate.mvcc.untracked import untracked
 from quorate.storage import schema
 from quorate.storage.backend import Backend
 from quorate.storage.view import ReadView
@@ -56,6 +58,7 @@ class KeyCheck:
         self.denied = denied  # a key that the user may not access; empty if there is none
 
 
+@mypyc_attr(acyclic=True)
 class Lease:
     """One lease. `remaining_ttl_s` is the last checkpoint, 0 when there is none since the last renewal."""
 
@@ -68,9 +71,9 @@ class Lease:
         self.scan_ns = FOREVER  # its time in the expiry queue
         self.checkpoint_ns = FOREVER  # its time in the checkpoint queue
         self.checkpointed = False  # a checkpoint was proposed; if it is still in flight, it could undo the next renewal
-        self.keys: set[bytes] = set()
+        self.keys: set[bytes] = untracked(set())
         self.checks: dict[tuple[str, bool], KeyCheck] = {}  # by user name and whether it is a write
-        self.added: list[bytes] = []  # keys attached since the first cached check; some may be detached again
+        self.added: list[bytes] = untracked([])  # keys attached since the first cached check; some may be detached
 
     def attach(self, key: bytes) -> None:
         self.keys.add(key)
@@ -99,7 +102,7 @@ class LeaseTable(KeyLeases):
     def __init__(self, min_ttl_s: int) -> None:
         self._min_ttl_s = min_ttl_s
         self._leases: dict[int, Lease] = {}
-        self._lease_by_key: dict[bytes, int] = {}
+        self._lease_by_key: KeyMap[int] = KeyMap()
 
     def exists(self, lease_id: int) -> bool:
         """Return whether the lease exists. An expired lease exists until it is revoked."""
@@ -107,26 +110,28 @@ class LeaseTable(KeyLeases):
 
     def lease_of(self, key: bytes) -> int:
         """Return the lease that a key is attached to, or 0."""
-        return self._lease_by_key.get(key, 0)
+        return self._lease_by_key.shard(key).get(key, 0) if self._leases else 0
 
     def attach(self, lease_id: int, key: bytes) -> None:
         """Attach a key to a lease, detaching it from any other. Ignores an unknown lease, which only old data has."""
         lease = self._leases.get(lease_id)
         if lease is None:
             return
-        before = self._lease_by_key.get(key, 0)
+        shard = self._lease_by_key.shard(key)
+        before = shard.get(key, 0)
         if before == lease_id:
             return
         if before != 0:
             self._leases[before].keys.discard(key)
         lease.attach(key)
-        self._lease_by_key[key] = lease_id
+        shard[key] = lease_id
 
     def detach(self, lease_id: int, key: bytes) -> None:
         """Detach a key from the lease. Does nothing if it is not attached to that lease."""
-        if self._lease_by_key.get(key, 0) != lease_id:
+        shard = self._lease_by_key.shard(key)
+        if shard.get(key, 0) != lease_id:
             return
-        del self._lease_by_key[key]
+        del shard[key]
         self._leases[lease_id].keys.discard(key)
 
     def load(self, source: Backend | ReadView, start: bytes, limit: int) -> bytes:
@@ -148,11 +153,10 @@ class LeaseTable(KeyLeases):
 
     def shrink(self, limit: int) -> bool:
         """Free up to `limit` keys and leases of a discarded table. Return False when none are left."""
-        for _ in range(min(limit, len(self._lease_by_key))):
-            self._lease_by_key.popitem()
+        self._lease_by_key.pop_some(limit)
         for _ in range(min(limit, len(self._leases))):
             self._leases.popitem()
-        return bool(self._lease_by_key or self._leases)
+        return len(self._lease_by_key) + len(self._leases) > 0
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -215,7 +219,7 @@ class Lessor(LeaseTable):
         if lease is None:
             raise LEASE_NOT_FOUND
         for key in lease.keys:
-            del self._lease_by_key[key]
+            del self._lease_by_key.shard(key)[key]
         self._backend.delete(schema.LEASE, schema.lease_key(lease_id))
         self.revoked_total += 1
         if self._primary and lease.epoch == self._epoch:

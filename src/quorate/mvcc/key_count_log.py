@@ -17,6 +17,8 @@ from array import array
 from bisect import bisect_left
 from typing import Final
 
+from quorate.mvcc.untracked import untracked
+
 BYTES_MAX: Final = 32 << 20
 BLOCK_BYTES: Final = 1 << 20
 
@@ -26,10 +28,10 @@ class _Block:
 
     def __init__(self) -> None:
         self.events = array("q")  # main * 2 + 1 for a create, main * 2 for a delete; mains ascend
-        self.keys: list[bytes] = []
+        self.keys: list[bytes] = untracked([])
         self.size = 0  # bytes of the keys
-        self._created: list[bytes] = []
-        self._deleted: list[bytes] = []
+        self._created: list[bytes] = untracked([])
+        self._deleted: list[bytes] = untracked([])
 
     def close(self) -> None:
         """Sort the keys: the block is full."""

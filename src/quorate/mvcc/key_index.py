@@ -13,8 +13,8 @@ The current generation's create_revision and version are stored with the latest 
 There may be millions of keys, and most are written once or rarely, so an entry has two forms:
     int       the key has one revision, the put at (main, 0) that created it. Only its main revision is stored.
     History   anything else. Earlier revisions are packed, 16 bytes each.
-Python's cyclic garbage collector tracks neither form (History only when compiled), nor the dictionary that holds them.
-A collection therefore visits only the pointers in the sorted lists (see `sorted_keys`).
+The entries are in a `KeyMap`, which grows without long pauses. Python's cyclic garbage collector visits neither the
+entries (a History only when interpreted) nor the containers of keys (see `untracked`).
 
 Live keys, and deleted keys that still have history, are kept in two sorted sets. At the current revision, a count is a
 difference of ranks and a page is a slice. At an older revision R, a page scans both sets until it is full, and a count
@@ -32,16 +32,32 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from quorate.mvcc.key_count_log import KeyCountLog
+from quorate.mvcc.key_map import KeyMap
 from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.mvcc.sorted_keys import SortedKeys
+from quorate.mvcc.untracked import untracked
 
 _WALK_STEP_MAX: Final = 1024
 _ALL: Final = 1 << 60
+RUN_KEYS: Final = 1 << 14  # keys that loading sorts in one step
 
 # An earlier revision: main, and sub * 2 + 1 for a tombstone or sub * 2 for a put.
 _REVISION: Final = Struct("<QQ")
-_MAIN: Final = Struct("<Q")
+_PACK: Final = _REVISION.pack
 _SIZE: Final = 16
+
+
+def _number(packed: bytearray, at: int) -> int:
+    """Return the little-endian u64 at an offset. Compiled, this allocates nothing, unlike `Struct.unpack_from`."""
+    number = 0
+    for place in range(at + 7, at - 1, -1):
+        number = number << 8 | packed[place]
+    return number
+
+
+def _revision(packed: bytearray, place: int) -> tuple[int, int]:
+    """Return main and sub * 2 (+ 1 for a tombstone) of the packed revision at a position."""
+    return _number(packed, place * _SIZE), _number(packed, place * _SIZE + 8)
 
 
 @mypyc_attr(acyclic=True)
@@ -58,7 +74,7 @@ class History:
 
     def push(self, main: int, sub: int, dead: bool) -> None:
         """Make (main, sub) the latest revision."""
-        packed = _REVISION.pack(self.main, self.sub * 2 + 1 if self.dead else self.sub * 2)
+        packed = _PACK(self.main, self.sub * 2 + 1 if self.dead else self.sub * 2)
         if self.older is None:
             self.older = bytearray(packed)
         else:
@@ -77,8 +93,7 @@ class History:
         place = self._count_up_to(older, rev)
         if place == 0:
             return 0, 0
-        main, packed_sub = _REVISION.unpack_from(older, (place - 1) * _SIZE)
-        return main, packed_sub
+        return _revision(older, place - 1)
 
     def before(self, main: int, sub: int) -> tuple[int, int]:
         """Return main and sub * 2 (+ 1 for a tombstone) of the revision before (main, sub), or (0, 0)."""
@@ -90,7 +105,7 @@ class History:
         place = self._count_up_to(older, main)
         while place > 0:
             place -= 1
-            earlier, packed_sub = _REVISION.unpack_from(older, place * _SIZE)
+            earlier, packed_sub = _revision(older, place)
             if earlier < main or packed_sub >> 1 < sub:
                 return earlier, packed_sub
         return 0, 0
@@ -102,7 +117,7 @@ class History:
         older = self.older
         if older is not None:
             for place in range(self._count_up_to(older, main - 1), len(older) // _SIZE):
-                later, packed_sub = _REVISION.unpack_from(older, place * _SIZE)
+                later, packed_sub = _revision(older, place)
                 if later > main or packed_sub >> 1 >= sub:
                     return later, packed_sub
         return self.latest(self.main)
@@ -117,7 +132,7 @@ class History:
             return 0 if self.dead and self.main < rev else 1
         place = self._count_up_to(older, rev)
         if place > 0:
-            main, packed_sub = _REVISION.unpack_from(older, (place - 1) * _SIZE)
+            main, packed_sub = _revision(older, place - 1)
             if packed_sub & 1 == 0 or main == rev:
                 place -= 1
         # A compaction calls this once per old revision, so usually nothing is left to remove.
@@ -133,8 +148,7 @@ class History:
         high = len(older) // _SIZE
         while low < high:
             middle = (low + high) // 2
-            main: int = _MAIN.unpack_from(older, middle * _SIZE)[0]
-            if main <= rev:
+            if _number(older, middle * _SIZE) <= rev:
                 low = middle + 1
             else:
                 high = middle
@@ -146,24 +160,27 @@ class KeyIndex:
 
     def __init__(self, log_blocks: int = 128, log_block_size: int = 1024) -> None:
         """The arguments set how many recent creates and deletes are remembered; see `KeyCountLog`."""
-        self.entries: dict[bytes, int | History] = {}
+        self.entries: KeyMap[int | History] = KeyMap()
         self.live = SortedKeys()
         self.dead = SortedKeys()
         self.looked = 0  # keys examined by reads at older revisions
         self.key_count_log = KeyCountLog(log_blocks, log_block_size)
+        self._runs: list[list[bytes]] = []  # while loading: the keys in the order of their first revisions
+        self._loaded_dead = 0  # while loading: how many keys are deleted
 
     # Writing
 
     def put(self, key: bytes, main: int, sub: int) -> tuple[int, int]:
         """Add a put. Return the record's create_revision and version."""
-        entry = self.entries.get(key)
+        shard = self.entries.shard(key)
+        entry = shard.get(key)
         if entry is None:
-            self.entries[key] = main if sub == 0 else History(main, 1, main, sub, False)
+            shard[key] = main if sub == 0 else History(main, 1, main, sub, False)
             self._note_create(key, main)
             return main, 1
         if isinstance(entry, int):
             history = History(entry, 2, entry, 0, False)
-            self.entries[key] = history
+            shard[key] = history
         else:
             history = entry
             if history.dead:
@@ -190,10 +207,11 @@ class KeyIndex:
         self.dead.add_all(keys)
 
     def _note_delete(self, key: bytes, main: int, sub: int) -> None:
-        entry = self.entries[key]
+        shard = self.entries.shard(key)
+        entry = shard[key]
         if isinstance(entry, int):
             history = History(entry, 1, entry, 0, False)
-            self.entries[key] = history
+            shard[key] = history
         else:
             history = entry
             assert not history.dead, key
@@ -206,15 +224,16 @@ class KeyIndex:
         Of the revisions with main <= rev, the latest is kept if it is a put, or a tombstone exactly at rev. Does
         nothing if the key is already compacted or does not exist.
         """
-        entry = self.entries.get(key)
+        shard = self.entries.shard(key)
+        entry = shard.get(key)
         if entry is None or isinstance(entry, int):
             return
         remaining = entry.forget(rev)
         if remaining == 0:
-            del self.entries[key]
+            del shard[key]
             self.dead.remove(key)
         elif remaining == 1 and not entry.dead and entry.version == 1 and entry.sub == 0 and entry.create == entry.main:
-            self.entries[key] = entry.main
+            shard[key] = entry.main
 
     # Reading
 
@@ -260,7 +279,7 @@ class KeyIndex:
 
     def first_from(self, key: bytes, main: int, sub: int) -> bytes:
         """Return the bucket key of the key's first revision from (main, sub) on, b"" if there is none."""
-        entry = self.entries.get(key, 0)
+        entry = self.entries.shard(key).get(key, 0)
         if isinstance(entry, int):
             return revision_key(entry, 0) if entry > main or (entry == main and sub == 0) else b""
         later, packed_sub = entry.first_from(main, sub)
@@ -369,20 +388,27 @@ class KeyIndex:
         Return False if the revision is not a valid successor of the key's previous one. A key's first revision is valid
         if it is version 1, created at that revision. The caller ignores the result up to the compact revision.
         """
-        entry = self.entries.get(key)
+        shard = self.entries.shard(key)
+        entry = shard.get(key)
         first = not dead and create == main and version == 1
+        if dead:
+            self._loaded_dead += 1
         if entry is None:
             if first and sub == 0:
-                self.entries[key] = main
+                shard[key] = main
             else:
-                self.entries[key] = History(create, version, main, sub, dead)
+                shard[key] = History(create, version, main, sub, dead)
+            if not self._runs or len(self._runs[-1]) == RUN_KEYS:
+                self._runs.append(untracked([]))
+            self._runs[-1].append(key)
             return first
         if isinstance(entry, int):
             history = History(entry, 1, entry, 0, False)
-            self.entries[key] = history
+            shard[key] = history
         else:
             history = entry
         if history.dead:
+            self._loaded_dead -= 1
             follows = first
         else:
             follows = dead or (create == history.create and version == history.version + 1)
@@ -393,17 +419,28 @@ class KeyIndex:
 
     def finish_loading(self, rev: int) -> None:
         """Build the ordered sets; `rev` is the store's current revision."""
-        live, dead = self.part(list(self.entries))
+        live: list[bytes] = []
+        dead: list[bytes] = []
+        while self._runs:
+            more_live, more_dead = self.take_run()
+            live += more_live
+            dead += more_dead
         live.sort()
         dead.sort()
         self.live.load(live)
         self.dead.load(dead)
         self.key_count_log.since = rev
 
-    def part(self, keys: list[bytes]) -> tuple[list[bytes], list[bytes]]:
-        """Split keys into those that are live and those that are deleted."""
-        live: list[bytes] = []
-        dead: list[bytes] = []
+    def take_run(self) -> tuple[list[bytes], list[bytes]]:
+        """Return up to RUN_KEYS more of the loaded keys, split into live and deleted ones. At the end both are empty.
+
+        Keys that were created one after another are adjacent in memory and often in order, so they sort quickly.
+        """
+        keys = self._runs.pop() if self._runs else []
+        if self._loaded_dead == 0:
+            return keys, []
+        live: list[bytes] = untracked([])
+        dead: list[bytes] = untracked([])
         entries = self.entries
         for key in keys:
             entry = entries[key]
@@ -424,10 +461,7 @@ class KeyIndex:
 
         Dropping the last reference instead would free millions of objects at once, and block the event loop.
         """
-        entries = self.entries
-        for _ in range(min(limit, len(entries))):
-            entries.popitem()
-        return bool(entries) or self.live.shrink(limit) or self.dead.shrink(limit)
+        return len(self.entries.pop_some(limit)) == limit or self.live.shrink(limit) or self.dead.shrink(limit)
 
     # Helpers
 

@@ -14,23 +14,22 @@ detected.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
-from itertools import islice
 from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.mvcc.compaction import read_meta_revision
-from quorate.mvcc.key_index import KeyIndex
+from quorate.mvcc.key_index import RUN_KEYS, KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
+from quorate.mvcc.key_map import KeyMap
 from quorate.mvcc.record import record_fields
 from quorate.mvcc.revision import check_key, is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.sorted_keys import CHUNK_LOAD
+from quorate.mvcc.untracked import untracked
 from quorate.storage.backend import Backend
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
 
 _LAST_KEY: Final = b"\x7f" + b"\xff" * 17
-_RUN: Final = 1 << 14
 _SAMPLE: Final = 1 << 8
 
 
@@ -46,13 +45,13 @@ class Loading:
         self.unattached: list[int] = []  # IDs of leases that keys refer to but that do not exist
         self._source = source
         self._leases = leases
-        self._lease_by_key: dict[bytes, int] = {}
+        self._lease_by_key: KeyMap[int] = KeyMap()
+        self._any_lease = False  # `_lease_by_key` may have entries
         self._compacted = max(self.finished, self.scheduled, 1)
         self._main = 0
         self._sub = 0
         self._start: bytes = revision_key(1, 0)
         self._read = False
-        self._names: Iterator[bytes] = iter(())
         self._live = _Order()
         self._dead = _Order()
 
@@ -67,14 +66,12 @@ class Loading:
             if not self._start:
                 self._read = True
                 self.current_rev = max(self._main, self.finished, self.scheduled, 1)
-                self._names = iter(self.index.entries)
             return True
-        if self._lease_by_key:
+        if self._any_lease:
             self._attach_some()
             return True
-        names = list(islice(self._names, _RUN))
-        if names:
-            live, dead = self.index.part(names)
+        live, dead = self.index.take_run()
+        if live or dead:
             self._live.add(live)
             self._dead.add(dead)
             return True
@@ -113,15 +110,17 @@ class Loading:
             elif mod != main and not dead and record:
                 raise CorruptError("db", -1, f"revision {main}/{sub}: the record has the wrong mod_revision {mod}")
             if lease != 0:
-                leases[key] = lease
-            elif leases:
-                leases.pop(key, None)
+                leases.shard(key)[key] = lease
+                self._any_lease = True
+            elif self._any_lease:
+                leases.shard(key).pop(key, None)
         self._main, self._sub = main, sub
 
     def _attach_some(self) -> None:
-        leases, lease_by_key = self._leases, self._lease_by_key
-        for _ in range(min(_RUN, len(lease_by_key))):
-            key, lease = lease_by_key.popitem()
+        leases = self._leases
+        popped = self._lease_by_key.pop_some(RUN_KEYS)
+        self._any_lease = len(popped) == RUN_KEYS
+        for key, lease in popped:
             if leases.exists(lease):
                 leases.attach(lease, key)
             else:
@@ -154,8 +153,8 @@ class _Order:
             self._samples.sort()
         if not self._samples:
             return False
-        cut = self._samples[-(_RUN // _SAMPLE) :][0]
-        del self._samples[-(_RUN // _SAMPLE) :]
+        cut = self._samples[-(RUN_KEYS // _SAMPLE) :][0]
+        del self._samples[-(RUN_KEYS // _SAMPLE) :]
         part: list[bytes] = []
         for run in self._runs:
             if run and run[-1] >= cut:
@@ -164,7 +163,7 @@ class _Order:
                 del run[low:]
         part.sort()
         for low in range((len(part) - 1) // CHUNK_LOAD * CHUNK_LOAD, -1, -CHUNK_LOAD):
-            self.chunks.append(part[low : low + CHUNK_LOAD])
+            self.chunks.append(untracked(part[low : low + CHUNK_LOAD]))
         if not self._samples:
             self.chunks.reverse()
         return True

@@ -85,7 +85,45 @@ def key_and_value_length(data: bytes) -> tuple[bytes, int]:
 
 
 def _fields(data: bytes) -> tuple[bytes, int, int, int, int, int, int]:
-    """Return the fields, with the value's start and end offsets instead of the value, which may be large."""
+    """Return the fields, with the value's start and end offsets instead of the value, which may be large.
+
+    This reads the layout that etcd writes, and leaves any other to `_scanned_fields`, which takes 100 ns longer.
+    """
+    size = len(data)
+    key_length, key_at = _field(data, 0, 0x0A)
+    create, at = _field(data, key_at + key_length, 0x10)
+    mod, at = _field(data, at, 0x18)
+    version, at = _field(data, at, 0x20)
+    value_length, start = _field(data, at, 0x2A)
+    end = start + value_length
+    lease, last = _field(data, end, 0x30)
+    if last != size:
+        return _scanned_fields(data)
+    if start == at:
+        start = end = 0
+    return data[key_at : key_at + key_length], create, mod, version, start, end, lease
+
+
+def _field(data: bytes, at: int, tag: int) -> tuple[int, int]:
+    """Return the varint that follows `tag` at an offset, and its end. Return (0, at) if there is none below 2**63."""
+    size = len(data)
+    if at >= size or data[at] != tag:
+        return 0, at
+    value = 0
+    shift = 0
+    place = at + 1
+    while place < size and shift < 63:
+        byte = data[place]
+        place += 1
+        value |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            return value, place
+        shift += 7
+    return 0, at
+
+
+def _scanned_fields(data: bytes) -> tuple[bytes, int, int, int, int, int, int]:
+    """Like `_fields`, for fields in any order."""
     key = b""
     create = mod = version = lease = start = end = 0
     fields = FieldScanner(data)

@@ -40,12 +40,20 @@ def tombstone_key(main: int, sub: int) -> bytes:
 
 def main_of(key: bytes) -> int:
     """Return the main revision of a bucket key that `check_key` has accepted."""
-    return int.from_bytes(key[:8], "big")
+    return _number(key, 0)
 
 
 def sub_of(key: bytes) -> int:
     """Return the sub revision of a bucket key that `check_key` has accepted."""
-    return int.from_bytes(key[9:17], "big")
+    return _number(key, 9)
+
+
+def _number(key: bytes, at: int) -> int:
+    """Return the big-endian u64 at an offset. Compiled, this allocates nothing, unlike `int.from_bytes`."""
+    number = 0
+    for place in range(at, at + 8):
+        number = number << 8 | key[place]
+    return number
 
 
 def is_tombstone(key: bytes) -> bool:

@@ -22,6 +22,8 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from typing import Final
 
+from quorate.mvcc.untracked import untracked
+
 CHUNK_MAX: Final = 1024
 CHUNK_LOAD: Final = 768
 
@@ -31,7 +33,7 @@ class SortedKeys:
 
     def __init__(self) -> None:
         self.length = 0
-        self._chunks: list[list[bytes]] = [[]]
+        self._chunks: list[list[bytes]] = [[]]  # all but one are hidden from the garbage collector
         self._firsts: list[bytes] = [b""]
         self._sizes: list[int] = [0, 0]
 
@@ -42,7 +44,7 @@ class SortedKeys:
     def take(self, chunks: list[list[bytes]]) -> None:
         """Replace the content with sorted, distinct keys in non-empty chunks of at most CHUNK_LOAD."""
         self.length = sum(map(len, chunks))
-        self._chunks = chunks or [[]]
+        self._chunks = [untracked(chunk) for chunk in chunks] or [[]]
         self._firsts = [chunk[0] for chunk in chunks[1:]]
         self._firsts.insert(0, b"")
         self._rebuild_sizes()
@@ -93,7 +95,7 @@ class SortedKeys:
             parts = [chunk]
             if len(chunk) > CHUNK_MAX:
                 parts = [chunk[i : i + CHUNK_LOAD] for i in range(0, len(chunk), CHUNK_LOAD)]
-            self._chunks[at : at + 1] = parts
+            self._chunks[at : at + 1] = [untracked(part) for part in parts]
             self._firsts[at + 1 : at + 1] = [part[0] for part in parts[1:]]
             place = end
         self.length += len(keys)
@@ -109,7 +111,7 @@ class SortedKeys:
                 self._chunks[at] = []
             else:
                 gone = set(keys[place:end])
-                self._chunks[at] = [key for key in chunk if key not in gone]
+                self._chunks[at] = untracked([key for key in chunk if key not in gone])
             place = end
         kept = [at for at, chunk in enumerate(self._chunks) if chunk]
         self._firsts = [self._firsts[at] for at in kept] or [b""]
@@ -171,7 +173,7 @@ class SortedKeys:
     def _split(self, at: int, chunk: list[bytes]) -> None:
         # A chunk that overflowed at its end is probably being filled in ascending order: leave the first part full.
         half = len(chunk) - 1 if at + 1 == len(self._chunks) else len(chunk) // 2
-        upper = chunk[half:]
+        upper = untracked(chunk[half:])
         del chunk[half:]
         self._chunks.insert(at + 1, upper)
         self._firsts.insert(at + 1, upper[0])

@@ -1,5 +1,8 @@
 from __future__ import annotations
 
+import random
+from collections.abc import Callable
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -100,3 +103,23 @@ def test_revision_keys(main: int, sub: int) -> None:
 def test_what_is_no_revision_is_refused(key: bytes) -> None:
     with pytest.raises(CorruptError):
         revision.check_key(key)
+
+
+def test_the_usual_layout_is_decoded_like_any_other() -> None:
+    def outcome(decode: Callable[[bytes], object], data: bytes) -> object:
+        try:
+            return decode(data)
+        except ValueError as error:
+            return str(error)
+
+    dice = random.Random(1)
+    numbers = [1, 127, 128, 1 << 21, (1 << 62) + 1, (1 << 63) - 1]
+    for _ in range(10_000):
+        key, value = dice.randbytes(dice.choice([1, 3, 130])), dice.randbytes(dice.choice([0, 2, 130]))
+        create, mod, version = dice.choices(numbers, k=3)
+        data = bytearray(record.encode_key_value(key, create, mod, version, value, dice.choice([0, 0, -1, *numbers])))
+        for _ in range(dice.randrange(3)):
+            at = dice.randrange(len(data) + 1)
+            inserted = dice.choices(b"\x00\x01\x0a\x10\x18\x20\x2a\x30\x80\xff", k=dice.randrange(3))
+            data[at : at + dice.choice([0, 1, 2, 1000])] = bytes(inserted)
+        assert outcome(record._fields, bytes(data)) == outcome(record._scanned_fields, bytes(data)), data.hex()
