@@ -18,6 +18,7 @@ from quorate.mvcc.store import Store
 
 BYTES_A_RECORD: Final = 4096  # reading this many bytes of a large record costs as much as reading one more record
 _KEYS_A_RECORD: Final = 10  # this many index lookups cost as much as reading one record
+_CACHE_SHARES: Final = 4  # a cursor fills at most one such share of the value cache, so a long range cannot flush it
 
 
 class IndexCursor:
@@ -41,6 +42,7 @@ class IndexCursor:
         self.now = now
         self.rev = rev
         self.work = 0
+        self._read_bytes = 0
         self._store = store
         self._writing = writing
         self._index = store.index
@@ -78,7 +80,7 @@ class IndexCursor:
             if bare:
                 records, self.at = store.bare_page(self.at, self._end, limit)
             else:
-                keep = self._pin is None and not self._writing
+                keep = self._read_bytes < store.options.cache_bytes // _CACHE_SHARES and not self._writing
                 records, self.at = store.page(self.at, self._end, limit, keep)
         else:
             records = self._past(limit, max(limit, part))
@@ -149,7 +151,9 @@ class IndexCursor:
 
     def _note_read(self, count: int, before: int) -> None:
         """Add the cost of reading `count` records to `work`. `before` is the store's earlier `read_bytes`."""
-        self.work += count + (self._store.read_bytes - before) // BYTES_A_RECORD
+        size = self._store.read_bytes - before
+        self._read_bytes += size
+        self.work += count + size // BYTES_A_RECORD
 
     def _note_looks(self, looked: int) -> None:
         """Add the cost of index lookups to `work`. `looked` is the index's earlier counter."""

@@ -24,6 +24,8 @@ from quorate.storage.backend import Backend
 from quorate.storage.schema import KEY
 
 _CACHED_PAGE_MAX: Final = 1_000
+# A range caches only records up to this size. A larger one takes longer to send than to find in the database.
+_CACHED_RECORD_MAX: Final = 1 << 10
 
 
 class StoreOptions:
@@ -31,7 +33,7 @@ class StoreOptions:
 
     def __init__(
         self,
-        cache_bytes: int = 32 << 20,
+        cache_bytes: int = 16 << 20,
         compaction_batch_limit: int = 1000,
         compaction_sleep_ns: int = 10_000_000,
         hash_batch: int = 2000,
@@ -99,7 +101,7 @@ class StoreReader:
     def page(self, start: bytes, end: bytes, limit: int, keep: bool) -> tuple[list[bytes], bytes]:
         """Return the first current records of [start, end) (b"": no end), and the key to resume at (b"" at the end).
 
-        It returns at most `limit` records and about `page_bytes`. With `keep`, the records are added to the cache.
+        It returns at most `limit` records and about `page_bytes`. With `keep`, small records are added to the cache.
         """
         keys = self.index.live.page(start, end, limit)
         records = self.some_records(keys, keep)
@@ -125,11 +127,18 @@ class StoreReader:
 
         The list may be empty before the end, because the examined keys may not have existed at `rev`.
         """
-        found, rest = self.index.part_at(start, end, rev, limit, looks)
-        records = self._page_of(found)
-        if len(records) < len(found):
-            rest = found[len(records) - 1][0] + b"\x00"
-        return records, rest
+        index, before = self.index, self.read_bytes
+        last_look = index.looked + looks
+        records: list[bytes] = []
+        step = 1
+        # Only the keys of each step are looked up, because a page of large records ends long before `limit`.
+        while step > 0 and index.looked < last_look:
+            found, start = index.part_at(start, end, rev, step, last_look - index.looked)
+            records += self._records(found)
+            if not start:
+                break
+            step = min(self._next_step(len(records), self.read_bytes - before), limit - len(records))
+        return records, start
 
     def some_records_at(self, keys: list[bytes], rev: int) -> list[bytes]:
         """Return the records at `rev` for a prefix of `keys`, up to about `page_bytes`.
@@ -140,7 +149,7 @@ class StoreReader:
         for key in keys:
             main, sub = self.index.at(key, rev)
             found.append((key, main, sub))
-        return self._page_of(found)
+        return self._within_a_page(len(found), lambda first, last: self._records(found[first:last]))
 
     def some_records(self, keys: list[bytes], keep: bool = False) -> list[bytes]:
         """Return the current records for a prefix of `keys`, which must exist, up to about `page_bytes`."""
@@ -200,11 +209,11 @@ class StoreReader:
             main, sub = self.index.current(key)
             if main:
                 record = self.stored(main, sub)
-                self.cache.put(key, record)
+                self.cache.add(key, record)
         return record
 
     def _current_records(self, keys: list[bytes], keep: bool) -> list[bytes]:
-        """Return the current records of keys that exist, and `keep` them in the cache if asked to."""
+        """Return the current records of keys that exist, and `keep` the small ones in the cache if asked to."""
         cache = self.cache
         index = self.index
         records: list[bytes] = []
@@ -222,7 +231,8 @@ class StoreReader:
         self._read(missing, records)
         if keep:
             for _, place in missing:
-                cache.put(keys[place], records[place])
+                if len(records[place]) <= _CACHED_RECORD_MAX:
+                    cache.add(keys[place], records[place])
         return records
 
     def _records(self, found: list[tuple[bytes, int, int]]) -> list[bytes]:
@@ -230,10 +240,6 @@ class StoreReader:
         records = [b""] * len(found)
         self._read([(revision_key(main, sub), place) for place, (_, main, sub) in enumerate(found)], records)
         return records
-
-    def _page_of(self, found: list[tuple[bytes, int, int]]) -> list[bytes]:
-        """Return the first of these records, not much more than `page_bytes`."""
-        return self._within_a_page(len(found), lambda first, last: self._records(found[first:last]))
 
     def _read(self, missing: list[tuple[bytes, int]], records: list[bytes]) -> None:
         """Read the records for `missing`, a list of (revision, position), into those positions of `records`."""
@@ -265,12 +271,17 @@ class StoreReader:
 
     def _within_a_page(self, count: int, read: Callable[[int, int], list[bytes]]) -> list[bytes]:
         """Return the first of `count` records, up to about `page_bytes`. `read(first, last)` fetches some of them."""
-        page_bytes, before = self.options.page_bytes, self.read_bytes
+        before = self.read_bytes
         records: list[bytes] = []
-        size = 0
-        step = 1  # the size of the records is not known yet
-        while len(records) < count and size < page_bytes:
+        step = 1
+        while len(records) < count and step > 0:
             records += read(len(records), len(records) + step)
-            size = self.read_bytes - before
-            step = max(1, min(3 * len(records), (page_bytes - size) * len(records) // size))
+            step = self._next_step(len(records), self.read_bytes - before)
         return records
+
+    def _next_step(self, count: int, size: int) -> int:
+        """Return how many more records to read for a page that has `count` records of `size` bytes; 0 if it is full."""
+        space = self.options.page_bytes - size
+        if space <= 0:
+            return 0
+        return max(1, min(3 * count, space * count // max(size, 1)))

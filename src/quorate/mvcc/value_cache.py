@@ -1,12 +1,14 @@
-"""A cache of recently written or read records, by user key, with a size limit in bytes.
+"""A cache of recently read records, by user key, with a size limit in bytes.
+
+A write replaces a cached record but adds none, so keys that nobody reads take no memory here and evict nothing.
 
 It has two generations instead of a linked list. New entries go into `young`. When `young` holds half of the budget it
-becomes `old`, and the previous `old` is dropped. A hit in `old` copies the entry to `young`. This approximates LRU with
+becomes `old`, and the previous `old` is dropped. A hit in `old` moves the entry to `young`. This approximates LRU with
 one dictionary lookup per hit, and holds only bytes, which the garbage collector need not traverse.
 
 Dropped entries are freed a few per insertion, because freeing 100,000 objects at once would block the event loop.
 
-Invariant: an entry in `young` is the key's current record; one in `old` is too, unless `young` has the key.
+Invariant: a key is in at most one generation, with its current record.
 """
 
 from __future__ import annotations
@@ -33,13 +35,18 @@ class ValueCache:
         """Return the key's current record if it is cached."""
         record = self._young.get(key)
         if record is None:
-            record = self._old.get(key)
+            record = self._old.pop(key, None)
             if record is not None:
-                self.put(key, record)
+                self.add(key, record)
         return record
 
     def put(self, key: bytes, record: bytes) -> None:
-        """Keep the key's current record."""
+        """Replace the key's record after a write, if the key is cached."""
+        if key in self._young or self._old.pop(key, None) is not None:
+            self.add(key, record)
+
+    def add(self, key: bytes, record: bytes) -> None:
+        """Keep the current record of a key, after `get` has not found it."""
         before = self._young.get(key)
         self._young[key] = record
         if before is not None:

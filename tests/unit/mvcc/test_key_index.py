@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 import tracemalloc
 from bisect import bisect_left
-from typing import Any
 
 import pytest
 from hypothesis import given, settings
@@ -236,24 +235,16 @@ def test_a_page_at_an_older_revision_looks_at_a_page_of_keys_only() -> None:
     for n in range(50):
         index.put(b"new%d" % n, 30_000 + n, 0)
 
-    class Counting(dict[bytes, Any]):
-        looked_at = 0
-
-        def get(self, *args: Any) -> Any:
-            Counting.looked_at += 1
-            return super().get(*args)
-
-    index.entries = Counting(index.entries)
     assert len(index.page_at(b"1", b"", 29_000, 500)) == 500
     assert index.count_at(b"0", b"", 29_000) == 20_000
-    assert Counting.looked_at < 1_100
+    assert 500 <= index.looked < 1_100
 
 
 def test_value_cache_keeps_what_is_used_and_stays_in_its_budget() -> None:
     entry = 100 + 5 + ENTRY_OVERHEAD
     cache = ValueCache(20 * entry)
     for n in range(1000):
-        cache.put(b"k%04d" % n, b"%0100d" % n)
+        cache.add(b"k%04d" % n, b"%0100d" % n)
         assert cache.get(b"k0000") == b"%0100d" % 0
         assert cache.size() <= 22
     assert cache.get(b"k0999") == b"%0100d" % 999
@@ -267,6 +258,12 @@ def test_value_cache_keeps_what_is_used_and_stays_in_its_budget() -> None:
     assert cache.get(b"k0000") is None
 
 
+def test_a_write_adds_no_record_to_the_value_cache() -> None:
+    cache = ValueCache(1 << 20)
+    cache.put(b"key", b"record")
+    assert cache.get(b"key") is None
+
+
 def test_an_old_record_never_comes_back_through_the_older_generation() -> None:
     cache = ValueCache(8 * (ENTRY_OVERHEAD + 6))
     current: dict[bytes, bytes] = {}
@@ -278,6 +275,8 @@ def test_an_old_record_never_comes_back_through_the_older_generation() -> None:
         else:
             current[key] = b"%d" % n
             cache.put(key, current[key])
+            if n % 3 and cache.get(key) is None:
+                cache.add(key, current[key])
         for known in (b"%d" % m for m in range(11)):
             found = cache.get(known)
             assert found is None or found == current[known]

@@ -30,6 +30,7 @@ from quorate.wire.rpc import ServerCall
 
 INLINE_STEPS: Final = 4  # bounds `begin` if the clock stands still, as in the simulator
 JOINED_BYTES: Final = 1 << 20  # of a response are joined per step
+COPIED_BYTES: Final = 16 << 10  # smaller parts are joined before they are sent; larger ones are not copied
 FREED_PARTS: Final = 16  # per step: a few megabytes, each of which takes about 0.1 ms to free
 _ALL: Final = 1 << 62
 
@@ -277,13 +278,19 @@ class Response(Job):
             call.on_end = self.close
             return DONE
         size = 0
-        parts: list[bytes] = []
+        small: list[bytes] = []
         while self.parts and size < self.portion:
             part = self.parts.popleft()
-            parts.append(part)
             size += len(part)
-        if parts:
-            call.send_part(b"".join(parts))
+            if len(part) < COPIED_BYTES or not call.wants_length():
+                small.append(part)
+                continue
+            if small:
+                call.send_part(b"".join(small))
+                small = []
+            call.send_part(part)
+        if small:
+            call.send_part(b"".join(small))
         self.release(size)
         if size == 0:
             call.runs(self.shared.loop.monotonic_ns())
