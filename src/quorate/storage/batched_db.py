@@ -26,6 +26,7 @@ from quorate.interfaces import Disk, Log, Loop, Timer
 from quorate.sched.limits import JOB_SLICE_NS
 from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.batch import Batch, first_beyond, merge, overlay
+from quorate.storage.bolt.cursor import Cursor, ListCursor, TreeCursor
 from quorate.storage.bolt.db import Db
 from quorate.storage.bolt.tx import Commit, ReadTx
 from quorate.storage.commit_builder import CommitBuilder
@@ -218,6 +219,18 @@ class BatchedDb:
                 del rows[limit:]
                 rest = rows[-1][0] + b"\x00"
         return rows, rest
+
+    def cursor(self, bucket: bytes, start: bytes, end: bytes, limit: int) -> Cursor:
+        """Like `part`, without an object for each key and value: see `bolt.cursor`.
+
+        The file is read in place up to the first uncommitted change. The next cursor, which begins there, uses `part`.
+        """
+        tree = self._read.bucket(bucket)
+        stop = first_beyond(self.uncommitted(), bucket, start, end, 0)
+        if tree is None or (stop and stop <= start):
+            rows, rest = self.part(bucket, start, end, limit)
+            return ListCursor(rows, rest)
+        return TreeCursor(tree, start, stop, limit, b"" if stop == end else stop)
 
     def uncommitted(self) -> list[Batch]:
         """Return the batches whose changes are not in the file yet, the older one first."""

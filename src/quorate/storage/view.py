@@ -14,6 +14,7 @@ from mypy_extensions import mypyc_attr
 
 from quorate.interfaces import Disk
 from quorate.storage.bolt.compact import DenseCopy
+from quorate.storage.bolt.cursor import Cursor, ListCursor, TreeCursor
 from quorate.storage.bolt.tree import Scan
 from quorate.storage.bolt.tx import ReadTx
 from quorate.storage.schema import META, VOLATILE_META
@@ -47,6 +48,11 @@ class ReadView:
         """Return the first pairs of a range, and where the rest begins: see `Tree.part`."""
         tree = self._tx.bucket(bucket)
         return ([], b"") if tree is None else tree.part(start, end or None, limit)
+
+    def cursor(self, bucket: bytes, start: bytes, end: bytes, limit: int) -> Cursor:
+        """Like `part`, without an object for each key and value: see `bolt.cursor`."""
+        tree = self._tx.bucket(bucket)
+        return ListCursor([], b"") if tree is None else TreeCursor(tree, start, end, limit)
 
     def buckets(self) -> list[bytes]:
         """Return the names of all buckets, ascending."""

@@ -14,6 +14,7 @@ from quorate.mvcc.watch.hub import WatchHub
 from quorate.mvcc.watch.watcher import WatchSink
 from quorate.sched.budget import Budgets
 from quorate.storage.backend import Backend
+from quorate.storage.bolt.cursor import Cursor, ListCursor
 from quorate.storage.view import ReadView
 from quorate.wire.pieces import Piece
 
@@ -56,6 +57,9 @@ class Buckets:
         rows = self.range(bucket, start, end, limit)
         self.rows_read += len(rows)
         return rows, rows[-1][0] + b"\x00" if len(rows) == limit else b""
+
+    def cursor(self, bucket: bytes, start: bytes, end: bytes, limit: int) -> Cursor:
+        return ListCursor(*self.part(bucket, start, end, limit))
 
     def copy(self) -> Buckets:
         other = Buckets()

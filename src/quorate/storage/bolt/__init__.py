@@ -1,8 +1,8 @@
 """Reads and writes the bbolt file format, which `member/snap/db` uses.
 
-Reading order: `page` (formats), `tree` (reading a bucket), `freelist`, `edit` (turning changes into new pages), `tx`
-(transactions and the two phases of a commit), `reach` (finding the pages in use), `db` (opening, ordering commits),
-`check` (consistency check), `compact` (the copy made by defragmentation).
+Reading order: `page` (formats), `tree` and `cursor` (reading a bucket), `freelist`, `edit` (turning changes into new
+pages), `tx` (transactions and the two phases of a commit), `reach` (finding the pages in use), `db` (opening, ordering
+commits), `check` (consistency check), `compact` (the copy made by defragmentation).
 """
 
 from quorate.storage.bolt.compact import DenseCopy

@@ -162,7 +162,12 @@ class Db:
         if commit.grow_to:
             self.file_size = commit.grow_to
             view = self._file.map()
+        branches = self.pages.branches
+        if branches:
+            for pgid, _ in commit.images:
+                branches.pop(pgid, None)
         self.pages = Pages(self.path, view, self.meta.page_size, self.meta.high_water)
+        self.pages.branches = branches
 
     def check(self) -> Iterator[str]:
         """Yield every inconsistency of the current state. Nothing may be committed meanwhile."""

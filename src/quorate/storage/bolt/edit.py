@@ -36,8 +36,10 @@ from quorate.storage.bolt.page import (
     LEAF,
     MAX_DEPTH,
     PAGE_HEADER_SIZE,
+    Leaf,
     Pages,
     is_branch,
+    overflow_of,
     table_of,
 )
 from quorate.storage.bolt.tree import NO_PAGE, Tree
@@ -121,7 +123,7 @@ class Editor:
         """
         change = _Change(self, keys, values, headers, min(max(fill, MIN_FILL), MAX_FILL))
         if tree.root == NO_PAGE:
-            node = yield from change.leaf(tree.inline, tree.base, 0, len(keys))
+            node = yield from change.leaf(tree.inline_leaf(), 0, len(keys))
         else:
             node = yield from change.page(tree.root, 0, len(keys), 0)
         return node
@@ -159,8 +161,7 @@ class Editor:
 
     def release_page(self, page: bytes, pgid: int) -> None:
         """Free a page of the old state with its overflow."""
-        overflow = page[12] | page[13] << 8 | page[14] << 16 | page[15] << 24
-        self.release_run(pgid, overflow + 1)
+        self.release_run(pgid, overflow_of(page) + 1)
 
     def release_run(self, pgid: int, count: int) -> None:
         """Free pages of the old state."""
@@ -176,7 +177,7 @@ class Editor:
         stack = [tree.root] if tree.root != NO_PAGE else []
         while stack:
             pgid = stack.pop()
-            page = self.pages.load(pgid)
+            page = self.pages.head(pgid)
             if is_branch(page):
                 stack += self.pages.children(page, pgid * self.page_size)
             self.release_page(page, pgid)
@@ -300,24 +301,24 @@ class _Change:
 
     def page(self, pgid: int, low: int, high: int, depth: int) -> Generator[None, None, Node | None]:
         """Apply the changes low..high-1 to the subtree at a page; None when nothing changed."""
-        page = self.pages.load(pgid)
+        page = self.pages.head(pgid)
         base = pgid * self.pages.page_size
         if is_branch(page):
             if depth >= MAX_DEPTH:
                 raise self.pages.fault(base, f"the tree is deeper than {MAX_DEPTH} pages")
             node = yield from self._branch(page, base, low, high, depth)
         else:
-            node = yield from self.leaf(page, base, low, high)
+            node = yield from self.leaf(self.pages.leaf(page, pgid), low, high)
         if node is not None:
             self.editor.release_page(page, pgid)
         yield
         return node
 
-    def leaf(self, page: bytes, base: int, low: int, high: int) -> Generator[None, None, Node | None]:
+    def leaf(self, leaf: Leaf, low: int, high: int) -> Generator[None, None, Node | None]:
         """Apply changes to a leaf page."""
         node = Node(True)
-        if self.pages.leaf(page, base, node.keys, node.values):
-            node.flags = self.pages.leaf_flags(page)
+        leaf.add_pairs(node.keys, node.values)
+        node.flags = leaf.all_flags()
         if node.flags or self.headers or (node.keys and self.keys[low] <= node.keys[-1]):
             return self._merge(node, low, high)
         before = len(node.keys)
@@ -439,12 +440,13 @@ class _Change:
         if node is not None:
             return node
         pgid = children[index]
-        page = self.pages.load(pgid)
+        page = self.pages.head(pgid)
         base = pgid * self.pages.page_size
         node = Node(not is_branch(page))
         if node.leaf:
-            if self.pages.leaf(page, base, node.keys, node.values):
-                node.flags = self.pages.leaf_flags(page)
+            leaf = self.pages.leaf(page, pgid)
+            leaf.add_pairs(node.keys, node.values)
+            node.flags = leaf.all_flags()
         else:
             node.keys = self.pages.branch_keys(page, base)
             node.children = self.pages.children(page, base)

@@ -1,8 +1,8 @@
 """The page formats of a bbolt file, and bounds-checked access to pages through the memory map.
 
 `Pages` shows one committed state of a file. Everything that it reads is bounds-checked, and a violation raises
-CorruptError with the file and offset. It caches nothing: each access copies the page out of the map, because copying 4
-KiB costs less than taking two slices of the map.
+CorruptError with the file and offset. A `Leaf` is read in place: only its header, its element table and the requested
+keys and values are copied out of the map. Lookups cache the branch pages, and search them without allocating.
 
 Source of the format: bbolt internal/common/{page,meta,inode,bucket}.go. Everything is little-endian. The page size is
 that of the machine that created the file (4096 on amd64) and is stored in the meta pages. A page that needs more space
@@ -43,6 +43,9 @@ from __future__ import annotations
 import struct
 from typing import Final
 
+from librt.strings import read_u32_le, read_u64_be, read_u64_le
+from mypy_extensions import mypyc_attr
+
 from quorate.errors import CorruptError
 
 PAGE_SIZE: Final = 4096
@@ -66,6 +69,9 @@ MAX_VALUE_SIZE: Final = (1 << 31) - 2
 MAX_DEPTH: Final = 64
 MIN_PAGE_SIZE: Final = 1024
 MAX_PAGE_SIZE: Final = 1 << 16
+
+HEAD_SIZE: Final = 272  # read first from a page: the header and 16 elements, enough for values of 256 bytes or more
+BRANCH_CACHE_BYTES: Final = 4 << 20  # the branch pages of about 100,000 leaves
 
 HEADER: Final = struct.Struct("<QHHI")
 BUCKET: Final = struct.Struct("<QQ")
@@ -131,7 +137,8 @@ def parse_meta(data: bytes) -> Meta | str:
 class Pages:
     """Checked access to the pages of one committed state; may be used from any thread, since the state never changes.
 
-    Invariant: `view` covers every page below `high_water`.
+    Invariant: `view` covers every page below `high_water`. All states of a file share `branches`, because a page is
+    not reused while any reader can reach it. `Db.finish` removes the pages that a commit has reused.
     """
 
     def __init__(self, path: str, view: memoryview, page_size: int, high_water: int) -> None:
@@ -139,33 +146,63 @@ class Pages:
         self.view = view
         self.page_size = page_size
         self.high_water = high_water
+        self.branches: dict[int, bytes] = {}  # cached branch pages by id
 
     def fault(self, offset: int, why: str) -> CorruptError:
         """Return the error for corruption at an offset in the file."""
         return CorruptError(self.path, offset, why)
 
-    def load(self, pgid: int) -> bytes:
-        """Return a branch or leaf page with its overflow pages, after checking its header and element count."""
+    def read(self, start: int, end: int) -> bytes:
+        """Return a copy of a part of the file."""
+        return bytes(self.view[start:end])
+
+    def head(self, pgid: int) -> bytes:
+        """Return a whole branch page, or the start of a leaf page that includes at least its element table.
+
+        The header and the element count are checked.
+        """
         size = self.page_size
         at = pgid * size
         if pgid < 2 or pgid >= self.high_water:
             raise self.fault(-1, f"page {pgid} is out of bounds: 2 to {self.high_water - 1}")
-        page: bytes = self.view[at : at + size].tobytes()
-        low = page[0] | page[1] << 8 | page[2] << 16 | page[3] << 24
-        if low != pgid or page[4] | page[5] | page[6] | page[7]:
+        page = self.read(at, at + HEAD_SIZE)
+        if int(read_u64_le(page, 0)) != pgid:
             raise self.fault(at, f"page {pgid} has the wrong ID in its header: {HEADER.unpack_from(page)[0]}")
         flags = page[8] | page[9] << 8
         if flags != LEAF and flags != BRANCH:
             raise self.fault(at + 8, f"page {pgid} is neither branch nor leaf: flags {flags:#x}")
-        overflow = page[12] | page[13] << 8 | page[14] << 16 | page[15] << 24
-        if overflow:
-            if pgid + overflow >= self.high_water:
-                raise self.fault(at + 12, f"page {pgid} has {overflow} overflow pages, which exceed the file")
-            size += overflow * size
-            page = self.view[at : at + size].tobytes()
-        if PAGE_HEADER_SIZE + ELEMENT_SIZE * (page[10] | page[11] << 8) > size:
-            raise self.fault(at + 10, f"page {pgid} has too many elements: {page[10] | page[11] << 8}")
+        overflow = overflow_of(page)
+        if pgid + overflow >= self.high_water:
+            raise self.fault(at + 12, f"page {pgid} has {overflow} overflow pages, which exceed the file")
+        size += overflow * size
+        table_end = PAGE_HEADER_SIZE + ELEMENT_SIZE * count_of(page)
+        if table_end > size:
+            raise self.fault(at + 10, f"page {pgid} has too many elements: {count_of(page)}")
+        if flags == BRANCH:
+            return self.read(at, at + size)
+        return page if table_end <= HEAD_SIZE else self.read(at, at + max(table_end, self.page_size))
+
+    def cached_head(self, pgid: int) -> bytes:
+        """Like `head`, through the cache of branch pages. The cache is emptied when it is full."""
+        branches = self.branches
+        page = branches.get(pgid)
+        if page is None or pgid >= self.high_water:
+            page = self.head(pgid)
+            if page[8] == BRANCH and len(page) == self.page_size:
+                if len(branches) * self.page_size >= BRANCH_CACHE_BYTES:
+                    branches.clear()
+                branches[pgid] = page
         return page
+
+    def load(self, pgid: int) -> bytes:
+        """Return a branch or leaf page with its overflow pages, after checking its header and element count."""
+        page = self.head(pgid)
+        at, size = pgid * self.page_size, (overflow_of(page) + 1) * self.page_size
+        return page if len(page) == size else self.read(at, at + size)
+
+    def leaf(self, head: bytes, pgid: int) -> Leaf:
+        """Return the leaf page whose `head` has been read."""
+        return Leaf(self, head, pgid * self.page_size, (overflow_of(head) + 1) * self.page_size)
 
     def check_inline(self, page: bytes, base: int) -> None:
         """Check the header of an inline page, which lies at byte `base` of the file."""
@@ -177,33 +214,9 @@ class Pages:
         if PAGE_HEADER_SIZE + ELEMENT_SIZE * count > len(page):
             raise self.fault(base + 10, f"an inline bucket has too many elements: {count}")
 
-    def leaf(self, page: bytes, base: int, keys: list[bytes], values: list[bytes]) -> bool:
-        """Add all pairs of a leaf page at byte `base` to the lists; True when some value is a bucket."""
-        count = page[10] | page[11] << 8
-        table: tuple[int, ...] = table_of(count).unpack_from(page, PAGE_HEADER_SIZE)
-        size = len(page)
-        at = 0
-        element = PAGE_HEADER_SIZE
-        for _ in range(count):
-            start = element + table[at + 1]
-            middle = start + table[at + 2]
-            end = middle + table[at + 3]
-            if end > size:
-                raise self.fault(base + element, "an element points outside its page")
-            keys.append(page[start:middle])
-            values.append(page[middle:end])
-            at += 4
-            element += ELEMENT_SIZE
-        return any(table[0::4])
-
-    def leaf_flags(self, page: bytes) -> list[int]:
-        """Return the flags of all elements of a leaf page."""
-        count = page[10] | page[11] << 8
-        return list(table_of(count).unpack_from(page, PAGE_HEADER_SIZE)[0::4])
-
     def children(self, page: bytes, base: int) -> list[int]:
         """Return the child ids of a branch page, which is at byte `base`; there is at least one."""
-        count = page[10] | page[11] << 8
+        count = count_of(page)
         table: tuple[int, ...] = table_of(count).unpack_from(page, PAGE_HEADER_SIZE)
         if any(table[3::4]):
             raise self.fault(base + PAGE_HEADER_SIZE, "a child of a branch page is out of bounds")
@@ -213,35 +226,33 @@ class Pages:
 
     def branch_keys(self, page: bytes, base: int) -> list[bytes]:
         """Return the keys of a branch page, which is at byte `base`."""
-        count = page[10] | page[11] << 8
-        table: tuple[int, ...] = table_of(count).unpack_from(page, PAGE_HEADER_SIZE)
-        size = len(page)
         keys: list[bytes] = []
-        at = 0
-        element = PAGE_HEADER_SIZE
-        for _ in range(count):
-            start = element + table[at]
-            end = start + table[at + 1]
-            if end > size:
-                raise self.fault(base + element, "an element points outside its page")
+        for index in range(count_of(page)):
+            start, end = self._branch_key(page, base, index)
             keys.append(page[start:end])
-            at += 4
-            element += ELEMENT_SIZE
         return keys
+
+    def _branch_key(self, page: bytes, base: int, index: int) -> tuple[int, int]:
+        at = PAGE_HEADER_SIZE + ELEMENT_SIZE * index
+        start = at + int(read_u32_le(page, at))
+        end = start + int(read_u32_le(page, at + 4))
+        if end > len(page):
+            raise self.fault(base + at, "an element points outside its page")
+        return start, end
 
     def child_index(self, page: bytes, base: int, key: bytes) -> int:
         """Return which child of a branch page covers the key: the last one whose key is not above it, or the first."""
-        size = len(page)
         low = 0
-        high = page[10] | page[11] << 8
+        high = count_of(page)
         while low < high:
             middle = (low + high) >> 1
-            at = PAGE_HEADER_SIZE + ELEMENT_SIZE * middle
-            start = at + (page[at] | page[at + 1] << 8 | page[at + 2] << 16 | page[at + 3] << 24)
-            end = start + (page[at + 4] | page[at + 5] << 8 | page[at + 6] << 16 | page[at + 7] << 24)
-            if end > size:
-                raise self.fault(base + at, "an element points outside its page")
-            if page[start:end] <= key:
+            start, end = self._branch_key(page, base, middle)
+            # The first eight bytes nearly always decide between revisions, and comparing them allocates nothing.
+            if end - start >= 8 and len(key) >= 8 and read_u64_be(page, start) != read_u64_be(key, 0):
+                covered = read_u64_be(page, start) < read_u64_be(key, 0)
+            else:
+                covered = page[start:end] <= key
+            if covered:
                 low = middle + 1
             else:
                 high = middle
@@ -249,45 +260,111 @@ class Pages:
 
     def child(self, page: bytes, base: int, index: int) -> int:
         """Return one child id of a branch page."""
-        if index >= page[10] | page[11] << 8:
+        if index >= count_of(page):
             raise self.fault(base + 10, "a branch page has no children")
         at = PAGE_HEADER_SIZE + ELEMENT_SIZE * index + 8
-        if page[at + 4] | page[at + 5] | page[at + 6] | page[at + 7]:
+        if read_u32_le(page, at + 4):
             raise self.fault(base + at, "a child of a branch page is out of bounds")
-        return page[at] | page[at + 1] << 8 | page[at + 2] << 16 | page[at + 3] << 24
+        return int(read_u32_le(page, at))
 
-    def leaf_index(self, page: bytes, base: int, key: bytes) -> int:
-        """Return the position of the first element of a leaf page whose key is not below `key`."""
-        size = len(page)
+    def pair(self, page: bytes, base: int, index: int) -> tuple[int, int, int, int]:
+        """Return flags, start of the key, start of the value and its end, within a whole leaf page."""
+        leaf = Leaf(self, page, base, len(page))
+        start, middle, end = leaf.span(index)
+        return leaf.flags(index), start, middle, end
+
+
+@mypyc_attr(acyclic=True)
+class Leaf:
+    """A leaf page of `size` bytes at byte `base` of the file. `head` is a copy of its start, with the element table."""
+
+    def __init__(self, pages: Pages, head: bytes, base: int, size: int) -> None:
+        self.pages = pages
+        self.head = head
+        self.base = base
+        self.size = size
+        self.count = count_of(head)
+
+    def flags(self, index: int) -> int:
+        """Return the flags of an element."""
+        return int(read_u32_le(self.head, PAGE_HEADER_SIZE + ELEMENT_SIZE * index))
+
+    def all_flags(self) -> list[int]:
+        """Return the flags of all elements, or an empty list if all are zero."""
+        for index in range(self.count):
+            if self.flags(index):
+                return [self.flags(each) for each in range(self.count)]
+        return []
+
+    def span(self, index: int) -> tuple[int, int, int]:
+        """Return the start of an element's key, the start of its value, and its end, within the page."""
+        head = self.head
+        at = PAGE_HEADER_SIZE + ELEMENT_SIZE * index
+        start = at + int(read_u32_le(head, at + 4))
+        middle = start + int(read_u32_le(head, at + 8))
+        end = middle + int(read_u32_le(head, at + 12))
+        if end > self.size:
+            raise self.pages.fault(self.base + at, "an element points outside its page")
+        return start, middle, end
+
+    def read(self, start: int, end: int) -> bytes:
+        """Return a copy of a part of the page."""
+        if end <= len(self.head):
+            return self.head[start:end]
+        return self.pages.read(self.base + start, self.base + end)
+
+    def key(self, index: int) -> bytes:
+        """Return the key of an element."""
+        start, middle, _ = self.span(index)
+        return self.read(start, middle)
+
+    def value(self, index: int) -> bytes:
+        """Return the value of an element."""
+        _, middle, end = self.span(index)
+        return self.read(middle, end)
+
+    def search(self, key: bytes) -> tuple[int, bool]:
+        """Return the position of the first element whose key is not below `key`, and whether it has that key."""
         low = 0
-        high = page[10] | page[11] << 8
+        high = self.count
         while low < high:
-            middle = (low + high) >> 1
-            at = PAGE_HEADER_SIZE + ELEMENT_SIZE * middle + 4
-            start = at - 4 + (page[at] | page[at + 1] << 8 | page[at + 2] << 16 | page[at + 3] << 24)
-            end = start + (page[at + 4] | page[at + 5] << 8 | page[at + 6] << 16 | page[at + 7] << 24)
-            if end > size:
-                raise self.fault(base + at, "an element points outside its page")
-            if page[start:end] < key:
+            middle = (low + high - 1) >> 1  # rounded down, because the first key is usually in `head`
+            found = self.key(middle)
+            if found == key:
+                return middle, True
+            if found < key:
                 low = middle + 1
             else:
                 high = middle
-        return low
+        return low, False
 
-    def pair(self, page: bytes, base: int, index: int) -> tuple[int, int, int, int]:
-        """Return flags, start of the key, start of the value and its end, within a leaf page."""
-        at = PAGE_HEADER_SIZE + ELEMENT_SIZE * index
-        start = at + (page[at + 4] | page[at + 5] << 8 | page[at + 6] << 16 | page[at + 7] << 24)
-        middle = start + (page[at + 8] | page[at + 9] << 8 | page[at + 10] << 16 | page[at + 11] << 24)
-        end = middle + (page[at + 12] | page[at + 13] << 8 | page[at + 14] << 16 | page[at + 15] << 24)
-        if end > len(page):
-            raise self.fault(base + at, "an element points outside its page")
-        return page[at], start, middle, end
+    def prefetch(self) -> None:
+        """Prepare to read most elements. If they are small, one copy of the page costs less than a slice for each."""
+        if len(self.head) < self.size <= self.count << 10:
+            self.head = self.pages.read(self.base, self.base + self.size)
+
+    def add_pairs(self, keys: list[bytes], values: list[bytes]) -> None:
+        """Add all keys and values to the lists."""
+        self.prefetch()
+        for index in range(self.count):
+            start, middle, end = self.span(index)
+            keys.append(self.read(start, middle))
+            values.append(self.read(middle, end))
 
 
 def is_branch(page: bytes) -> bool:
     """Return whether a checked page is a branch (it is a leaf otherwise)."""
     return page[8] == BRANCH
+
+
+def count_of(page: bytes) -> int:
+    """Return the number of elements of a page."""
+    return int(read_u32_le(page, 8)) >> 16
+
+
+def overflow_of(page: bytes) -> int:
+    """Return the number of overflow pages that follow a page."""
+    return int(read_u32_le(page, 12))
 
 
 def read_freelist(pages: Pages, pgid: int) -> tuple[list[int], int]:

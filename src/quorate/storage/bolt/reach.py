@@ -9,17 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.storage.bolt.freelist import FREE, USED
-from quorate.storage.bolt.page import (
-    BUCKET_FLAG,
-    ELEMENT_SIZE,
-    NO_FREELIST,
-    PAGE_HEADER_SIZE,
-    Meta,
-    Pages,
-    is_branch,
-    read_freelist,
-)
-from quorate.storage.bolt.tree import NO_PAGE, open_bucket
+from quorate.storage.bolt.page import BUCKET_FLAG, NO_FREELIST, Leaf, Meta, Pages, is_branch, overflow_of, read_freelist
+from quorate.storage.bolt.tree import NO_PAGE, bucket_at
 
 _FREE_BYTE: Final = bytes([FREE])
 
@@ -43,35 +34,30 @@ class Reach:
         pages, stack = self._pages, self._stack
         while stack and limit > 0:
             pgid = stack.pop()
-            page = pages.load(pgid)
-            overflow = page[12] | page[13] << 8 | page[14] << 16 | page[15] << 24
+            page = pages.head(pgid)
+            overflow = overflow_of(page)
             _use(pages, self.states, pgid, overflow + 1)
             limit -= overflow + 1
-            base = pgid * pages.page_size
             if is_branch(page):
-                stack += pages.children(page, base)
+                stack += pages.children(page, pgid * pages.page_size)
             else:
-                _add_bucket_roots(pages, page, base, stack)
+                _add_bucket_roots(pages.leaf(page, pgid), stack)
         return bool(stack)
 
 
 def _use(pages: Pages, states: bytearray, pgid: int, count: int) -> None:
-    if states.count(_FREE_BYTE, pgid, pgid + count) != count:
-        raise pages.fault(pgid * pages.page_size, f"page {pgid}: multiple references")
-    states[pgid : pgid + count] = bytes(count)
+    for page in range(pgid, pgid + count):
+        if states[page] != FREE:
+            raise pages.fault(pgid * pages.page_size, f"page {pgid}: multiple references")
+        states[page] = USED
 
 
-def _add_bucket_roots(pages: Pages, page: bytes, base: int, stack: list[int]) -> None:
+def _add_bucket_roots(leaf: Leaf, stack: list[int]) -> None:
     """Add the root pages of the buckets in a leaf page, also of those within inline ones."""
-    count = page[10] | page[11] << 8
-    flags = page[PAGE_HEADER_SIZE : PAGE_HEADER_SIZE + ELEMENT_SIZE * count : ELEMENT_SIZE]
-    if flags.count(0) == count:
-        return
-    for index in range(count):
-        if flags[index] & BUCKET_FLAG:
-            _, _, middle, end = pages.pair(page, base, index)
-            tree = open_bucket(pages, page[middle:end], base + middle)
+    for index in range(leaf.count):
+        if leaf.flags(index) & BUCKET_FLAG:
+            tree = bucket_at(leaf, index)
             if tree.root != NO_PAGE:
                 stack.append(tree.root)
             else:
-                _add_bucket_roots(pages, tree.inline, tree.base, stack)
+                _add_bucket_roots(tree.inline_leaf(), stack)

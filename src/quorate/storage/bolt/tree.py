@@ -1,7 +1,7 @@
 """Reads one bucket: a B+tree of pages, or a single leaf page stored inline in the parent's value.
 
 A `Tree` shows one committed state and never changes. Any thread may read it while a read transaction pins that state.
-Keys are compared as bytes. Nothing is cached.
+Keys are compared as bytes.
 
 `get` does a binary search in each page without decoding it. `Scan` is for bulk reads: it decodes one leaf page at a
 time into two lists. Both read only the pages they need, so corruption elsewhere in the file goes unnoticed until
@@ -18,9 +18,11 @@ from quorate.storage.bolt.page import (
     BUCKET,
     BUCKET_FLAG,
     BUCKET_HEADER_SIZE,
-    LEAF,
     MAX_DEPTH,
+    Leaf,
     Pages,
+    count_of,
+    is_branch,
 )
 
 NO_PAGE: Final = 0
@@ -39,60 +41,33 @@ class Tree:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key; None when there is none, or when it names a bucket."""
-        page, base = self._leaf_of(key)
-        return self._value_in(page, base, key)
-
-    def _value_in(self, page: bytes, base: int, key: bytes) -> bytes | None:
-        pages = self.pages
-        index = pages.leaf_index(page, base, key)
-        if index == page[10] | page[11] << 8:
-            return None
-        flags, start, middle, end = pages.pair(page, base, index)
-        if flags & BUCKET_FLAG or page[start:middle] != key:
-            return None
-        return page[middle:end]
+        leaf = self._leaf_of(key)
+        index, found = leaf.search(key)
+        return leaf.value(index) if found and not leaf.flags(index) & BUCKET_FLAG else None
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Return the values of ascending keys, as `get` does. Those that share a leaf page are found together."""
-        pages = self.pages
+        """Return the values of ascending keys, as `get` does. A key that follows the previous one needs no search."""
         values: list[bytes | None] = []
-        last = b""  # the highest key of the current leaf page
-        found: dict[bytes, bytes] = {}  # its pairs
-        following = len(keys) - 1
-        for place, key in enumerate(keys):
-            if key <= last:
-                values.append(found.get(key))
-                continue
-            page, base = self._leaf_of(key)
-            count = page[10] | page[11] << 8
-            if place < following and count > 1:
-                _, start, middle, _ = pages.pair(page, base, count - 1)
-                last = page[start:middle]
-                if keys[place + 1] <= last:
-                    names: list[bytes] = []
-                    contents: list[bytes] = []
-                    if pages.leaf(page, base, names, contents):
-                        flags = pages.leaf_flags(page)
-                        contents = [content for at, content in enumerate(contents) if not flags[at] & BUCKET_FLAG]
-                        names = [name for at, name in enumerate(names) if not flags[at] & BUCKET_FLAG]
-                    found = dict(zip(names, contents, strict=True))
-                    values.append(found.get(key))
-                    continue
-                last = b""
-            values.append(self._value_in(page, base, key))
+        leaf: Leaf | None = None
+        index = 0
+        for key in keys:
+            index += 1
+            if leaf is not None and index < leaf.count and leaf.key(index) == key:
+                leaf.prefetch()
+                found = True
+            else:
+                leaf = self._leaf_of(key)
+                index, found = leaf.search(key)
+            values.append(leaf.value(index) if found and not leaf.flags(index) & BUCKET_FLAG else None)
         return values
 
     def bucket(self, name: bytes) -> Tree | None:
         """Return the bucket of that name within this one."""
-        page, base = self._leaf_of(name)
-        pages = self.pages
-        index = pages.leaf_index(page, base, name)
-        if index == page[10] | page[11] << 8:
+        leaf = self._leaf_of(name)
+        index, found = leaf.search(name)
+        if not found or not leaf.flags(index) & BUCKET_FLAG:
             return None
-        flags, start, middle, end = pages.pair(page, base, index)
-        if not flags & BUCKET_FLAG or page[start:middle] != name:
-            return None
-        return open_bucket(pages, page[middle:end], base + middle)
+        return bucket_at(leaf, index)
 
     def buckets(self) -> Iterator[tuple[bytes, Tree]]:
         """Yield the buckets in this one, by name."""
@@ -131,28 +106,34 @@ class Tree:
 
     def last(self) -> tuple[bytes, bytes] | None:
         """Return the entry with the highest key, bucket or not."""
-        page, base = self._leaf_of(None)
-        count = page[10] | page[11] << 8
-        if count == 0:
-            return None
-        _, start, middle, end = self.pages.pair(page, base, count - 1)
-        return page[start:middle], page[middle:end]
+        leaf = self._leaf_of(None)
+        return (leaf.key(leaf.count - 1), leaf.value(leaf.count - 1)) if leaf.count else None
 
-    def _leaf_of(self, key: bytes | None) -> tuple[bytes, int]:
-        """Return the leaf page that covers the key (the last leaf for None), and its offset in the file."""
+    def inline_leaf(self) -> Leaf:
+        """Return the only page of an inline bucket."""
+        return Leaf(self.pages, self.inline, self.base, len(self.inline))
+
+    def _leaf_of(self, key: bytes | None) -> Leaf:
+        """Return the leaf page that covers the key (the last leaf for None)."""
         pgid = self.root
         if pgid == NO_PAGE:
-            return self.inline, self.base
+            return self.inline_leaf()
         pages = self.pages
         base = 0
         for _ in range(MAX_DEPTH):
-            page = pages.load(pgid)
+            page = pages.cached_head(pgid)
+            if not is_branch(page):
+                return pages.leaf(page, pgid)
             base = pgid * pages.page_size
-            if page[8] == LEAF:
-                return page, base
-            last = max((page[10] | page[11] << 8) - 1, 0)
-            pgid = pages.child(page, base, last if key is None else pages.child_index(page, base, key))
+            index = max(count_of(page) - 1, 0) if key is None else pages.child_index(page, base, key)
+            pgid = pages.child(page, base, index)
         raise pages.fault(base, f"the tree is deeper than {MAX_DEPTH} pages")
+
+
+def bucket_at(leaf: Leaf, index: int) -> Tree:
+    """Return the bucket that is the value of an element."""
+    _, middle, end = leaf.span(index)
+    return open_bucket(leaf.pages, leaf.read(middle, end), leaf.base + middle)
 
 
 def open_bucket(pages: Pages, value: bytes, base: int) -> Tree:
@@ -165,6 +146,78 @@ def open_bucket(pages: Pages, value: bytes, base: int) -> Tree:
         inline = value[BUCKET_HEADER_SIZE:]
         pages.check_inline(inline, base + BUCKET_HEADER_SIZE)
     return Tree(pages, root, sequence, inline, base + BUCKET_HEADER_SIZE)
+
+
+class Leaves:
+    """Iterates over a bucket's leaf pages in key order, from the one that covers `start`. Empty pages are skipped."""
+
+    def __init__(self, tree: Tree, start: bytes) -> None:
+        self.last = b""  # the highest key so far
+        self._tree = tree
+        self._pages = tree.pages
+        self._start = start
+        self._started = False
+        # The path from the root: the branch pages, their offsets in the file, and the next child of each.
+        self._branches: list[bytes] = []
+        self._bases: list[int] = []
+        self._next: list[int] = []
+
+    def next(self) -> Leaf | None:
+        """Return the next page, or None at the end."""
+        while True:
+            if not self._started:
+                self._started = True
+                leaf = self._descend(self._tree.root) if self._tree.root else self._tree.inline_leaf()
+                self._start = b""
+            else:
+                pgid = self._next_child()
+                if pgid < 0:
+                    return None
+                leaf = self._descend(pgid)
+            if leaf.count:
+                first = leaf.key(0)
+                if first <= self.last:
+                    text = f"keys are out of order: {first.hex()} follows {self.last.hex()}"
+                    raise self._pages.fault(leaf.base, text)
+                self.last = leaf.key(leaf.count - 1)
+                return leaf
+
+    def stop(self) -> None:
+        """End the iteration without reading more pages."""
+        while self._branches:
+            self._pop()
+
+    def _next_child(self) -> int:
+        """Return the page to the right of the subtree that was walked last, or -1 at the end."""
+        while self._branches:
+            page = self._branches[-1]
+            index = self._next[-1]
+            if index < count_of(page):
+                self._next[-1] = index + 1
+                return self._pages.child(page, self._bases[-1], index)
+            self._pop()
+        return -1
+
+    def _pop(self) -> None:
+        self._branches.pop()
+        self._bases.pop()
+        self._next.pop()
+
+    def _descend(self, pgid: int) -> Leaf:
+        """Return the first leaf of the range under `pgid`, and record the path to it for finding the next leaves."""
+        pages = self._pages
+        base = 0
+        for _ in range(MAX_DEPTH - len(self._next)):
+            page = pages.head(pgid)
+            if not is_branch(page):
+                return pages.leaf(page, pgid)
+            base = pgid * pages.page_size
+            index = pages.child_index(page, base, self._start) if self._start else 0
+            self._branches.append(page)
+            self._bases.append(base)
+            self._next.append(index + 1)
+            pgid = pages.child(page, base, index)
+        raise pages.fault(base or self._bases[-1], f"the tree is deeper than {MAX_DEPTH} pages")
 
 
 class Scan:
@@ -183,29 +236,17 @@ class Scan:
         self.values: list[bytes] = []
         self.flags: list[int] = []
         self.base = tree.base
-        self._tree = tree
-        self._pages = tree.pages
+        self._leaves = Leaves(tree, start)
         self._start = start
         self._end = end
-        self._last = b""  # the highest key so far
-        self._started = False
-        # The path from the root: the branch pages, their offsets in the file, and the next child of each.
-        self._branches: list[bytes] = []
-        self._bases: list[int] = []
-        self._next: list[int] = []
 
     def next_leaf(self) -> bool:
         """Step to the next leaf page that has pairs of the range; False at the end."""
         while True:
-            if not self._started:
-                self._started = True
-                page = self._tree.inline if not self._tree.root else self._descend(self._tree.root)
-            else:
-                pgid = self._next_child()
-                if pgid < 0:
-                    return False
-                page = self._descend(pgid)
-            if self._decode(page):
+            leaf = self._leaves.next()
+            if leaf is None:
+                return False
+            if self._decode(leaf):
                 return True
 
     def add_pairs(self, found: list[tuple[bytes, bytes]]) -> None:
@@ -217,48 +258,13 @@ class Scan:
         else:
             found.extend(zip(self.keys, self.values, strict=True))
 
-    def _next_child(self) -> int:
-        """Return the page to the right of the subtree that was walked last, or -1 at the end."""
-        while self._branches:
-            page = self._branches[-1]
-            index = self._next[-1]
-            if index < page[10] | page[11] << 8:
-                self._next[-1] = index + 1
-                return self._pages.child(page, self._bases[-1], index)
-            self._pop()
-        return -1
-
-    def _pop(self) -> None:
-        self._branches.pop()
-        self._bases.pop()
-        self._next.pop()
-
-    def _descend(self, pgid: int) -> bytes:
-        """Return the first leaf of the range under `pgid`, and record the path to it for finding the next leaves."""
-        pages = self._pages
-        for _ in range(MAX_DEPTH - len(self._next)):
-            page = pages.load(pgid)
-            base = self.base = pgid * pages.page_size
-            if page[8] == LEAF:
-                return page
-            index = pages.child_index(page, base, self._start) if self._start else 0
-            self._branches.append(page)
-            self._bases.append(base)
-            self._next.append(index + 1)
-            pgid = pages.child(page, base, index)
-        raise pages.fault(self.base, f"the tree is deeper than {MAX_DEPTH} pages")
-
-    def _decode(self, page: bytes) -> bool:
+    def _decode(self, leaf: Leaf) -> bool:
         keys: list[bytes] = []
         values: list[bytes] = []
-        flags: list[int] = []
-        if self._pages.leaf(page, self.base, keys, values):
-            flags = self._pages.leaf_flags(page)
-        if keys:
-            if keys[0] <= self._last:
-                raise self._pages.fault(self.base, f"keys are out of order: {keys[0].hex()} follows {self._last.hex()}")
-            self._last = keys[-1]
-        if self._start and keys:
+        leaf.add_pairs(keys, values)
+        flags = leaf.all_flags()
+        self.base = leaf.base
+        if self._start:
             # Only the first leaf with pairs can hold keys below the start.
             first = bisect_left(keys, self._start)
             keys, values, flags = keys[first:], values[first:], flags[first:]
@@ -267,8 +273,7 @@ class Scan:
         if self._end is not None and keys and keys[-1] >= self._end:
             last = bisect_left(keys, self._end)
             keys, values, flags = keys[:last], values[:last], flags[:last]
-            while self._branches:
-                self._pop()
+            self._leaves.stop()
         self.keys = keys
         self.values = values
         self.flags = flags
