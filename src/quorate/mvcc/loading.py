@@ -21,11 +21,12 @@ from quorate.mvcc.compaction import read_meta_revision
 from quorate.mvcc.key_index import RUN_KEYS, KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.key_map import KeyMap
-from quorate.mvcc.record import record_fields
-from quorate.mvcc.revision import check_key, is_tombstone, main_of, revision_key, sub_of
+from quorate.mvcc.record import record_fields_in
+from quorate.mvcc.revision import revision_in, revision_key
 from quorate.mvcc.sorted_keys import CHUNK_LOAD
 from quorate.mvcc.untracked import untracked
 from quorate.storage.backend import Backend
+from quorate.storage.bolt.cursor import Cursor
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
 
@@ -61,8 +62,9 @@ class Loading:
         Raises CorruptError if a record is malformed or out of sequence.
         """
         if not self._read:
-            rows, self._start = self._source.part(KEY, self._start, _LAST_KEY, limit)
-            self._add(rows)
+            cursor = self._source.cursor(KEY, self._start, _LAST_KEY, limit)
+            self._add(cursor)
+            self._start = cursor.rest
             if not self._start:
                 self._read = True
                 self.current_rev = max(self._main, self.finished, self.scheduled, 1)
@@ -84,17 +86,16 @@ class Loading:
         while self.step(limit):
             pass
 
-    def _add(self, rows: list[tuple[bytes, bytes]]) -> None:
+    def _add(self, cursor: Cursor) -> None:
         index, leases, compacted = self.index, self._lease_by_key, self._compacted
         main, sub = self._main, self._sub
-        for revision, record in rows:
-            check_key(revision)
-            before, main, sub_before, sub = main, main_of(revision), sub, sub_of(revision)
-            dead = is_tombstone(revision)
+        while cursor.next():
+            before, sub_before = main, sub
+            main, sub, dead = revision_in(cursor.data, cursor.key_at, cursor.value_at)
             try:
-                key, create, mod, version, lease = record_fields(record)
+                key, create, mod, version, lease = record_fields_in(cursor.data, cursor.value_at, cursor.end_at)
             except ValueError as error:
-                raise CorruptError("db", -1, f"revision {revision.hex()}: {error}") from error
+                raise CorruptError("db", -1, f"revision {cursor.key().hex()}: {error}") from error
             follows = index.load(key, main, sub, dead, create, version)
             if main > compacted:
                 if main == before:
@@ -107,7 +108,7 @@ class Loading:
                 if not follows or mod != (0 if dead else main):
                     text = f"record (version {version}, create_revision {create}) does not fit its key's history"
                     raise CorruptError("db", -1, f"revision {main}/{sub}: {text}")
-            elif mod != main and not dead and record:
+            elif mod != main and not dead and cursor.end_at > cursor.value_at:
                 raise CorruptError("db", -1, f"revision {main}/{sub}: the record has the wrong mod_revision {mod}")
             if lease != 0:
                 leases.shard(key)[key] = lease

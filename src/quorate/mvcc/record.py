@@ -68,51 +68,54 @@ def is_deletion(event: bytes) -> bool:
 
 def record_fields(data: bytes) -> tuple[bytes, int, int, int, int]:
     """Return key, create_revision, mod_revision, version and lease of an encoded KeyValue. Raises ValueError."""
-    key, create, mod, version, _, _, lease = _fields(data)
+    return record_fields_in(data, 0, len(data))
+
+
+def record_fields_in(data: bytes, start: int, end: int) -> tuple[bytes, int, int, int, int]:
+    """Like `record_fields` of data[start:end], without copying the record."""
+    key, create, mod, version, _, _, lease = _fields(data, start, end)
     return key, create, mod, version, lease
 
 
 def key_value_fields(data: bytes) -> tuple[bytes, int, int, int, bytes, int]:
     """Return key, create_revision, mod_revision, version, value and lease of an encoded KeyValue. Raises ValueError."""
-    key, create, mod, version, start, end, lease = _fields(data)
+    key, create, mod, version, start, end, lease = _fields(data, 0, len(data))
     return key, create, mod, version, data[start:end], lease
 
 
 def key_and_value_length(data: bytes) -> tuple[bytes, int]:
     """Return the key of an encoded KeyValue, and the bytes of its value. Raises ValueError."""
-    key, _, _, _, start, end, _ = _fields(data)
+    key, _, _, _, start, end, _ = _fields(data, 0, len(data))
     return key, end - start
 
 
-def _fields(data: bytes) -> tuple[bytes, int, int, int, int, int, int]:
-    """Return the fields, with the value's start and end offsets instead of the value, which may be large.
+def _fields(data: bytes, first: int, stop: int) -> tuple[bytes, int, int, int, int, int, int]:
+    """Return the fields of data[first:stop], with the value's start and end in it instead of the value.
 
     This reads the layout that etcd writes, and leaves any other to `_scanned_fields`, which takes 100 ns longer.
     """
-    size = len(data)
-    key_length, key_at = _field(data, 0, 0x0A)
-    create, at = _field(data, key_at + key_length, 0x10)
-    mod, at = _field(data, at, 0x18)
-    version, at = _field(data, at, 0x20)
-    value_length, start = _field(data, at, 0x2A)
+    key_length, key_at = _field(data, first, stop, 0x0A)
+    create, at = _field(data, key_at + key_length, stop, 0x10)
+    mod, at = _field(data, at, stop, 0x18)
+    version, at = _field(data, at, stop, 0x20)
+    value_length, start = _field(data, at, stop, 0x2A)
     end = start + value_length
-    lease, last = _field(data, end, 0x30)
-    if last != size:
-        return _scanned_fields(data)
+    lease, last = _field(data, end, stop, 0x30)
+    if last != stop:
+        return _scanned_fields(data[first:stop])
     if start == at:
-        start = end = 0
-    return data[key_at : key_at + key_length], create, mod, version, start, end, lease
+        start = end = first
+    return data[key_at : key_at + key_length], create, mod, version, start - first, end - first, lease
 
 
-def _field(data: bytes, at: int, tag: int) -> tuple[int, int]:
+def _field(data: bytes, at: int, stop: int, tag: int) -> tuple[int, int]:
     """Return the varint that follows `tag` at an offset, and its end. Return (0, at) if there is none below 2**63."""
-    size = len(data)
-    if at >= size or data[at] != tag:
+    if at >= stop or data[at] != tag:
         return 0, at
     value = 0
     shift = 0
     place = at + 1
-    while place < size and shift < 63:
+    while place < stop and shift < 63:
         byte = data[place]
         place += 1
         value |= (byte & 0x7F) << shift

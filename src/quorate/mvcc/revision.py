@@ -63,12 +63,21 @@ def is_tombstone(key: bytes) -> bool:
 
 def check_key(key: bytes) -> None:
     """Raise CorruptError unless `key` is a well-formed key of the `key` bucket."""
-    length = len(key)
-    if (
-        (length == PUT_LENGTH or (length == TOMBSTONE_LENGTH and key[17] == _TOMBSTONE))
-        and key[8] == _SEPARATOR
-        and key[0] < 0x80
-        and key[9] < 0x80
-    ):
-        return
-    raise CorruptError("db", -1, f"bucket key: {key!r} is not a valid revision")
+    if not _is_valid(key, 0, len(key)):
+        raise CorruptError("db", -1, f"bucket key: {key!r} is not a valid revision")
+
+
+def revision_in(data: bytes, start: int, end: int) -> tuple[int, int, bool]:
+    """Return main and sub of the bucket key data[start:end], and whether it is a tombstone. Raises CorruptError."""
+    if not _is_valid(data, start, end - start):
+        check_key(data[start:end])
+    return _number(data, start), _number(data, start + 9), end - start == TOMBSTONE_LENGTH
+
+
+def _is_valid(data: bytes, at: int, length: int) -> bool:
+    return (
+        (length == PUT_LENGTH or (length == TOMBSTONE_LENGTH and data[at + 17] == _TOMBSTONE))
+        and data[at + 8] == _SEPARATOR
+        and data[at] < 0x80
+        and data[at + 9] < 0x80
+    )

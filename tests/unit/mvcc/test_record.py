@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Callable
 
 import pytest
@@ -106,9 +107,9 @@ def test_what_is_no_revision_is_refused(key: bytes) -> None:
 
 
 def test_the_usual_layout_is_decoded_like_any_other() -> None:
-    def outcome(decode: Callable[[bytes], object], data: bytes) -> object:
+    def outcome(decode: Callable[..., object], *arguments: object) -> object:
         try:
-            return decode(data)
+            return decode(*arguments)
         except ValueError as error:
             return str(error)
 
@@ -122,4 +123,20 @@ def test_the_usual_layout_is_decoded_like_any_other() -> None:
             at = dice.randrange(len(data) + 1)
             inserted = dice.choices(b"\x00\x01\x0a\x10\x18\x20\x2a\x30\x80\xff", k=dice.randrange(3))
             data[at : at + dice.choice([0, 1, 2, 1000])] = bytes(inserted)
-        assert outcome(record._fields, bytes(data)) == outcome(record._scanned_fields, bytes(data)), data.hex()
+        page = b"\x0a\x01k" + data + b"\x30\x01"
+        wanted = outcome(record._scanned_fields, bytes(data))
+        assert outcome(record._fields, page, 3, 3 + len(data)) == wanted, data.hex()
+
+
+def test_a_revision_within_a_page_is_decoded_like_a_separate_one() -> None:
+    dice = random.Random(1)
+    for _ in range(2_000):
+        main, sub = (dice.getrandbits(dice.choice([1, 20, 63, 64])) for _ in range(2))
+        key = revision.revision_key(main, sub) + dice.choice([b"", b"t", b"x", b"tt"])
+        key = dice.choice([key, key, key[:-1], key[:8] + b"-" + key[9:], b""])
+        page = b"abc" + key + b"t" * 20
+        if re.fullmatch(rb"[\0-\x7f].{7}_[\0-\x7f].{7}t?", key, re.DOTALL):
+            assert revision.revision_in(page, 3, 3 + len(key)) == (main, sub, len(key) == 18)
+        else:
+            with pytest.raises(CorruptError, match="is not a valid revision"):
+                revision.revision_in(page, 3, 3 + len(key))
