@@ -74,8 +74,9 @@ class Guard:
         version = call.metadata(b"client-api-version")
         if version is None:
             version = _UNKNOWN_VERSION
-        if version in counts:
-            counts[version] += 1
+        count = counts.get(version)
+        if count is not None:
+            counts[version] = count + 1
         elif not _count_first(counts, version):
             return errors.INVALID_CLIENT_API_VERSION
         if server.raft.leader == 0 and call.metadata(b"hasleader") == b"true":

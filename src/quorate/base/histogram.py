@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from typing import Final
 
 
@@ -29,12 +28,15 @@ class Histogram:
 
     def __init__(self, bounds: tuple[float, ...]) -> None:
         self.bounds = bounds
-        self._least = bounds[0]
         self.counts = [0] * (len(bounds) + 1)
         self.sum = 0.0
 
     def observe(self, value: float, times: int = 1) -> None:
         """Record a value `times` times. Values are in seconds unless the metric has another unit."""
-        index = 0 if value <= self._least else bisect_left(self.bounds, value)  # most values are in the first bucket
-        self.counts[index] += times
+        index = 0
+        for bound in self.bounds:  # most values are in the first buckets, and `bisect` would box the value
+            if value <= bound:
+                break
+            index += 1
+        self.counts[index] = self.counts[index] + times  # mypyc compiles += on an item to a generic call
         self.sum += value * times

@@ -83,7 +83,7 @@ class Proposals:
             node.propose(batch)
         except ProposalDropped:
             return False
-        self.queue = self.queue[len(batch) :]
+        self.queue = [] if batch is self.queue else self.queue[len(batch) :]
         return True
 
     def offer_leading(self, node: RawNode, leads: bool) -> None:
@@ -102,7 +102,7 @@ class Proposals:
         """Return the next batch from the front of the queue. It is empty only if the queue is."""
         queue = self.queue
         if self.budget.used <= PROPOSED_BYTES:
-            return queue[:PROPOSED_MAX]
+            return queue if len(queue) <= PROPOSED_MAX else queue[:PROPOSED_MAX]
         count = size = 0
         for data in queue:
             size += len(data)
@@ -131,14 +131,13 @@ class Proposals:
         header = suffix if info is NOBODY else info.header + suffix
         origins = self.origins
         origin: Origin | None = None
-        extra = unix_ms = 0
+        added, unix_ms = b"", 0
         if origins is not None:
             origins.update_time(begun_ns)
             origin, unix_ms = origins.of_call(done), origins.unix_ms
             added = origin.timed_header(origins.time_header)
-            header, extra = added + header, len(added)
-        data = entry_data(kind, raw, header)
-        if len(data) - extra > max_bytes:
+        data = entry_data(kind, raw, header, added)
+        if len(data) - len(added) > max_bytes:
             return False
         pending = self._pending[suffix] = Pending(kind, request, done, data, self._ticks.now, info, begun_ns)
         pending.origin, pending.unix_ms = origin, unix_ms
@@ -162,15 +161,15 @@ class Proposals:
 
     def take(self, data: bytes) -> Pending | None:
         """Remove and return the proposal of this entry, or None if it was not proposed here."""
-        suffix = data[-self._suffix_bytes :]
-        pending = self._pending.pop(suffix, None)
-        if pending is None:
+        if not self._pending:
             return None
-        if pending.data is data or pending.data == data:
-            self.budget.used -= len(data)
-            return pending
-        self._pending[suffix] = pending
-        return None
+        suffix = data[-self._suffix_bytes :]
+        pending = self._pending.get(suffix)
+        if pending is None or pending.data != data:
+            return None
+        del self._pending[suffix]
+        self.budget.used -= len(data)
+        return pending
 
     def expire(self, max_ticks: int, reason: Callable[[int], RpcError]) -> int:
         """Fail proposals older than `max_ticks` and return their number. `reason` maps a start tick to the error."""

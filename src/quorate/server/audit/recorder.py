@@ -4,7 +4,7 @@ Contract: a line has at most one key or range, so a transaction or a lease revoc
 `part`. (index, part) therefore names a line on every member. After a restart, the lines that the file already has are
 not made again. No failure in here stops the member.
 
-`put` is on the hot path: it only collects cached bytes, which `flush` joins. Each piece costs about 0.2% of a put.
+`put` is on the hot path: it only copies cached bytes into the buffer, which is faster than joining a list of them.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from librt.strings import BytesWriter
 from mypy_extensions import mypyc_attr
 
 from quorate import errors
@@ -42,7 +43,6 @@ _UNIX_MS_MAX: Final = 1 << 47
 _PUT: Final = b',"method":"Put","op":"put","key":"'
 _TXN_PUT: Final = b',"method":"Txn","op":"put","key":"'
 _PUT_END: Final = b'","outcome":"ok"}\n'
-_PUT_BYTES: Final = 128  # about the length of the other fields of a put
 _OK: Final = b',"outcome":"ok"'
 _DENIALS: Final = (errors.PERMISSION_DENIED_ERROR, errors.USER_EMPTY, errors.INVALID_AUTH_TOKEN, errors.AUTH_FAILED)
 
@@ -97,9 +97,8 @@ class Recorder:
         self._auth = auth
         self._access = access
         self._position = position
-        self._pieces: list[bytes] = []  # of the buffered lines
+        self._buffer = BytesWriter()
         self._count = 0
-        self._bytes = 0
         self._first_revision = 0  # of the buffered lines
         self._timer_set = False
         self._recorded_index = 0  # the file has the lines up to this entry and part
@@ -161,9 +160,9 @@ class Recorder:
         if self._count:
             last = self._position()
             last.revision = max(last.revision, self._revision)  # includes an entry that is partly applied
-            batch = Batch(b"".join(self._pieces), self._count, self._first_revision, last)
-            self._pieces = []
-            self._count = self._bytes = 0
+            batch = Batch(self._buffer.getvalue(), self._count, self._first_revision, last)
+            self._buffer.truncate(0)
+            self._count = 0
             self.sink.write(batch)
 
     def _on_timer(self) -> None:
@@ -171,10 +170,10 @@ class Recorder:
         self.flush()
 
     def _add(self, line: bytes) -> None:
-        self._pieces.append(line)
-        self._added(len(line))
+        self._buffer.write(line)
+        self._added()
 
-    def _added(self, size: int) -> None:
+    def _added(self) -> None:
         """Count a line that has been added to the buffer."""
         if self._count == 0:
             self._first_revision = self._revision
@@ -182,8 +181,7 @@ class Recorder:
                 self._timer_set = True
                 self._loop.later(FLUSH_NS, self._on_timer)
         self._count += 1
-        self._bytes += size
-        if self._bytes >= BATCH_BYTES:
+        if len(self._buffer) >= BATCH_BYTES:
             self.flush()
 
     def _now_ms(self) -> int:
@@ -225,18 +223,17 @@ class Recorder:
             self._add(self._head() + _fields(method, Change(key, b"", lease, -1), True) + _OK + lines.END)
             return
         end = b'"' + lease_field(lease) + _OK + lines.END if lease else _PUT_END
-        pieces, indexes = self._pieces, self._indexes
+        buffer, indexes = self._buffer, self._indexes
         revisions = self._put_revisions if kind == kinds.PUT else self._txn_revisions
         index, rev = indexes.tail(self._index), revisions.tail(revision)
-        who = self._origin.who(self._user, indexes.head)
-        pieces.append(self._clock.stamp(self._unix_ms))
-        pieces.append(who)
-        pieces.append(index)
-        pieces.append(revisions.head)
-        pieces.append(rev)
-        pieces.append(key)
-        pieces.append(end)
-        self._added(_PUT_BYTES + len(who) + len(key))
+        buffer.write(self._clock.stamp(self._unix_ms))
+        buffer.write(self._origin.who(self._user, indexes.head))
+        buffer.write(index)
+        buffer.write(revisions.head)
+        buffer.write(rev)
+        buffer.write(key)
+        buffer.write(end)
+        self._added()
 
     def progress(self, kind: int, request: object) -> None:
         """Record the changes so far of an entry that is applied in chunks, and that will make a new revision."""
