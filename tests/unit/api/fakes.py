@@ -339,6 +339,9 @@ class FakeServer(Server):
     def range(self, request, done):
         self._run(lambda: self.machine.range(request), done)
 
+    def get(self, request, done):
+        self.range(request.message(), done)
+
     def linearizable(self, then):
         if self.hold:
             self.held.append(lambda: then(self.read_error))

@@ -56,7 +56,7 @@ class KeyWrite:
 
 def scan_put(data: bytes, start: int, end: int) -> KeyWrite | None:
     """Scan the PutRequest in data[start:end]."""
-    key_start, key_end = _field(data, start, end, 0x0A)
+    key_start, key_end = field_span(data, start, end, 0x0A)
     if key_start == key_end:
         return None
     write = KeyWrite(PUT, data, start, end, data[key_start:key_end])
@@ -65,7 +65,7 @@ def scan_put(data: bytes, start: int, end: int) -> KeyWrite | None:
 
 def scan_txn(data: bytes, start: int, end: int) -> KeyWrite | None:
     """Scan the TxnRequest in data[start:end]."""
-    at, compare_end = _field(data, start, end, 0x0A)
+    at, compare_end = field_span(data, start, end, 0x0A)
     if at == compare_end:
         return None
     target = VERSION
@@ -74,7 +74,7 @@ def scan_txn(data: bytes, start: int, end: int) -> KeyWrite | None:
         at += 2
         if target not in (CREATE, MOD):
             return None
-    key_start, at = _field(data, at, compare_end, 0x1A)
+    key_start, at = field_span(data, at, compare_end, 0x1A)
     if key_start == at or at == compare_end or data[at] != 0x20 + 8 * target:
         return None
     expected, number_end = _number(data, at + 1, compare_end)
@@ -83,7 +83,7 @@ def scan_txn(data: bytes, start: int, end: int) -> KeyWrite | None:
     write = KeyWrite(TXN, data, start, end, data[key_start:at])
     write.target, write.expected = target, expected
 
-    at, success_end = _field(data, compare_end, end, 0x12)
+    at, success_end = field_span(data, compare_end, end, 0x12)
     if at == success_end:
         return None
     write.deletes = data[at] == 0x1A
@@ -93,24 +93,24 @@ def scan_txn(data: bytes, start: int, end: int) -> KeyWrite | None:
     if success_end == end:
         return write
     write.gets = True
-    at, failure_end = _field(data, success_end, end, 0x1A)
+    at, failure_end = field_span(data, success_end, end, 0x1A)
     return write if failure_end == end and _after_key(write, at, end, 0x0A) == end else None
 
 
 def _after_key(write: KeyWrite, at: int, end: int, tag: int) -> int:
     """Return the offset after the key of the RequestOp in data[at:end], or -1 if it has another tag or key."""
     data = write.data
-    at, request_end = _field(data, at, end, tag)
+    at, request_end = field_span(data, at, end, tag)
     if request_end != end:
         return -1
-    key_start, key_end = _field(data, at, end, 0x0A)
+    key_start, key_end = field_span(data, at, end, 0x0A)
     return key_end if data[key_start:key_end] == write.key else -1
 
 
 def _scan_value_and_lease(write: KeyWrite, at: int, end: int) -> bool:
     """Scan the fields of a PutRequest after its key, and return whether there are no others."""
     data = write.data
-    value_start, value_end = _field(data, at, end, 0x12)
+    value_start, value_end = field_span(data, at, end, 0x12)
     if value_start != value_end:
         write.value_start, write.value_end = value_start, value_end
         at = value_end
@@ -121,7 +121,7 @@ def _scan_value_and_lease(write: KeyWrite, at: int, end: int) -> bool:
     return at == end
 
 
-def _field(data: bytes, at: int, end: int, tag: int) -> tuple[int, int]:
+def field_span(data: bytes, at: int, end: int, tag: int) -> tuple[int, int]:
     """Return the span of the content of the length-delimited field at `at`, or (0, 0) if there is none with `tag`."""
     if at >= end or data[at] != tag:
         return 0, 0
@@ -157,7 +157,7 @@ class EntryScanner:
         if tag not in (0x22, 0x32):
             return None
         size = len(data)
-        start, end = _field(data, 0, size, tag)
+        start, end = field_span(data, 0, size, tag)
         write = scan_put(data, start, end) if tag == 0x22 else scan_txn(data, start, end)
         if write is None:
             return None
@@ -166,7 +166,7 @@ class EntryScanner:
         while end < size:
             if data[end] != 0xA2:
                 return None
-            start, end = _field(data, end + 1, size, 0x06)
+            start, end = field_span(data, end + 1, size, 0x06)
             if start == end:
                 return None
             while 0 < start < end:
@@ -184,7 +184,7 @@ class EntryScanner:
                 if data[place] < 0x80:
                     return place + 1
         elif tag == 0x12:
-            start, after = _field(data, at, end, tag)
+            start, after = field_span(data, at, end, tag)
             try:
                 self.username = data[start:after].decode()
             except UnicodeDecodeError:
@@ -192,7 +192,7 @@ class EntryScanner:
         elif tag == 0x18:
             self.auth_revision, after = _number(data, at + 1, end)
         elif tag == 0x8A:  # field 2001
-            start, after = _field(data, at + 1, end, 0x7D)
+            start, after = field_span(data, at + 1, end, 0x7D)
             self.origin = data[start:after]
         elif tag == 0x90 and at + 1 < end and data[at + 1] == 0x7D:  # field 2002
             self.unix_ms, after = _number(data, at + 2, end)

@@ -21,6 +21,7 @@ from quorate.errors import COMPACTED, FUTURE_REV, LEASE_EXIST, LEASE_NOT_FOUND, 
 from quorate.interfaces import Log, Loop, Moment
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest, InternalRaftRequest
+from quorate.server.kv.key_read import KeyRead
 from quorate.server.kv.key_write import KeyWrite
 from quorate.server.kv.txn import is_read_only
 from quorate.server.logs.prototext import LONGEST, Loggable, loggable
@@ -82,7 +83,7 @@ class _Request:
 
 
 def _parsed(request: object) -> object:
-    return request.message() if isinstance(request, KeyWrite) else request
+    return request.message() if isinstance(request, (KeyRead, KeyWrite)) else request
 
 
 def _inner(kind: int, error: RpcError) -> str:
@@ -119,15 +120,16 @@ class SlowLog:
     def read(self, request: object, response_bytes: int, begun_ns: int, run_ns: int, end_ns: int = 0) -> None:
         """Log a slow read that arrived at `begun_ns`, started at `run_ns` and finished at `end_ns`, by default now."""
         now_ns = end_ns or self._loop.monotonic_ns()
-        ranged = isinstance(request, pb.RangeRequest)
+        ranged = isinstance(request, (KeyRead, pb.RangeRequest))
         if self._count_slow(now_ns, now_ns - begun_ns):
-            text = Loggable(request) if isinstance(request, Message) else ""
+            message = _parsed(request)
+            text = Loggable(message) if isinstance(message, Message) else ""
             prefix = "read-only range " if ranged else "read-only txn "
             self._too_long(prefix, text, f"size:{response_bytes}", None, now_ns - begun_ns)
         if now_ns - begun_ns > TRACE_NS and self._traces.accepts(now_ns, now_ns - begun_ns):
             waited = "agreement among raft nodes before linearized reading"
             steps = [(waited, run_ns - begun_ns), ("range keys from in-memory index tree", now_ns - run_ns)]
-            self._trace("range" if ranged else "transaction", _detail(request, response_bytes), steps)
+            self._trace("range" if ranged else "transaction", _detail(_parsed(request), response_bytes), steps)
 
     def write(self, kind: int, request: object, response: object, begun_ns: int, apply_ns: int, end_ns: int) -> None:
         """Log the trace of a write that arrived at `begun_ns` and took more than TRACE_NS."""

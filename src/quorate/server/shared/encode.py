@@ -87,6 +87,11 @@ class Headers:
             self._cached = b"\n%b%b%b%b%b" % (varint(size), self._start, tag, number, self._end)
         return self._cached
 
+    def get_response(self, revision: int, record: bytes | None) -> bytes:
+        """Return the RangeResponse for one key. The record is copied only once."""
+        header = self.header(revision)
+        return header if record is None else b"%b\x12%b%b\x20\x01" % (header, varint(len(record)), record)
+
     def txn_put_response(self, revision: int) -> bytes:
         """Return the TxnResponse of a transaction that has succeeded with one put, at a positive revision."""
         header = self.header(revision)
