@@ -8,10 +8,11 @@ Source: etcd server/etcdserver/txn/txn.go, executeRange.
 
 from __future__ import annotations
 
+from quorate.base.protowire import varint
 from quorate.mvcc.select import Selection
 from quorate.mvcc.store import Store, WriteTxn
 from quorate.proto.rpc_pb2 import RangeRequest
-from quorate.server.shared.encode import range_fields
+from quorate.server.shared.encode import Headers, range_fields
 
 Reader = Store | WriteTxn
 
@@ -37,6 +38,20 @@ def run_range(reader: Reader, request: RangeRequest) -> RangeAnswer:
         more = True
         kvs = kvs[:limit]
     return RangeAnswer(range_fields(kvs, more, found.count), found.rev)
+
+
+def run_get(store: Store, headers: Headers, request: RangeRequest, key: bytes) -> bytes:
+    """Return the whole response to a request for the single key `key`. Raises COMPACTED or FUTURE_REV.
+
+    A limit and a sort order do not affect one key. For its current record this copies the value once instead of twice.
+    """
+    if store.paused or request.revision > 0 or request.keys_only or request.count_only or is_filtered(request):
+        answer = run_range(store, request)
+        return headers.header(answer.rev) + answer.fields
+    store.counts.ranges += 1
+    header = headers.header(store.current_rev)
+    record = store.current_record(key)
+    return header if record is None else b"".join([header, b"\x12", varint(len(record)), record, b"\x20\x01"])
 
 
 def is_filtered(request: RangeRequest) -> bool:

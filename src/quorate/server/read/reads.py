@@ -22,7 +22,7 @@ from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.consensus.read_index import Read
 from quorate.server.kv.authorizer import Authorizer
 from quorate.server.kv.range_scan import Position, RangeScan
-from quorate.server.kv.ranges import run_range
+from quorate.server.kv.ranges import run_get
 from quorate.server.kv.txn import Check, Planning, is_serializable
 from quorate.server.read.responses import Response, Responses
 from quorate.server.shared.encode import Headers, kvs_fields, kvs_length, range_end_fields, revision_header
@@ -135,14 +135,15 @@ class Reads:
 
     def _range(self, request: RangeRequest, done: Completion, begun_ns: int) -> None:
         """Serve a range. `begun_ns` is its arrival time if it has waited, otherwise 0."""
-        refused = self.authorizer.read_error(done, request.key, request.range_end)
+        key, end = request.key, request.range_end
+        refused = self.authorizer.read_error(done, key, end)
         if refused is not None:
             done.fail(refused)
             return
         start_ns = self._loop.monotonic_ns()
         done.runs(start_ns)
         try:
-            if request.range_end:
+            if end:
                 rows = self.part_rows
                 if isinstance(done, ServerCall) and not done.wants_length():
                     rows = max(1, rows // SLOWER)
@@ -151,14 +152,13 @@ class Reads:
                     scan.begin_short()
                 _RangeJob(self, request, done, begun_ns or start_ns, start_ns, scan).begin()
                 return
-            answer = run_range(self.store, request)
+            response = run_get(self.store, self.headers, request, key)
         except RpcError as error:
             error.__traceback__ = None
             self._stats.failed_range_seconds.observe((self._loop.monotonic_ns() - start_ns) / 1e9)
             self.responses.answered(request, False, begun_ns or start_ns)
             done.fail(error)
             return
-        response = self.headers.header(answer.rev) + answer.fields
         end_ns = self._loop.monotonic_ns()
         self._stats.range_seconds.observe((end_ns - start_ns) / 1e9)
         self._stats.answered(RANGE, True, end_ns - (begun_ns or start_ns))
