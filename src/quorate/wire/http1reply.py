@@ -1,9 +1,12 @@
-"""The output side of an HTTP/1.x connection. h11 frames the responses, which are queued here for the socket."""
+"""The output side of an HTTP/1.x connection. h11 frames the responses, which are queued here for the socket.
+
+Chunks are framed here instead, because a Raft stream sends one for every message, and h11 is slow.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 import h11
 
@@ -11,6 +14,8 @@ from quorate.sched.limits import Limits
 from quorate.wire.endpoint import Sender, TransportStats
 from quorate.wire.pieces import Piece, PieceQueue
 from quorate.wire.web import STATUS_TEXTS, Field, HttpReply, HttpRequest
+
+DIRECT_BYTES: Final = 16 << 10  # this much output bypasses the queue and its budget, like the output of HTTP/2
 
 
 class Http1Output(Sender):
@@ -23,17 +28,24 @@ class Http1Output(Sender):
         self.upgraded = False  # the connection carries another protocol
         self.date: Callable[[], bytes] | None = None
         """Returns the value of the Date header."""
+        self._direct: list[bytes] = []  # output that precedes `_out`
         self._out = PieceQueue()
+        self._chunked = False  # the body of the current response is chunked
 
     def take(self) -> bytes:
         """Return up to `output_high_bytes` of queued output."""
-        data = b"".join(self._out.take(self.limits.output_high_bytes))
+        data = b"".join(self._direct)
+        self._direct = []
+        if self._out.size:
+            parts = self._out.take(self.limits.output_high_bytes - len(data))
+            data = b"".join([data, *parts] if data else parts)
         self.queued_bytes -= len(data)
         self.unread_bytes = self._out.size
         return data
 
     def drop_output(self) -> None:
         """Drop everything queued."""
+        self._direct = []
         self._out.clear()
         self.queued_bytes = self.unread_bytes = 0
 
@@ -43,7 +55,14 @@ class Http1Output(Sender):
 
     def write(self, data: bytes | None) -> None:
         """Queue bytes for the next write."""
-        if data and not self.closed:
+        if not data or self.closed:
+            return
+        size = self.queued_bytes + len(data)
+        if self._out.size == 0 and size <= DIRECT_BYTES and size <= self.limits.output_high_bytes:
+            self._direct.append(data)
+            self.queued_bytes = size
+            self.signal()
+        else:
             self._put(Piece(data))
 
     def _put(self, piece: Piece) -> None:
@@ -61,11 +80,15 @@ class Http1Output(Sender):
             fields.append((b"connection", b"close"))
         reason = STATUS_TEXTS.get(status, b"")
         self._send(h11.Response(status_code=status, headers=fields, reason=reason))
+        has_length = status in (204, 304) or any(name.lower() == b"content-length" for name, _ in fields)
+        self._chunked = not has_length and self.h11.their_http_version == b"1.1"
 
     def send_body(self, chunk: bytes) -> None:
-        """Send body bytes."""
+        """Send body bytes, which must not be empty."""
         if self.upgraded:
             self.write(chunk)
+        elif self._chunked:
+            self.write(b"".join([b"%x\r\n" % len(chunk), chunk, b"\r\n"]))
         else:
             self._send(h11.Data(data=chunk))
 

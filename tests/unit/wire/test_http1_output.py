@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import random
+
+import h11
+import pytest
+
 from quorate.sched.limits import Limits
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
+from quorate.wire.http1reply import DIRECT_BYTES
 from quorate.wire.pieces import Piece
-from quorate.wire.web import HttpReply
+from quorate.wire.web import FunctionHandler, HttpReply
 from tests.unit.wire.rig import SECOND, Clock
 from tests.unit.wire.test_http1 import Handler, get
 
@@ -102,3 +108,34 @@ def test_what_all_get_is_kept_and_counted_once() -> None:
             sent += conn.take_output()
         assert sent == b"4\r\nhead\r\n100000\r\n" + PIECE + b"\r\n"
     assert clients.stats.unsent.used == 0
+
+
+@pytest.mark.parametrize("version", [b"1.0", b"1.1"])
+def test_body_equals_h11s_for_any_order_of_writes_and_takes(version: bytes) -> None:
+    dice = random.Random(1)
+    kept: list[HttpReply] = []
+    handler = FunctionHandler(lambda _, reply: kept.append(reply))
+    conn = Http1Connection(handler, LIMITS, Clock(), "10.0.0.1:5", TransportStats())
+    reference = h11.Connection(h11.SERVER)
+    request = b"GET / HTTP/%s\r\nhost: a\r\n\r\n" % version
+    conn.receive(request)
+    reference.receive_data(request)
+    reference.next_event()
+    kept[0].start(200, [])
+    expected = [reference.send(h11.Response(status_code=200, headers=[], reason=b"OK"))]
+    taken = []
+    for _ in range(300):
+        chunk = dice.randbytes(dice.choice((1, 15, 16, 300, 9000, DIRECT_BYTES, 100_000)))
+        expected.append(reference.send(h11.Data(data=chunk)))
+        if dice.random() < 0.8:
+            kept[0].write(chunk)
+        else:
+            kept[0].write_pieces([Piece(chunk)])
+        if dice.random() < 0.4:
+            taken.append(conn.take_output())
+        assert conn.queued_bytes == sum(map(len, expected)) - sum(map(len, taken))
+    while conn.has_output():
+        taken.append(conn.take_output())
+    assert b"".join(taken) == b"".join(expected)
+    assert max(map(len, taken)) <= LIMITS.output_high_bytes
+    assert conn.stats.unsent.used == 0
