@@ -200,6 +200,7 @@ def header_cache(data: bytes) -> None:
         part = frames.frame(frames.HEADERS, 5, 2 * number + 1, blocks[choice % len(blocks)])
         anew.conn._heads.clear()
         anew.conn._reader._known.clear()
+        anew.conn._reader._recent.clear()
         kept.conn.receive(part)
         anew.conn.receive(part)
         assert kept.conn.take_output() == anew.conn.take_output()

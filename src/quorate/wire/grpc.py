@@ -67,10 +67,14 @@ def parse_timeout(value: bytes) -> int:
     unit = TIMEOUT_UNITS.get(value[-1], 0)
     if unit == 0:
         raise ValueError(f"transport: timeout unit is not recognized: {quote(value)}")
-    digits = value[:-1]
-    if not digits.isdigit():
-        raise ValueError(f"strconv.ParseUint: parsing {quote(digits)}: invalid syntax")
-    return min(int(digits) * unit, MAX_TIMEOUT_NS)
+    count = 0
+    for at in range(len(value) - 1):
+        digit = value[at] - 0x30
+        if not 0 <= digit <= 9:
+            raise ValueError(f"strconv.ParseUint: parsing {quote(value[:-1])}: invalid syntax")
+        count = count * 10 + digit
+    timeout_ns = count * unit
+    return min(timeout_ns, MAX_TIMEOUT_NS) if timeout_ns >> 60 else timeout_ns  # comparing with a big integer is slow
 
 
 def format_timeout(timeout_ns: int) -> bytes:

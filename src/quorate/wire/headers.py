@@ -18,7 +18,7 @@ constant blocks are built once. Strings are not Huffman-coded: they are short, s
 
 from __future__ import annotations
 
-from quorate._typing import Final, TypeVar
+from quorate._typing import Any, Final, TypeVar
 from quorate.base.protowire import varint
 from quorate.wire.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, Http2Error
 from quorate.wire.hpack_tables import STATIC_TABLE, huffman_states
@@ -31,6 +31,7 @@ EMPTY_TABLE: Final = b"\x20"  # a size update to 0, at the start of a block
 STATIC: Final[list[Field]] = [(b"", b""), *STATIC_TABLE]
 STATIC_COUNT: Final = 61
 ENTRY_OVERHEAD: Final = 32
+TIMEOUT: Final = b"grpc-timeout"
 
 MAX_RESIZES: Final = 8  # table size updates per block; a legitimate peer needs at most two (RFC 7541, 4.2)
 HEADS_KEPT: Final = 256
@@ -86,6 +87,18 @@ class HeaderBlock:
         self.size = len(first)
 
 
+class _Entry:
+    """A field of the static or dynamic table, or a literal."""
+
+    def __init__(self, name: bytes, value: bytes) -> None:
+        self.name = name
+        self.field: object = (name, value)  # as a `Field`, compiled code would allocate a new tuple for each use
+        self.size = len(name) + len(value) + ENTRY_OVERHEAD
+
+
+_STATIC_ENTRIES: Final = [_Entry(name, value) for name, value in STATIC]
+
+
 class HeaderDecoder:
     """Decodes the header blocks of one connection, in order.
 
@@ -101,7 +114,7 @@ class HeaderDecoder:
         self.too_large = False  # whether the last header list was too large
         self._max_list_bytes = max_list_bytes
         self._max_bytes = max_bytes
-        self._entries: list[Field] = []  # oldest first; those before _first have been evicted
+        self._entries: list[_Entry] = []  # oldest first; those before _first have been evicted
         self._first = 0
         self._bytes = 0
         self._capacity = TABLE_SIZE
@@ -118,16 +131,16 @@ class HeaderDecoder:
         self.too_large = False
         self._at = 0
         size = len(block)
-        fields: list[Field] = []
+        fields: list[Any] = []
         list_bytes = 0
         resizes = 0
         while self._at < size:
             first = block[self._at]
             if first & 0x80:
-                field = self._entry(self._integer(0x7F))
+                entry = self._entry(self._integer(0x7F))
             elif first & 0x40:
-                field = self._literal(0x3F)
-                self._add(field)
+                entry = self._literal(0x3F)
+                self._add(entry)
             elif first & 0x20:
                 resizes += 1
                 if list_bytes or resizes > MAX_RESIZES:
@@ -135,10 +148,10 @@ class HeaderDecoder:
                 self._resize(self._integer(0x1F))
                 continue
             else:
-                field = self._literal(0x0F)
-            list_bytes += len(field[0]) + len(field[1]) + ENTRY_OVERHEAD
+                entry = self._literal(0x0F)
+            list_bytes += entry.size
             if list_bytes <= self._max_list_bytes:
-                fields.append(field)
+                fields.append(entry.field)
             elif list_bytes > self._max_bytes:
                 raise Http2Error(ENHANCE_YOUR_CALM, "header list too large")
             else:
@@ -173,7 +186,7 @@ class HeaderDecoder:
         self._at = at
         return value
 
-    def _string(self, memo: dict[bytes, bytes]) -> bytes:
+    def _string(self, memo: dict[bytes, bytes] | None) -> bytes:
         block = self._block
         if self._at >= len(block):
             raise Http2Error(COMPRESSION_ERROR, "header block ends early")
@@ -185,7 +198,9 @@ class HeaderDecoder:
             raise Http2Error(COMPRESSION_ERROR, "header block ends early")
         self._at = end
         raw = block[start:end]
-        return self._decode_huffman(raw, memo) if coded else raw
+        if not coded:
+            return raw
+        return decode_huffman(raw) if memo is None else self._decode_huffman(raw, memo)
 
     def _decode_huffman(self, raw: bytes, memo: dict[bytes, bytes]) -> bytes:
         known = memo.get(raw)
@@ -198,25 +213,27 @@ class HeaderDecoder:
             memo[raw] = value
         return value
 
-    def _literal(self, mask: int) -> Field:
+    def _literal(self, mask: int) -> _Entry:
         index = self._integer(mask)
-        name = self._entry(index)[0] if index else self._string(_shared)
-        return name, self._string(_shared if name in PUBLIC_FIELDS else self._memo)
+        name = self._entry(index).name if index else self._string(_shared)
+        if name == TIMEOUT:  # its values rarely repeat
+            return _Entry(name, self._string(None))
+        return _Entry(name, self._string(_shared if name in PUBLIC_FIELDS else self._memo))
 
-    def _entry(self, index: int) -> Field:
+    def _entry(self, index: int) -> _Entry:
         if 0 < index <= STATIC_COUNT:
-            return STATIC[index]
+            return _STATIC_ENTRIES[index]
         place = len(self._entries) - (index - STATIC_COUNT)
         if index == 0 or place < self._first:
             raise Http2Error(COMPRESSION_ERROR, "bad index in a header block")
         return self._entries[place]
 
-    def _add(self, field: Field) -> None:
+    def _add(self, entry: _Entry) -> None:
         self.generation += 1
-        size = len(field[0]) + len(field[1]) + ENTRY_OVERHEAD
+        size = entry.size
         self._evict(self._capacity - size)
         if size <= self._capacity:
-            self._entries.append(field)
+            self._entries.append(entry)
             self._bytes += size
 
     def _resize(self, capacity: int) -> None:
@@ -229,8 +246,7 @@ class HeaderDecoder:
     def _evict(self, max_bytes: int) -> None:
         """Drop the oldest entries until at most `max_bytes` are left. A negative value empties the table."""
         while self._bytes > max_bytes and self._first < len(self._entries):
-            name, value = self._entries[self._first]
-            self._bytes -= len(name) + len(value) + ENTRY_OVERHEAD
+            self._bytes -= self._entries[self._first].size
             self._first += 1
         if self._first >= 128:
             del self._entries[: self._first]

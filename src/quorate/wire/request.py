@@ -7,13 +7,13 @@ server.go).
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from quorate import errors
 from quorate.base.gotext import quote
 from quorate.errors import RpcError
 from quorate.wire import frames, grpc
-from quorate.wire.headers import Field, encode_fields, valid_name, valid_value
+from quorate.wire.headers import TIMEOUT, Field, encode_fields, valid_name, valid_value
 from quorate.wire.rpc import Method, Router
 
 RPC: Final = 0
@@ -30,6 +30,7 @@ _REPLY_PREFIX: Final = frames.frame_prefix(frames.HEADERS, frames.FLAG_END_HEADE
 
 KNOWN_KEPT: Final = 256
 KNOWN_BYTES: Final = 2048
+RECENT_KEPT: Final = 6
 
 
 class RequestHead:
@@ -45,6 +46,7 @@ class RequestHead:
         self.method: Method | None = None
         self.refusal = b""  # the header block of the trailers-only response
         self.timeout_ns = -1  # -1 = none
+        self.timeout_at = -1  # the index of that field, in a result of `with_timeout`
         self.gzip = False
         self.content_length = -1  # -1 = not given
         self.reply_block = _REPLY_BLOCK
@@ -73,8 +75,8 @@ class RequestHead:
         self.reply_block += encode_fields([(b"grpc-encoding", b"gzip")])
         self.reply_prefix = frames.frame_prefix(frames.HEADERS, frames.FLAG_END_HEADERS, len(self.reply_block))
 
-    def with_timeout(self, fields: list[Field], timeout_ns: int) -> RequestHead:
-        """Return the same RPC with another timeout."""
+    def with_timeout(self, fields: list[Field], at: int, timeout_ns: int) -> RequestHead:
+        """Return the same RPC with another timeout, which is `fields[at]`."""
         head = RequestHead(fields)
         head.kind = self.kind
         head.verb = self.verb
@@ -83,6 +85,7 @@ class RequestHead:
         head.authority = self.authority
         head.method = self.method
         head.timeout_ns = timeout_ns
+        head.timeout_at = at
         head.gzip = self.gzip
         head.content_length = self.content_length
         head.reply_block = self.reply_block
@@ -100,33 +103,55 @@ class RequestReader:
     """Classifies header lists, and caches the result for lists that differ only in their timeout.
 
     A Go client with deadlines sends a new grpc-timeout with every request, so its blocks never repeat, but the other
-    fields do.
+    fields do. A list is first compared with the most recent ones, which is cheaper than building and hashing its key.
     """
 
     def __init__(self, router: Router) -> None:
         self._router = router
         self._known: dict[tuple[Field, ...], RequestHead] = {}
+        self._recent: list[RequestHead] = []
 
     def read(self, fields: list[Field]) -> RequestHead:
         """Classify a header list."""
+        for place, recent in enumerate(self._recent):
+            if _same_except(fields, recent.fields, recent.timeout_at) and fields[recent.timeout_at][0] == TIMEOUT:
+                head = self._with_timeout(recent, fields, recent.timeout_at)
+                if head.timeout_at >= 0:
+                    self._recent[place] = head
+                return head
         at = _timeout_at(fields)
         if at < 0:
             return read_request(fields, self._router)
         rest = (*fields[:at], *fields[at + 1 :])
         base = self._known.get(rest)
         if base is None:
-            base = read_request(list(rest), self._router)
+            if sum([len(name) + len(value) for name, value in rest]) > KNOWN_BYTES:
+                return self._with_timeout(read_request(list(rest), self._router), fields, at)
             if len(self._known) >= KNOWN_KEPT:
                 self._known.clear()
-            if sum([len(name) + len(value) for name, value in rest]) <= KNOWN_BYTES:
-                self._known[rest] = base
-        if base.kind != RPC:
-            return read_request(fields, self._router)
+            base = self._known[rest] = read_request(list(rest), self._router)
+        head = self._with_timeout(base, fields, at)
+        if head.timeout_at >= 0:
+            self._recent = [head, *self._recent[: RECENT_KEPT - 1]]
+        return head
+
+    def _with_timeout(self, base: RequestHead, fields: list[Field], at: int) -> RequestHead:
+        """Classify a list that differs from that of `base` only in the timeout `fields[at]`."""
         try:
-            timeout_ns = grpc.parse_timeout(fields[at][1])
+            timeout_ns = grpc.parse_timeout(fields[at][1]) if base.kind == RPC else 0
         except ValueError:
-            return read_request(fields, self._router)
-        return base.with_timeout(fields, timeout_ns) if timeout_ns else read_request(fields, self._router)
+            timeout_ns = 0
+        return base.with_timeout(fields, at, timeout_ns) if timeout_ns else read_request(fields, self._router)
+
+
+def _same_except(fields: list[Any], others: list[Any], skipped: int) -> bool:
+    """Return whether two header lists are equal, except at one index. Indexed fields are the same objects."""
+    if len(fields) != len(others):
+        return False
+    for at in range(len(fields)):
+        if fields[at] is not others[at] and at != skipped and fields[at] != others[at]:
+            return False
+    return True
 
 
 def _timeout_at(fields: list[Field]) -> int:
@@ -134,7 +159,7 @@ def _timeout_at(fields: list[Field]) -> int:
     at = len(fields) - 1
     while at > 0:
         name = fields[at][0]
-        if name == b"grpc-timeout":
+        if name == TIMEOUT:
             return at
         if name[:1] == b":":
             return -1
@@ -220,7 +245,7 @@ def _read_rpc(head: RequestHead, content_type: bytes, router: Router) -> None:
         text = f"Received a HEADERS frame with :method {quote(head.verb)} which should be POST"
         head.refuse(405, reply_type, RpcError(errors.INTERNAL, text))
         return
-    timeout = head.value(b"grpc-timeout")
+    timeout = head.value(TIMEOUT)
     if timeout is not None:
         try:
             head.timeout_ns = grpc.parse_timeout(timeout)

@@ -12,6 +12,8 @@ from hypothesis import strategies as st
 from quorate.wire import headers
 from quorate.wire.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, Http2Error
 from quorate.wire.headers import MAX_RESIZES, HeaderDecoder, encode_fields, encode_integer, valid_name, valid_value
+from quorate.wire.request import RECENT_KEPT, RequestReader, read_request
+from tests.unit.wire.rig import Server, request_fields
 
 NAMES = st.sampled_from([b":path", b":method", b"grpc-timeout", b"x-a", b"te", b"user-agent", b"authorization"])
 VALUES = st.one_of(st.sampled_from([b"POST", b"trailers", b"/a/b", b""]), st.binary(max_size=300))
@@ -166,3 +168,21 @@ def test_huffman_strings_are_read_as_by_hpack():
                 headers.decode_huffman(raw)
         else:
             assert headers.decode_huffman(raw) == expected
+
+
+def test_cached_classification_equals_the_general_one():
+    dice = random.Random(1)
+    router = Server().router
+    encoder, decoder, reader = hpack.Encoder(), HeaderDecoder(65536), RequestReader(router)
+    for _ in range(1500):
+        fields = request_fields("/test.Echo/" + dice.choice(("Unary", "Unary", "Unary", "Bidi", "Unknown")))
+        timeout = dice.choice((f"{dice.randrange(10**8)}u",) * 12 + ("0n", "5q", "1\rS", "", "99999999H", "123456789S"))
+        fields.append((dice.choice(("grpc-timeout",) * 9 + ("other",)), timeout))
+        fields += dice.choice(([], [], [("token", "a")], [("token", "b")], [("grpc-encoding", "gzip")], [("A", "b")]))
+        if dice.random() < 0.05:
+            fields.insert(dice.randrange(len(fields)), fields.pop())
+        decoded = decoder.decode(encoder.encode(fields))
+        cached, general = reader.read(decoded), read_request(decoded, router)
+        for name in ("fields", "kind", "path", "method", "refusal", "timeout_ns", "gzip", "reply_block"):
+            assert getattr(cached, name) == getattr(general, name), (name, fields)
+    assert len(reader._recent) == RECENT_KEPT
