@@ -86,6 +86,7 @@ class AbuseLimits(FlowControl):
 
     def tick(self, now_ns: int) -> None:
         """Enforce deadlines, keepalive and timeouts. Called every second, or sooner while `deadline_ns` is set."""
+        self.copy_views()
         if self.closed:
             return
         if self.deadline_ns and now_ns >= self.deadline_ns:

@@ -5,7 +5,8 @@ other stream is waiting. Otherwise it is queued on its stream, and `pump` sends 
 HEADERS and control frames never wait. The output is therefore bounded by `Limits.output_high_bytes` plus small frames,
 and the backlog of a slow peer shows in its streams' `queued`.
 
-Streams that send the same bytes refer to the same `Piece`, which is copied frame by frame and charged once.
+Streams that send the same bytes refer to the same `Piece`, which is charged once. The output has views of its long
+frames, so that only `take_output` copies them. Until then, or until the next tick, the piece stays charged.
 
 Invariants:
 
@@ -18,7 +19,8 @@ A receive window is replenished when half of it is used, unless the stream is pa
 
 from __future__ import annotations
 
-from quorate._typing import Final, deque
+from quorate._typing import Any, Final, deque
+from quorate.sched.budget import Allocation
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.endpoint import Sender, TransportStats
@@ -28,6 +30,7 @@ from quorate.wire.headers import EMPTY_TABLE
 from quorate.wire.pieces import Piece, PieceQueue
 
 RING_EMPTY_MAX: Final = 100  # streams with nothing to send that may stay in the ring before it is pruned
+VIEW_BYTES: Final = 4 << 10  # shorter frames are copied, which is as fast as creating a view
 
 
 class Stream:
@@ -103,7 +106,8 @@ class FlowControl(Sender):
         self.out_bytes = 0
         self.sent_frames = 0  # HEADERS and DATA frames of replies
         self._high = limits.output_high_bytes
-        self._out: list[bytes] = []
+        self._out: list[Any] = []  # bytes and memoryviews
+        self._lent: list[Allocation] = []  # of the pieces that these views refer to
         self._control_bytes = 0
         self._ring: deque[Stream] = deque()
         self._ring_empty = 0  # streams in the ring that have nothing to send
@@ -123,18 +127,30 @@ class FlowControl(Sender):
 
     def take_output(self) -> bytes:
         """Return the output, which the caller must write, and refill it from the streams' queues."""
-        out = self._out
+        output = b"".join(self._out)
         self._out = []
+        self._return_lent()
         self.out_bytes = 0
         self._control_bytes = 0
         self._signalled = False
         if self._ring:
             self.pump()
-        return b"".join(out)
+        return output
+
+    def copy_views(self) -> None:
+        """Replace the views in the output by copies, so that output that is not taken keeps no piece in memory."""
+        if self._lent:
+            self._out = [b"".join(self._out)]
+            self._return_lent()
+
+    def _return_lent(self) -> None:
+        while self._lent:
+            self._lent.pop().let_go()
 
     def discard_output(self) -> None:
         """Drop the output, and stop sending from the streams' queues."""
         self._out = []
+        self._return_lent()
         self.out_bytes = 0
         self._ring.clear()
         self._ring_empty = 0
@@ -188,7 +204,7 @@ class FlowControl(Sender):
             stream.send_window -= size
             self.send_window -= size
             self.sent_frames += 1
-            self.put(b"".join(((size << 16).to_bytes(5, "big"), stream.id_bytes, piece)))
+            self.put_frame((size << 16).to_bytes(5, "big"), stream, piece)
             return
         self.send_piece(stream, Piece(piece))
 
@@ -274,9 +290,15 @@ class FlowControl(Sender):
         stream.send_window -= size
         self.send_window -= size
         self.sent_frames += 1
-        before = queue.size
-        self._out += [(size << 16).to_bytes(5, "big"), stream.id_bytes, *queue.take(size)]
-        self.unread_bytes -= before - queue.size
+        self._out.append((size << 16).to_bytes(5, "big"))
+        self._out.append(stream.id_bytes)
+        view = queue.take_view(size, self._lent) if size >= VIEW_BYTES else None
+        if view is not None:
+            self._out.append(view)
+        else:
+            before = queue.size
+            self._out.extend(queue.take(size))
+            self.unread_bytes -= before - queue.size
         self.out_bytes += frames.HEAD_BYTES + size
         if not self._signalled:
             self.signal()
@@ -286,6 +308,7 @@ class FlowControl(Sender):
         queue = stream.queue
         if queue is not None and stream.queued:
             self.unread_bytes -= queue.size
+            self.copy_views()
             queue.clear()
             self.queued_bytes -= stream.queued
             stream.queued = 0

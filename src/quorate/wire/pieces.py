@@ -55,6 +55,22 @@ class PieceQueue:
             self._since_ns = 0
         return taken
 
+    def take_view(self, size: int, lent: list[Allocation]) -> memoryview | None:
+        """Take `size` bytes without copying them, unless the first piece ends within them.
+
+        The piece stays charged through an entry in `lent`, which the caller must let go of when it drops the view.
+        """
+        piece, at = self._pieces[0], self._at
+        allocation = piece.allocation
+        if len(piece.data) - at <= size or allocation.budget is None:
+            return None
+        if not lent or lent[-1] is not allocation:
+            allocation.keep(allocation.budget)
+            lent.append(allocation)
+        self._at = at + size
+        self._moved += size
+        return memoryview(piece.data)[at : at + size]
+
     def stalled(self, now_ns: int, limits: Limits) -> bool:
         """Return whether the client has read almost nothing for a long time. Call it every second."""
         if self._moved >= limits.stall_bytes or self._since_ns == 0 or not self._pieces:

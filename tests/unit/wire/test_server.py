@@ -658,6 +658,25 @@ def test_pings_are_answered_and_too_many_end_the_connection():
     assert server.conn.closed
 
 
+@pytest.mark.parametrize("then", ["take", "tick", "lost"])
+def test_response_in_the_output_stays_charged_while_the_output_refers_to_it(then):
+    peer = Peer()
+    peer.call(b"", "/test.Echo/Hang")
+    conn, budget = peer.server.conn, peer.server.stats.unsent
+    response = random.Random(1).randbytes(60_000)
+    peer.server.service.hanging[0][0].complete(response)
+    assert (conn.queued_bytes, budget.used) == (0, len(response))
+    if then == "lost":
+        conn.lost()
+    else:
+        if then == "tick":
+            conn.tick(peer.server.clock.now_ns)
+            assert budget.used == 0
+        sent = [payload for kind, _, _, payload in split_frames(conn.take_output()) if kind == frames.DATA]
+        assert b"".join(sent) == grpc_message(response)
+    assert budget.used == 0
+
+
 def ping_acks(data):
     return [payload for kind, _, _, payload in split_frames(data) if kind == frames.PING]
 
