@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.raft.codec import MAX_ENTRIES, decode_entry, decode_message, encode_entry, encode_message
+from quorate.raft.codec import MAX_ENTRIES, decode_entry, decode_message, encode_message, entry_head
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, Entry, Message
 
 LINK_HEARTBEAT: Final = b"\x00"
@@ -41,9 +41,13 @@ _LENGTH: Final = 5
 _BODY: Final = 6
 
 
+def _pack(number: int) -> bytes:
+    return number.to_bytes(8, "big")
+
+
 def frame(data: bytes) -> bytes:
     """Prefix data with its length."""
-    return len(data).to_bytes(8, "big") + data
+    return _pack(len(data)) + data
 
 
 MESSAGE_HEARTBEAT: Final = frame(encode_message(Message(MSG_HEARTBEAT)))
@@ -55,29 +59,33 @@ def is_link_heartbeat(message: Message) -> bool:
 
 
 class EntryRun:
-    """Cache of the last encoded run of entries, because the next follower usually gets the same run."""
+    """Cache of the last append in form 01, because the next follower usually gets the same one."""
 
     def __init__(self) -> None:
         self._first: Entry | None = None
         self._last: Entry | None = None
         self._count = 0
+        self._commit = 0
         self._bytes = b""
 
-    def encode(self, entries: list[Entry]) -> bytes:
-        """Return the concatenated entries, each prefixed with its length."""
+    def encode(self, entries: list[Entry], commit: int) -> bytes:
+        """Return the append with these entries and this commit index."""
         count = len(entries)
         if count == 0:
-            return b""
+            return _ENTRIES + _pack(0) + _pack(commit)
         first = entries[0]
         last = entries[count - 1]
         # Runs are contiguous and entries are immutable, so runs with the same first and last entry are equal.
-        if first is self._first and last is self._last and count == self._count:
+        if first is self._first and last is self._last and count == self._count and commit == self._commit:
             return self._bytes
-        parts: list[bytes] = []
+        parts: list[bytes] = [_ENTRIES, _pack(count)]
         for entry in entries:
-            encoded = encode_entry(entry)
-            parts.append(len(encoded).to_bytes(8, "big"))
-            parts.append(encoded)
+            head, data = entry_head(entry), entry.data or b""
+            parts.append(_pack(len(head) + len(data)))
+            parts.append(head)
+            parts.append(data)
+        parts.append(_pack(commit))
+        self._commit = commit
         self._bytes = b"".join(parts)
         self._first = first
         self._last = last
@@ -100,48 +108,59 @@ class AppEncoder:
         continues = message.index == self._index and message.log_term == self._term and message.term == self._term
         if continues and message.type == MSG_APP:
             self._index += count
-            run = self._runs.encode(entries)
-            return b"".join((_ENTRIES, count.to_bytes(8, "big"), run, message.commit.to_bytes(8, "big")))
+            return self._runs.encode(entries, message.commit)
         self._term = message.term
         self._index = entries[count - 1].index if count else message.index
         return _MESSAGE + frame(encode_message(message))
 
 
 class Frames:
-    """An input buffer that takes linear time regardless of how the input is split."""
+    """An input buffer that takes linear time regardless of how the input is split. Fields are read in place."""
 
     def __init__(self) -> None:
-        self._parts: list[bytes] = []  # input received after `_data`
+        self.data = b""
+        self.start = 0  # of the field that was taken last
+        self.end = 0
+        self._parts: list[bytes] = []  # input received after `data`
         self._parts_bytes = 0
-        self._data = b""
-        self._pos = 0
 
     def feed(self, data: bytes) -> None:
         """Add input."""
-        self._parts.append(data)
-        self._parts_bytes += len(data)
+        if self.end == len(self.data) and not self._parts:
+            self.data = data
+            self.end = 0
+        else:
+            self._parts.append(data)
+            self._parts_bytes += len(data)
 
-    def take(self, size: int) -> bytes | None:
-        """Return the next `size` bytes, or None if they have not all arrived."""
-        end = self._pos + size
-        if end > len(self._data):
-            if end > len(self._data) + self._parts_bytes:
-                return None
-            self._data = b"".join([self._data[self._pos :], *self._parts])
+    def take(self, size: int) -> bool:
+        """Make data[start:end] the next `size` bytes. Return False if they have not all arrived."""
+        end = self.end + size
+        if end > len(self.data):
+            if end > len(self.data) + self._parts_bytes:
+                return False
+            self.data = b"".join([self.data[self.end :], *self._parts])
             self._parts = []
             self._parts_bytes = 0
-            self._pos = 0
             end = size
-        data = self._data[self._pos : end]
-        self._pos = end
-        return data
+        self.start = end - size
+        self.end = end
+        return True
 
+    def number(self) -> int:
+        """Return the field as a big-endian number."""
+        data = self.data
+        value = 0
+        for at in range(self.start, self.end):
+            value = value * 256 + data[at]
+        return value
 
-def _length(data: bytes) -> int:
-    value = int.from_bytes(data, "big")
-    if value > MAX_MESSAGE_BYTES:
-        raise ValueError(f"Raft message of {value} bytes exceeds the limit of {MAX_MESSAGE_BYTES}")
-    return value
+    def length(self) -> int:
+        """Return the field as the length of a message or entry. Raises ValueError."""
+        value = self.number()
+        if value > MAX_MESSAGE_BYTES:
+            raise ValueError(f"Raft message of {value} bytes exceeds the limit of {MAX_MESSAGE_BYTES}")
+        return value
 
 
 class MessageDecoder:
@@ -158,15 +177,13 @@ class MessageDecoder:
         messages: list[Message] = []
         while True:
             if self._length < 0:
-                head = frames.take(8)
-                if head is None:
+                if not frames.take(8):
                     return messages
-                self._length = _length(head)
-            body = frames.take(self._length)
-            if body is None:
+                self._length = frames.length()
+            if not frames.take(self._length):
                 return messages
             self._length = -1
-            message = decode_message(body)
+            message = decode_message(frames.data, frames.start, frames.end)
             if not is_link_heartbeat(message):
                 messages.append(message)
 
@@ -191,49 +208,47 @@ class AppDecoder:
         frames = self._frames
         frames.feed(data)
         messages: list[Message] = []
-        while True:
-            piece = frames.take(self._size)
-            if piece is None:
-                return messages
+        while frames.take(self._size):
             state = self._state
             if state == _KIND:
-                self._begin(piece)
+                self._begin(frames.number())
             elif state == _COUNT:
-                self._count(piece)
+                self._count(frames.number())
             elif state == _ENTRY_LENGTH:
-                self._expect(_ENTRY, _length(piece))
+                self._expect(_ENTRY, frames.length())
             elif state == _ENTRY:
-                self._entry(piece)
+                self._entry(decode_entry(frames.data, frames.start, frames.end))
             elif state == _COMMIT:
-                messages.append(self._continued(int.from_bytes(piece, "big")))
+                messages.append(self._continued(frames.number()))
             elif state == _LENGTH:
-                self._expect(_BODY, _length(piece))
+                self._expect(_BODY, frames.length())
             else:
-                messages.append(self._whole(piece))
+                messages.append(self._whole(decode_message(frames.data, frames.start, frames.end)))
+        return messages
 
     def _expect(self, state: int, size: int) -> None:
         self._state = state
         self._size = size
 
-    def _begin(self, kind: bytes) -> None:
-        if kind == _ENTRIES:
+    def _begin(self, kind: int) -> None:
+        if kind == _ENTRIES[0]:
             self._expect(_COUNT, 8)
-        elif kind == _MESSAGE:
+        elif kind == _MESSAGE[0]:
             self._expect(_LENGTH, 8)
-        elif kind != LINK_HEARTBEAT:
-            raise ValueError(f"unexpected msgappv2 type {kind[0]}")
+        elif kind != LINK_HEARTBEAT[0]:
+            raise ValueError(f"unexpected msgappv2 type {kind}")
 
-    def _count(self, piece: bytes) -> None:
-        self._left = int.from_bytes(piece, "big")
+    def _count(self, count: int) -> None:
+        self._left = count
         if self._left > MAX_ENTRIES:
             raise ValueError(f"Raft message with {self._left} entries exceeds the limit of {MAX_ENTRIES}")
         self._entries = []
         self._bytes = 0
         self._expect(_ENTRY_LENGTH if self._left else _COMMIT, 8)
 
-    def _entry(self, piece: bytes) -> None:
-        self._entries.append(decode_entry(piece))
-        self._bytes += len(piece)
+    def _entry(self, entry: Entry) -> None:
+        self._entries.append(entry)
+        self._bytes += self._size
         if self._bytes > MAX_MESSAGE_BYTES:
             raise ValueError(f"Raft message exceeds the limit of {MAX_MESSAGE_BYTES} bytes")
         self._left -= 1
@@ -247,8 +262,7 @@ class AppDecoder:
         self._expect(_KIND, 1)
         return message
 
-    def _whole(self, piece: bytes) -> Message:
-        message = decode_message(piece)
+    def _whole(self, message: Message) -> Message:
         self._term = message.term
         count = len(message.entries)
         self._index = message.entries[count - 1].index if count else message.index

@@ -259,15 +259,16 @@ class Exchange(Dialled):
             if len(data) - pos > MAX_CHUNK_LINE:
                 raise ValueError("malformed chunked encoding")
             return -1
-        line = data[pos:found]
         if self._state == _TRAILER:
-            if not line:
+            if found == pos:
                 self._state = _DONE
             return found + 2
-        digits = line.partition(b";")[0].strip()
-        if not digits or len(digits) > 15 or digits.strip(b"0123456789abcdefABCDEF"):
-            raise ValueError("malformed chunked encoding")
-        self._left = int(digits, 16)
+        self._left = _hexadecimal(data, pos, found)
+        if self._left < 0:
+            digits = data[pos:found].partition(b";")[0].strip()
+            self._left = _hexadecimal(digits, 0, len(digits))
+            if self._left < 0:
+                raise ValueError("malformed chunked encoding")
         self._state = _CHUNK_DATA if self._left else _TRAILER
         return found + 2
 
@@ -304,6 +305,22 @@ class Exchange(Dialled):
         else:
             self._state = _TO_END
             self.reusable = False
+
+
+def _hexadecimal(data: bytes, start: int, end: int) -> int:
+    """Return the value of 1 to 15 hexadecimal digits, or -1 for anything else."""
+    if not 0 < end - start <= 15:
+        return -1
+    value = 0
+    for at in range(start, end):
+        byte = data[at]
+        if 0x30 <= byte <= 0x39:
+            value = value * 16 + byte - 0x30
+        elif 0x61 <= byte <= 0x66 or 0x41 <= byte <= 0x46:
+            value = value * 16 + (byte & 7) + 9
+        else:
+            return -1
+    return value
 
 
 def request_of(method: bytes, url: str, path: str, headers: list[Field], body: bytes | None = b"") -> bytes:

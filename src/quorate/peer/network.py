@@ -215,7 +215,7 @@ class Network(PeerOwner):
 
     def send(self, messages: list[Message]) -> None:
         peers = self.peers
-        responses = _needed_responses(messages)
+        responses = _needed_responses(messages) if len(messages) > 1 else messages
         used: list[Peer] = []
         for message in messages:
             kind = message.type

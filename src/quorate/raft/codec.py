@@ -20,6 +20,7 @@ ValueError, never another exception; nesting deeper than MAX_DEPTH is malformed.
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Final
 
 from quorate.base.protowire import FieldScanner, message_field, varint, varint_size
@@ -40,13 +41,17 @@ MAX_ENTRIES: Final = 1 << 18  # per message; a MsgApp carries 1 MB of entries, a
 # ---------------------------------------------------------------------------------------------------- encoders
 
 
+def entry_head(entry: Entry) -> bytes:
+    """Return the bytes that precede an entry's data, so that callers can copy the data just once."""
+    kind = b"\x08\x00\x10" if entry.type == 0 else b"\x08" + varint(entry.type) + b"\x10"
+    data = entry.data
+    size = b"" if data is None else b'"' + varint(len(data))
+    return b"".join((kind, varint(entry.term), b"\x18", varint(entry.index), size))
+
+
 def encode_entry(entry: Entry) -> bytes:
     """Return an entry's bytes."""
-    head = b"\x08" + varint(entry.type) + b"\x10" + varint(entry.term) + b"\x18" + varint(entry.index)
-    data = entry.data
-    if data is None:
-        return head
-    return b"".join((head, b'"', varint(len(data)), data))
+    return entry_head(entry) + (entry.data or b"")
 
 
 def entry_size(entry: Entry) -> int:
@@ -86,15 +91,18 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
     return tail if snapshot.data is None else message_field(1, snapshot.data) + tail
 
 
+@lru_cache(maxsize=64)  # the varints of two 64-bit IDs take half the time of a small message
+def _message_head(kind: int, to: int, frm: int, term: int) -> bytes:
+    return b"".join((b"\x08", varint(kind), b"\x10", varint(to), b"\x18", varint(frm), b"\x20", varint(term), b"\x28"))
+
+
 def encode_message(message: Message) -> bytes:
     """Return a message's bytes."""
-    parts: list[bytes] = [
-        b"\x08", varint(message.type), b"\x10", varint(message.to), b"\x18", varint(message.frm),
-        b"\x20", varint(message.term), b"\x28", varint(message.log_term), b"\x30", varint(message.index),
-    ]  # fmt: skip
+    head = _message_head(message.type, message.to, message.frm, message.term)
+    parts: list[bytes] = [head, varint(message.log_term), b"\x30", varint(message.index)]
     for entry in message.entries:
-        encoded = encode_entry(entry)
-        parts += (b"\x3a", varint(len(encoded)), encoded)
+        head, data = entry_head(entry), entry.data or b""
+        parts += (b"\x3a", varint(len(head) + len(data)), head, data)
     parts.append(b"\x40")
     parts.append(varint(message.commit))
     snapshot = message.snapshot
@@ -240,9 +248,9 @@ def _read_message_tail(fields: FieldScanner, message: Message) -> None:
         message.responses.append(_read_message(fields.message()))
 
 
-def decode_entry(data: bytes) -> Entry:
-    """Return the entry in `data`. Raises ValueError."""
-    return _read_entry(FieldScanner(data))
+def decode_entry(data: bytes, start: int = 0, end: int = -1) -> Entry:
+    """Return the entry in `data`, or in data[start:end]. Raises ValueError."""
+    return _read_entry(FieldScanner(data, start, end))
 
 
 def decode_hard_state(data: bytes) -> HardState:
@@ -273,9 +281,9 @@ def decode_snapshot(data: bytes) -> Snapshot:
     return snapshot
 
 
-def decode_message(data: bytes) -> Message:
-    """Return the message in `data`; an unknown type is left to the caller. Raises ValueError."""
-    return _read_message(FieldScanner(data))
+def decode_message(data: bytes, start: int = 0, end: int = -1) -> Message:
+    """Return the message in `data`, or in data[start:end]. An unknown type is left to the caller. Raises ValueError."""
+    return _read_message(FieldScanner(data, start, end))
 
 
 def decode_conf_change(data: bytes) -> ConfChange:

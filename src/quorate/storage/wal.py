@@ -16,6 +16,10 @@ Invariants:
 - Every segment but the last is fsynced and ends with its last record.
 - A segment's directory entry is durable before anything in the segment is acknowledged.
 - The next segment is preallocated as `0.tmp` or `1.tmp`.
+
+Preallocated space reads as zeros, but the first write to each of its blocks changes the file's metadata, which the next
+fdatasync must write too. Small writes therefore write zeros ahead of the records. On ext4 that takes a third off the
+time of an fdatasync.
 """
 
 from __future__ import annotations
@@ -42,6 +46,8 @@ from quorate.storage.wal_record import (
 )
 
 _HELD_BYTES_MAX: Final = 64 * 1024
+_SMALL_BYTES: Final = 16 * 1024  # for larger writes, the zeros cost more than the metadata
+_ZEROS_BYTES: Final = 128 * 1024
 _COPY_BYTES: Final = 1 << 20
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _SLOW_SYNC_NS: Final = 1 * SECOND
@@ -95,6 +101,7 @@ class Wal:
         self._segments: list[File] = []  # locked, ascending; the last one is written to
         self._tail_number: int = 0
         self.offset: int = 0  # where the next record goes in the last segment
+        self._zeroed: int = 0  # the end of the zeros that were written to the last segment
         self._spare: File | None = None
         self._spares: int = 0
         self._failed: bool = False
@@ -292,6 +299,10 @@ class Wal:
         clock = self._options.clock
         start = clock()
         self._failed = True  # stays set if the write fails
+        end = self.offset + size
+        if end > self._zeroed and size <= _SMALL_BYTES and end < self._options.segment_bytes:
+            self._zeroed = min(end + _ZEROS_BYTES, self._options.segment_bytes)
+            self._framer.parts.append(bytes(self._zeroed - end))
         self._segments[-1].write_at(self._framer.take(), self.offset)
         self._failed = False
         self.write_seconds.observe((clock() - start) / 1e9)
@@ -325,7 +336,7 @@ class Wal:
         self._spare = None
         self._segments.append(segment)
         self._tail_number += 1
-        self.offset = 0
+        self.offset = self._zeroed = 0
         framer = Framer(self._framer.crc)
         self._framer = framer
         framer.add_crc()

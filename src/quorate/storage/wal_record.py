@@ -25,7 +25,7 @@ from typing import Final
 import google_crc32c
 
 from quorate.base.protowire import FieldScanner, message_field, varint
-from quorate.raft.codec import decode_conf_state, encode_conf_state, encode_entry, encode_hard_state
+from quorate.raft.codec import decode_conf_state, encode_conf_state, encode_hard_state, entry_head
 from quorate.raft.types import ConfState, Entry, HardState
 
 METADATA: Final = 1
@@ -43,6 +43,7 @@ _pack: Final = struct.Struct("<II").pack
 # By the number of padding bytes: the high half of the length word, and the padding itself.
 _HIGH: Final = [0] + [(0x80 | pad) << 24 for pad in range(1, 8)]
 _PAD: Final = [bytes(pad) for pad in range(8)]
+_KINDS: Final = [bytes((0x08, kind, 0x10)) for kind in range(SNAPSHOT + 1)]
 
 
 class WalSnapshot:
@@ -102,7 +103,9 @@ class Framer:
     def add_entries(self, entries: list[Entry]) -> None:
         """Frame a batch of entries."""
         for entry in entries:
-            self.add(ENTRY, encode_entry(entry))
+            head, data = entry_head(entry), entry.data or b""
+            self.crc = _extend(_extend(self.crc, head), data)
+            self._add(_fields(ENTRY, self.crc, len(head) + len(data)) + head, data)
 
     def add_state(self, state: HardState) -> None:
         """Frame a hard state."""
@@ -111,26 +114,27 @@ class Framer:
     def add(self, kind: int, data: bytes) -> None:
         """Frame a record with data."""
         self.crc = _extend(self.crc, data)
-        self._append(frame(kind, self.crc, data))
+        self._add(_fields(kind, self.crc, len(data)), data)
 
     def add_crc(self) -> None:
         """Frame a record that holds the running checksum."""
-        self._append(frame(CRC, self.crc, None))
+        self._add(_fields(CRC, self.crc, -1), b"")
 
-    def _append(self, framed: bytes) -> None:
-        self.parts.append(framed)
-        self.size += len(framed)
+    def _add(self, head: bytes, rest: bytes) -> None:
+        """Frame the record that consists of these two parts. `rest` is not copied before `take`."""
+        length = len(head) + len(rest)
+        pad = -length & 7
+        parts = self.parts
+        parts.append(_pack(length, _HIGH[pad]) + head)
+        parts.append(rest)
+        parts.append(_PAD[pad])
+        self.size += FRAME_BYTES + length + pad
 
 
-def frame(kind: int, crc: int, data: bytes | None) -> bytes:
-    """Return one record with its length word and padding."""
-    if data is None:
-        record = b"".join((b"\x08", varint(kind), b"\x10", varint(crc)))
-    else:
-        record = b"".join((b"\x08", varint(kind), b"\x10", varint(crc), b"\x1a", varint(len(data)), data))
-    length = len(record)
-    pad = -length & 7
-    return b"".join((_pack(length, _HIGH[pad]), record, _PAD[pad]))
+def _fields(kind: int, crc: int, size: int) -> bytes:
+    """Return the bytes that precede a record's data. A negative size means that it has none."""
+    head = _KINDS[kind] + varint(crc)
+    return head if size < 0 else head + b"\x1a" + varint(size)
 
 
 def wal_name(number: int, index: int) -> str:

@@ -59,10 +59,11 @@ def test_appends_that_continue_each_other_are_short() -> None:
 def test_a_run_of_entries_is_encoded_once_for_all_followers() -> None:
     runs = EntryRun()
     entries = [Entry(0, 1, index, b"v" * 10) for index in range(1, 6)]
-    encoded = runs.encode(entries)
-    assert runs.encode(entries[:]) is encoded
-    assert runs.encode(entries[1:]) != encoded
-    assert runs.encode(entries[:4]) + runs.encode(entries[4:]) == encoded
+    encoded = runs.encode(entries, 3)
+    assert runs.encode(entries[:], 3) is encoded
+    assert runs.encode(entries, 4) == encoded[:-1] + b"\x04"
+    assert runs.encode(entries[1:], 3) != encoded
+    assert runs.encode(entries[:4], 3)[9:-8] + runs.encode(entries[4:], 3)[9:-8] == encoded[9:-8]
 
 
 ids = st.integers(1, 2**64 - 1)
