@@ -10,6 +10,7 @@ Reading order:
 - `read_only`: the ReadIndex queue
 - `core`: one member's state
 - `election`, `follower`, `candidate`, `replication`, `leader`: the message handlers
+- `thrift`: the messages that are omitted or deferred, unlike in etcd-io/raft
 - `step`: term checks, dispatch to the handlers, and ticks
 
 "Paper" refers to the Raft paper by Ongaro and Ousterhout, and "thesis" to Ongaro's dissertation.

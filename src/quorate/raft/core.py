@@ -31,7 +31,6 @@ from quorate.raft.types import (
     MSG_PRE_VOTE_RESP,
     MSG_PROP,
     MSG_READ_INDEX,
-    MSG_READ_INDEX_RESP,
     MSG_VOTE,
     MSG_VOTE_RESP,
     NO_LIMIT,
@@ -84,6 +83,7 @@ class Config:
         disable_conf_change_validation: bool = False,
         step_down_on_removal: bool = False,
         logger: Logger | None = None,
+        thrifty: bool = False,
     ) -> None:
         self.id: int = id
         self.storage: MemoryStorage = storage
@@ -109,6 +109,8 @@ class Config:
         self.disable_conf_change_validation: bool = disable_conf_change_validation
         self.step_down_on_removal: bool = step_down_on_removal
         self.logger: Logger = Logger() if logger is None else logger
+        self.thrifty: bool = thrifty
+        """Send fewer messages than etcd-io/raft does. See `thrift`."""
 
     def validate(self) -> None:
         """Raise ValueError when the parameters contradict each other."""
@@ -158,6 +160,12 @@ class Raft:
         """The log has no configuration change after this index. Only one change may be unapplied at a time."""
         self.uncommitted_size: int = 0
         """An estimate of the data size of the leader's uncommitted entries; kept only when it is limited."""
+        self.may_defer: bool = False
+        """The caller allows a leader to defer messages, and will call `send_deferred` soon. See `thrift`."""
+        self.deferred: bool = False
+        """A message has been deferred since the last `send_deferred`."""
+        self.acknowledged: int = 0
+        """The index in this follower's latest acknowledgement to the leader of this term."""
         self.election_elapsed: int = 0
         self.heartbeat_elapsed: int = 0
         self.randomized_election_timeout: int = 0
@@ -244,6 +252,7 @@ class Raft:
             tracker.progress[member] = Progress(match, last + 1, tracker.new_inflights(), old.is_learner, False)
         self.pending_conf_index = 0
         self.uncommitted_size = 0
+        self.acknowledged = 0
         self.read_only = ReadOnly()
         self.postponed_reads = []
 
@@ -286,14 +295,6 @@ class Raft:
         else:
             assert message.to != self.id, f"message should not be self-addressed when sending {message!r}"
             self.msgs.append(message)
-
-    def reply_read(self, request: Message, index: int) -> None:
-        """Answer a MsgReadIndex, which is this member's own or a follower's."""
-        if request.frm == NONE or request.frm == self.id:
-            context = request.entries[0].data
-            self.read_states.append(ReadState(index, b"" if context is None else context))
-        else:
-            self.send(Message(MSG_READ_INDEX_RESP, to=request.frm, index=index, entries=request.entries))
 
     def warn(self, text: str) -> None:
         """Log an infrequent warning."""

@@ -35,9 +35,13 @@ def handle_append(raft: Raft, message: Message) -> None:
     if message.index < log.committed:
         raft.send(Message(MSG_APP_RESP, to=message.frm, index=log.committed))
         return
+    committed = log.committed
     last_new = log.maybe_append(message.index, message.log_term, message.entries, message.commit)
     if last_new >= 0:
-        raft.send(Message(MSG_APP_RESP, to=message.frm, index=last_new))
+        only_commit = not message.entries and last_new == raft.acknowledged and log.committed > committed
+        if not (only_commit and raft.config.thrifty):
+            raft.acknowledged = last_new
+            raft.send(Message(MSG_APP_RESP, to=message.frm, index=last_new))
         return
     if raft.logger.level <= DEBUG:
         raft.logger.debug(

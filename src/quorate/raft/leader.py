@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.raft import thrift
 from quorate.raft.codec import decode_conf_change, decode_conf_change_v2
 from quorate.raft.core import CANDIDATE, LEADER, READ_ONLY_LEASE_BASED, Handler, ProposalDropped, Raft
 from quorate.raft.describe import describe_conf_change
 from quorate.raft.logger import DEBUG
+from quorate.raft.read_only import ReadState
 from quorate.raft.replication import (
     append_entries,
     broadcast_append,
@@ -30,6 +32,7 @@ from quorate.raft.types import (
     MSG_HEARTBEAT_RESP,
     MSG_PROP,
     MSG_READ_INDEX,
+    MSG_READ_INDEX_RESP,
     MSG_SNAP_STATUS,
     MSG_TRANSFER_LEADER,
     MSG_UNREACHABLE,
@@ -109,6 +112,9 @@ def _propose(raft: Raft, message: Message) -> None:
     if not append_entries(raft, entries):
         raft.pending_conf_index = pending
         raise ProposalDropped
+    proposer = raft.tracker.progress.get(message.frm)
+    if proposer is not None:
+        proposer.awaited = index
     broadcast_append(raft)
 
 
@@ -146,6 +152,8 @@ def _refuse_conf_change(raft: Raft, entry: Entry) -> bool:
 
 
 def _beat(raft: Raft, _message: Message) -> None:
+    for progress in raft.tracker.progress.values():
+        progress.resend_due = True
     broadcast_heartbeat(raft)
 
 
@@ -176,15 +184,29 @@ def _answer_reads(raft: Raft, messages: list[Message]) -> None:
     alone = config.is_singleton() and config.voters[0] == raft.id
     if alone or raft.config.read_only == READ_ONLY_LEASE_BASED:
         for message in messages:
-            raft.reply_read(message, raft.log.committed)
+            _reply_read(raft, message, raft.log.committed)
         return
     reads = raft.read_only
+    newest = reads.newest()
     for message in messages:
-        reads.add(message, raft.log.committed)
+        if thrift.confirms_itself(raft, message):
+            _reply_read(raft, message, raft.log.committed)
+        else:
+            reads.add(message, raft.log.committed)
     context = reads.heartbeat_context()
-    if context is not None:
+    if context is not None and reads.newest() > newest:
         reads.acknowledge(raft.id, context)
-    broadcast_heartbeat(raft)
+        thrift.confirm_reads(raft)
+
+
+def _reply_read(raft: Raft, request: Message, index: int) -> None:
+    """Answer a MsgReadIndex, which is this member's own or a follower's."""
+    if request.frm == NONE or request.frm == raft.id:
+        context = request.entries[0].data
+        raft.read_states.append(ReadState(index, b"" if context is None else context))
+    else:
+        thrift.announce_for_read(raft, request.frm, index)
+        raft.send(Message(MSG_READ_INDEX_RESP, to=request.frm, index=index, entries=request.entries))
 
 
 def release_reads(raft: Raft) -> None:
@@ -257,9 +279,11 @@ def _accepted(raft: Raft, message: Message, progress: Progress) -> None:
         progress.inflights.free_to(index)
     if maybe_commit(raft):
         release_reads(raft)
-        broadcast_append(raft)
+        for member in raft.tracker.ids:
+            if member != raft.id:
+                thrift.announce_commit(raft, member, raft.tracker.progress[member])
     elif message.frm != raft.id and progress.can_bump_commit(log.committed):
-        send_append(raft, message.frm)
+        thrift.announce_commit(raft, message.frm, progress)
     if message.frm == raft.id:
         return
     # Inflight capacity was freed, or probing ended: send as many appends as fit.
@@ -277,13 +301,13 @@ def _heartbeat_response(raft: Raft, message: Message) -> None:
     progress.recent_active = True
     progress.paused_flow = False
     if progress.match < raft.log.last_index() or progress.state == PROBE:
-        maybe_send_append(raft, message.frm, progress, True)
+        maybe_send_append(raft, message.frm, progress, thrift.checks_for_loss(raft, progress))
     context = message.context
     if not context or raft.config.read_only == READ_ONLY_LEASE_BASED:
         return
     raft.read_only.acknowledge(message.frm, context)
     for request in raft.read_only.advance(raft.tracker.config):
-        raft.reply_read(request.message, request.index)
+        _reply_read(raft, request.message, request.index)
 
 
 def _snapshot_status(raft: Raft, message: Message) -> None:

@@ -20,7 +20,7 @@ its work is done.
 
 from __future__ import annotations
 
-from quorate.raft import codec, confchange, leader
+from quorate.raft import codec, confchange, leader, thrift
 from quorate.raft.core import LEADER, Config, Raft
 from quorate.raft.log import entries_size, log_corrupt
 from quorate.raft.read_only import ReadState
@@ -241,6 +241,10 @@ class RawNode:
     def read_index(self, context: bytes) -> None:
         """Request a commit index for a linearizable read. A ReadState with this context follows, unless it is lost."""
         step(self.raft, Message(MSG_READ_INDEX, entries=[Entry(ENTRY_NORMAL, 0, 0, context)]))
+
+    def send_deferred(self) -> None:
+        """Send the messages that were deferred while `raft.may_defer` was set, if they are still needed."""
+        thrift.send_deferred(self.raft)
 
     def transfer_leader(self, to: int) -> None:
         """Ask the leader to transfer leadership to `to`."""

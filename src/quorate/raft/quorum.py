@@ -27,6 +27,9 @@ def majority_committed(acked: list[int]) -> int:
         return INFINITY
     if count == 1:
         return acked[0]
+    if count == 3:  # the usual size; `sorted` takes ten times as long
+        low, high = min(acked[0], acked[1]), max(acked[0], acked[1])
+        return max(low, min(high, acked[2]))
     return sorted(acked)[(count - 1) // 2]
 
 

@@ -36,6 +36,8 @@ class ReadOnly:
         self._waiting: list[ReadRequest] = []
         self._confirmed = 0
         self._acks: dict[int, int] = {}
+        self.quickest: list[int] = []
+        """The quorum that confirmed the latest requests."""
 
     def add(self, message: Message, commit: int) -> None:
         self._waiting.append(ReadRequest(message, commit))
@@ -69,4 +71,5 @@ class ReadOnly:
         confirmed = self._waiting[:count]
         del self._waiting[:count]
         self._confirmed += count
+        self.quickest = [voter for voter in config.voters if acks.get(voter, 0) >= self._confirmed]
         return confirmed

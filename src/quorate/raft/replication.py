@@ -105,13 +105,18 @@ def broadcast_append(raft: Raft) -> None:
 
 
 def broadcast_heartbeat(raft: Raft) -> None:
-    """Send a heartbeat to every peer, with the context that confirms waiting reads.
+    """Send a heartbeat to every peer."""
+    send_heartbeats(raft, raft.tracker.ids)
+
+
+def send_heartbeats(raft: Raft, members: list[int]) -> None:
+    """Send a heartbeat to the peers among these members, with the context that confirms waiting reads.
 
     Its commit index is capped at the peer's match index, so that the peer does not commit entries that it may lack.
     """
     context = raft.read_only.heartbeat_context()
     tracker = raft.tracker
-    for member in tracker.ids:
+    for member in members:
         if member != raft.id:
             progress = tracker.progress[member]
             commit = min(progress.match, raft.log.committed)

@@ -587,6 +587,7 @@ def _make_raft(loop: Loop, log: Log, config: ServerConfig, member_id: int, stora
         max_inflight_msgs=MAX_INFLIGHT_MESSAGES,
         max_inflight_bytes=MAX_INFLIGHT_BYTES,
         check_quorum=True,
+        thrifty=True,
         pre_vote=config.pre_vote,
         logger=_RaftLogger(log),
     )

@@ -42,7 +42,7 @@ from quorate.errors import LEADER_CHANGED, CorruptError, RpcError
 from quorate.raft.core import LEADER, ProposalDropped
 from quorate.raft.node import Ready, StepError
 from quorate.raft.types import ENTRY_NORMAL, ConfChange, ConfState, Entry, Message
-from quorate.sched.limits import CONSENSUS_SLICE_NS
+from quorate.sched.limits import CONSENSUS_SLICE_NS, DEFER_NS
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.proposals import Proposals
 from quorate.server.consensus.durable_log import DurableLog
@@ -136,6 +136,8 @@ class RaftLoop:
         self._dropped = False  # Raft drops proposals until the next tick or leader change
         self._scheduled = False
         self._running = False
+        self._request_ns = 0  # when this member, as the leader, last handled a write or a read
+        self._deferring = False  # a timer will send Raft's deferred messages
         self._snapshot_record: WalSnapshot | None = None
         self._in_flight: Ready | None = None  # waits for its fsync, or for its snapshot to be stored
         self._restoring = False  # the state is being replaced by a snapshot
@@ -185,9 +187,22 @@ class RaftLoop:
                 self.schedule()
                 break
         self._settle_reads()
+        if node.raft.deferred and not self._deferring:
+            self._deferring = True
+            self._loop.later(DEFER_NS, self._send_deferred)
         waits = self._dropped or self._held or self.leader == 0
         if self.proposals.queue and not waits and self._in_flight is None:
             self.schedule()
+
+    def _send_deferred(self) -> None:
+        self._deferring = False
+        self._call_raft(self._node.send_deferred)
+
+    def _note_request(self) -> None:
+        """Let Raft defer messages while requests follow each other closely, so that the next one can carry them."""
+        now_ns = self._loop.monotonic_ns()
+        self._node.raft.may_defer = now_ns - self._request_ns < DEFER_NS
+        self._request_ns = now_ns
 
     def _must_wait(self) -> bool:
         """Return whether a received snapshot must wait, because an entry is still being applied to the old state."""
@@ -225,6 +240,8 @@ class RaftLoop:
             self._note_leader(ready.soft_state.lead)
         for read in ready.read_states:
             self.reads.confirm(read.context, read.index)
+        if ready.early and (ready.entries or self.reads.waiting()):
+            self._note_request()
         snapshot = ready.snapshot
         if snapshot is not None and not snapshot.is_empty():
             self._in_flight = ready
@@ -502,7 +519,8 @@ class RaftLoop:
         except Exception as trouble:
             self._die(trouble)
             return
-        self.schedule()
+        if self._node.has_ready() or (self._node.raft.deferred and not self._deferring):
+            self.schedule()
 
     def _call_raft(self, call: Callable[[], None]) -> bool:
         """Make a call into Raft. Returns False if Raft drops it.
