@@ -4,7 +4,7 @@ Reading order:
 
 - I/O interfaces: `loop` (event loop, worker threads, fatal errors), `steps` (callback durations), `disk`, `log`.
 - Network: `sockets` (one connection), `bind`, `listen` (one listener), `listeners` (all of a member's), `peers`
-  (outgoing connections), `lookups` (DNS), `security` and `tls`.
+  (outgoing connections), `transports`, `lookups` (DNS), `security` and `tls`.
 - Start: `settings`, `boot`, `domain` (SRV discovery), `remote_peers`, `hosts` (the default address to advertise).
 - The member: `member` connects all parts, and `handlers` its HTTP endpoints.
 - Running it: `process` with `signals` for the `etcd` command, `embedded` for a thread.

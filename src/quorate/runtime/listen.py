@@ -71,8 +71,13 @@ class Listener:
         if self.max_connections and self._count() >= self.max_connections and not self._evict():
             return Refusal()
         if self.gate is None:
-            return ServerSocket(self)
-        return ServerPipe(self.gate, lambda: ServerSocket(self), self.group.eager)
+            return self._socket()
+        return cast(asyncio.Protocol, ServerPipe(self.gate, self._socket, self.group.eager))
+
+    def _socket(self) -> asyncio.Protocol:
+        sock = Socket(self.group, None)
+        sock.detect = _Detector(self)
+        return sock.protocol()
 
     def _count(self) -> int:
         return len(self.group.sockets) + (len(self.gate.waiting) if self.gate is not None else 0)
@@ -159,45 +164,29 @@ class Listener:
         self.group.abort_all()
 
 
-class ServerSocket(Socket):
-    """An accepted socket. The client's first bytes select its endpoint."""
+class _Detector:
+    """Selects the endpoint of an accepted socket by the client's first bytes."""
 
     def __init__(self, listener: Listener) -> None:
-        super().__init__(listener.group, None)
         self._listener = listener
         self._first = b""
 
-    def data_received(self, data: bytes) -> None:
-        """Detect the protocol from the first bytes, then pass all data to the endpoint."""
-        if self.endpoint is None:
-            data = self._first + data
-            if PREFACE.startswith(data) and len(data) < 4:
-                self._first = data  # "P" and "PR" could also begin an HTTP/1.1 method
-                return
-            self._first = b""
-            peer = self._peer()
-            if data[:4] == PREFACE[:4]:
-                conn = self._listener.http2(peer)
-                conn.common_name = self._common_name()
-                self.adopt(conn)
-            elif data[:1].isalpha():
-                plain = self._listener.http1(peer)
-                plain.common_name = self._common_name()
-                self.adopt(plain)
-            else:
-                self.abort()
-                return
-        super().data_received(data)
-
-    def _common_name(self) -> str | None:
-        if not self.secure or self.transport is None:
-            return None
-        return cast("str | None", self.transport.get_extra_info("common_name"))
-
-    def _peer(self) -> str:
-        """Return the client's address. Clients of a Unix socket have none, so each gets a unique number."""
-        name = self.transport.get_extra_info("peername") if self.transport is not None else None
-        return address_text(name) or f"@{next(_UNNAMED)}"
+    def __call__(self, sock: Socket, data: bytes) -> bytes:
+        data = self._first + data
+        transport = sock.transport
+        if transport is None or (PREFACE.startswith(data) and len(data) < 4):
+            self._first = data  # "P" and "PR" could also begin an HTTP/1.1 method
+            return b""
+        # Clients of a Unix socket have no address, so each gets a unique number.
+        peer = address_text(transport.get_extra_info("peername")) or f"@{next(_UNNAMED)}"
+        if not data[:1].isalpha():
+            sock.abort()
+            return b""
+        endpoint = self._listener.http2(peer) if data[:4] == PREFACE[:4] else self._listener.http1(peer)
+        endpoint.common_name = transport.get_extra_info("common_name") if sock.secure else None
+        sock.detect = None
+        sock.adopt(endpoint)
+        return data
 
 
 class Refusal(asyncio.Protocol):

@@ -19,6 +19,8 @@ import random
 import threading
 import time
 from collections.abc import Callable
+from contextvars import copy_context
+from functools import partial
 from typing import Final
 
 import uvloop
@@ -32,6 +34,7 @@ from quorate.sched.scheduler import CLIENT
 Job = tuple[Callable[[], object], Callable[[object, BaseException | None], None]]
 Outcome = tuple[Callable[[object, BaseException | None], None], object, BaseException | None]
 
+_monotonic_ns: Final = time.monotonic_ns
 _CALLER: Final = "runtime/loop.py"
 _DISK_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
@@ -62,12 +65,14 @@ class UvLoop(Loop):
         self._soon: list[Callable[[], None]] = []
         self._ends: list[Callable[[], None]] = []
         self._armed = False
+        # Without a context, `call_soon` copies the current one each time.
+        self._arm_iteration = partial(self.aio.call_soon, self._run_iteration, context=copy_context())
         self._threads: dict[str, tuple[threading.Thread, queue.SimpleQueue[Job | None]]] = {}  # by name
         self._outcomes: list[Outcome] = []
         self._outcomes_lock = threading.Lock()
 
-    # Called several times per request, so use the builtin directly and save a Python frame.
-    monotonic_ns = staticmethod(time.monotonic_ns)
+    def monotonic_ns(self) -> int:
+        return _monotonic_ns()
 
     def time_ns(self) -> int:
         return time.time_ns()
@@ -89,21 +94,21 @@ class UvLoop(Loop):
 
     def _arm(self) -> None:
         self._armed = True
-        self.aio.call_soon(self._run_iteration)
+        self._arm_iteration()
 
     def _run_iteration(self) -> None:
         self._armed = False
         calls = self._soon
         self._soon = []
         steps = self.steps
-        began_ns = time.monotonic_ns()
+        began_ns = _monotonic_ns()
         for call in calls:
             try:
                 call()
             except Exception as error:
                 if not self._survives(error):
                     break
-            now_ns = time.monotonic_ns()
+            now_ns = _monotonic_ns()
             if now_ns - began_ns > NOTABLE_NS:
                 steps.took(call, now_ns - began_ns)
                 self.scheduler.charge(CLIENT, now_ns - began_ns)
@@ -115,7 +120,7 @@ class UvLoop(Loop):
         for call in ends:
             call()
         self.scheduler.next_iteration()
-        took_ns = time.monotonic_ns() - began_ns
+        took_ns = _monotonic_ns() - began_ns
         if took_ns > NOTABLE_NS:
             steps.took("writing to connections", took_ns)
 
@@ -126,12 +131,12 @@ class UvLoop(Loop):
 
     def _run_timer(self, timer: UvTimer, call: Callable[[], None]) -> None:
         timer.handle = None
-        began_ns = time.monotonic_ns()
+        began_ns = _monotonic_ns()
         try:
             call()
         except Exception as error:
             self._survives(error)
-        took_ns = time.monotonic_ns() - began_ns
+        took_ns = _monotonic_ns() - began_ns
         if took_ns > NOTABLE_NS:
             self.steps.took(call, took_ns)
 
@@ -185,14 +190,14 @@ class UvLoop(Loop):
         with self._outcomes_lock:
             outcomes = self._outcomes
             self._outcomes = []
-        began_ns = time.monotonic_ns()
+        began_ns = _monotonic_ns()
         for done, result, failure in outcomes:
             try:
                 done(result, failure)
             except Exception as error:
                 if not self._survives(error):
                     break
-        took_ns = time.monotonic_ns() - began_ns
+        took_ns = _monotonic_ns() - began_ns
         if took_ns > NOTABLE_NS:
             self.steps.took(outcomes[0][0], took_ns)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from quorate.base.dns import LookupFailedError, dial_error, join_host_port
 from quorate.base.http_proxy import Proxy, proxy_for
@@ -75,10 +75,9 @@ class PeerDialer(Dialer):
         host, port = (url.host, "0") if url.is_unix else url.host_port()
         pipe: ClientPipe | None = None
         if url.is_secure:
-            pipe = ClientPipe(
-                self._loop, sock, self._tls(), host.partition(":")[0] if url.is_unix else host, self._group.eager
-            )
-        protocol = sock if pipe is None else pipe
+            name = host.partition(":")[0] if url.is_unix else host
+            pipe = ClientPipe(self._loop, sock.protocol(), self._tls(), name, self._group.eager)
+        protocol = cast(asyncio.Protocol, pipe or sock)
         if url.is_unix:
             await self._loop.aio.create_unix_connection(lambda: protocol, url.host)
         elif (proxy := proxy_for(url.scheme, host, int(port))) is not None:

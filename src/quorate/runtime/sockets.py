@@ -16,7 +16,6 @@ would lose the final GOAWAY or response.
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Callable
 from typing import Final, cast
 
@@ -24,7 +23,7 @@ from quorate.base.units import SECOND
 from quorate.interfaces import Log
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.steps import NOTABLE_NS
-from quorate.runtime.tls.pipe import write_now
+from quorate.runtime.transports import prepare_socket, write
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import BULK_WRITE_BYTES, ITERATION_NS, Limits
 from quorate.sched.scheduler import CLIENT
@@ -40,13 +39,16 @@ WRITE_HIGH_BYTES: Final = 256 << 10
 _CALLER: Final = "runtime/sockets.py"
 
 
-class Socket(asyncio.Protocol):
-    """One socket and its endpoint."""
+class Socket:
+    """One socket and its endpoint. It has the methods of `asyncio.Protocol`, from which it cannot inherit compiled."""
 
     def __init__(self, group: SocketGroup, endpoint: Endpoint | None) -> None:
         self.group = group
         self.endpoint = endpoint
         self.transport: asyncio.Transport | None = None
+        self.detect: Callable[[Socket, bytes], bytes] | None = None
+        """Gets the input while there is no endpoint. It calls `adopt` when it can, and returns the endpoint's input."""
+        self.fd = -1  # set if writes go directly to the socket
         self.began_ns = group.loop.monotonic_ns()
         self.dirty = False
         self.write_paused = False
@@ -72,20 +74,25 @@ class Socket(asyncio.Protocol):
         if self.transport is not None:
             self.group.mark(self)  # an HTTP/2 connection sends its SETTINGS immediately
 
+    def protocol(self) -> asyncio.Protocol:
+        """Return this object, typed for asyncio."""
+        return cast(asyncio.Protocol, self)
+
     # Called by asyncio
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self.transport.set_write_buffer_limits(high=WRITE_HIGH_BYTES)
         self.secure = transport.get_extra_info("ssl_object") is not None
-        plain = transport.get_extra_info("socket")
-        if plain is not None and plain.family != socket.AF_UNIX:
-            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        fd = prepare_socket(transport)
+        self.fd = fd if self.group.eager and not self.secure else -1
         self.group.add(self)
         if self.endpoint is not None:
             self.group.mark(self)
 
     def data_received(self, data: bytes) -> None:
+        if self.endpoint is None and self.detect is not None:
+            data = self.detect(self, data)
         endpoint = self.endpoint
         if endpoint is None:
             return
@@ -171,14 +178,11 @@ class Socket(asyncio.Protocol):
         if endpoint is None or transport is None or self.write_paused or self.finished:
             return 0
         data = endpoint.take_output()
-        size = len(data)
-        if data and self.group.eager and not self.secure and transport.get_write_buffer_size() == 0:
-            data = write_now(transport, data)
         if data:
-            transport.write(data)
+            write(transport, self.fd, data)
         if endpoint.closed and not endpoint.has_output():
             self._finish(transport)
-        return size
+        return len(data)
 
     def _finish(self, transport: asyncio.Transport) -> None:
         self.finished = True
@@ -239,6 +243,7 @@ class SocketGroup:
         self.clients: ClientTable | None = None  # set for client ports
 
         self._dirty: list[Socket] = []
+        self._flush_call = self.flush
         self._armed: dict[Socket, None] = {}
         self._fine: asyncio.TimerHandle | None = None
         self._fine_ns = 0  # the deadline for which `_fine` is set
@@ -267,7 +272,7 @@ class SocketGroup:
         if not sock.dirty:
             sock.dirty = True
             if not self._dirty:
-                self.loop.at_iteration_end(self._flush)
+                self.loop.at_iteration_end(self._flush_call)
             self._dirty.append(sock)
 
     def flush(self) -> None:
@@ -299,7 +304,7 @@ class SocketGroup:
                 self.stats.late = True
                 served = len(self._dirty)
         if skipped and not self._dirty:
-            self.loop.at_iteration_end(self._flush)
+            self.loop.at_iteration_end(self._flush_call)
         if served or skipped:
             self._dirty = skipped + self._dirty[served:] + self._dirty[:served]
         self.stats.late = False

@@ -20,8 +20,9 @@ import trustme
 from quorate.base.units import SECOND
 from quorate.interfaces import NullLog
 from quorate.runtime.bind import listen_at
-from quorate.runtime.listen import Listener, ServerSocket
+from quorate.runtime.listen import Listener
 from quorate.runtime.loop import UvLoop
+from quorate.runtime.sockets import Socket
 from quorate.runtime.tls.contexts import ServerContext
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.serve import TlsGate
@@ -619,7 +620,7 @@ def test_who_vanishes_leaves_nothing_behind(secure, tmp_path):
         certificate.cert_chain_pems[0].write_to_path(tmp_path / "cert")
         info = TlsInfo(cert_file=str(tmp_path / "cert"), key_file=str(tmp_path / "key"))
     world = World(info=info)
-    kinds = (ServerConnection, Http1Connection, ServerSocket, Stream, ServerCall, HttpRequest, HttpReply)
+    kinds = (ServerConnection, Http1Connection, Socket, Stream, ServerCall, HttpRequest, HttpReply)
     fields = {path: encode_fields([(k.encode(), v.encode()) for k, v in request_fields(path)]) for path in PATHS}
     hello = frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 1 << 30)])
     hello += frames.window_update(0, 1 << 30)

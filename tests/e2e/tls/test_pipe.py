@@ -105,14 +105,14 @@ def test_records_that_bring_nothing_end_the_connection(aio: asyncio.AbstractEven
         world = World(aio, tmp_path / str(tickets), tickets)
         world.server.write(b"hello")
         reads = 0
-        read = world.pipe.tls.read  # type: ignore[union-attr]
+        read = world.pipe.tls.records.read  # type: ignore[union-attr]
 
         def counted(read: Any = read) -> bytes:
             nonlocal reads
             reads += 1
             return read()
 
-        world.pipe.tls.read = counted
+        world.pipe.tls.records.read = counted
         world.pipe.data_received(world.ours.read())
         patient = tickets <= 16
         assert world.socket.aborted is not patient

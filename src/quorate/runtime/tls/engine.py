@@ -6,13 +6,11 @@ in the verification callback, which does not see all certificates of a client.
 
 The last handshake messages are still in the output buffer then. For a peer that is rejected, `Session.rejection`
 discards them and returns the alert that Go would send.
-
-Records are moved by direct calls to pyOpenSSL's C binding. Its own methods allocate a buffer for each call, which cost
-a fifth of the throughput of small reads. pyproject.toml limits pyOpenSSL's version because of that.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from cryptography.hazmat.bindings.openssl.binding import Binding
@@ -25,12 +23,11 @@ from quorate.base import tls_errors
 from quorate.base.addresses import parse_address
 from quorate.runtime.tls.ciphers import openssl_list
 from quorate.runtime.tls.info import TlsInfo
+from quorate.runtime.tls.records import BUFFER_BYTES, Records
 from quorate.tls import TlsError
 from quorate.tls.pem import KeyPair
 
-RECORD_BYTES: Final = 16 << 10  # the most that one record carries
 TICKET_LIFETIME_S: Final = 300
-_BUFFER_BYTES: Final = 80 << 10  # the records of one chunk of `pipe`
 _VERSIONS: Final = {"TLS1.2": SSL.TLS1_2_VERSION, "TLS1.3": SSL.TLS1_3_VERSION}
 # Go's key exchanges in Go's order. The first form needs OpenSSL 3.5; "*" marks the key shares that a client sends.
 _GROUPS: Final = (
@@ -85,6 +82,19 @@ def _problem(error: SSL.Error) -> str:
     return tls_errors.of_reason(stack[-1][2]) if stack and isinstance(stack, list) else tls_errors.EOF
 
 
+def _no_data(connection: SSL.Connection, result: int) -> bytes | None:
+    """Interpret a failed SSL_read: None if it needs more input, and empty after close_notify. Raises TlsError."""
+    try:
+        connection._raise_ssl_error(connection._ssl, result)
+    except SSL.WantReadError:
+        return None
+    except SSL.ZeroReturnError:
+        pass
+    except SSL.Error as error:
+        raise TlsError(_problem(error)) from None
+    return b""
+
+
 class Engine:
     """Creates the sessions of one role, with one key pair."""
 
@@ -92,7 +102,7 @@ class Engine:
         """`files` are the paths that the pair was read from. Raises TlsError."""
         self.context = context = SSL.Context(SSL.TLS_METHOD)
         self._server = server
-        self._buffer = _ffi.new("char[]", _BUFFER_BYTES)  # shared: all sessions run on one thread
+        self._buffer = _ffi.new("char[]", BUFFER_BYTES)  # shared: all sessions run on one thread
         context.set_options(SSL.OP_NO_RENEGOTIATION | SSL.OP_NO_COMPRESSION | SSL.OP_CIPHER_SERVER_PREFERENCE)
         context.set_mode(SSL.MODE_RELEASE_BUFFERS)
         context.clear_mode(_lib.SSL_MODE_ENABLE_PARTIAL_WRITE)
@@ -153,17 +163,10 @@ class Session:
 
     def __init__(self, connection: SSL.Connection, server: bool, buffer: Any) -> None:
         self._connection = connection
-        self._ssl, self._incoming, self._outgoing = connection._ssl, connection._into_ssl, connection._from_ssl
-        self._buffer = buffer
-        self._bytes = _ffi.buffer(buffer)
+        self.records = Records(Binding, connection, buffer, partial(_no_data, connection))
         self._server = server
         self._observed = _Observed(b"SERVER_TRAFFIC_SECRET_0 " if server else b"CLIENT_HANDSHAKE_TRAFFIC_SECRET ")
         connection.set_app_data(self._observed)
-
-    def feed(self, data: bytes) -> None:
-        """Take bytes from the peer."""
-        if _lib.BIO_write(self._incoming, data, len(data)) != len(data):
-            raise MemoryError
 
     def handshake(self) -> bool:
         """Continue the handshake, and return whether it is complete."""
@@ -195,41 +198,12 @@ class Session:
 
     def rejection(self, alert: int) -> bytes:
         """Return a fatal alert to send in place of the last handshake messages. The session is unusable after that."""
-        withheld = self.output()
+        withheld = self.records.output()
         message = bytes((_FATAL, alert))
         if self._observed.secret:
             return _seal(bytes.fromhex(self._observed.secret.decode()), self._connection.get_cipher_name(), message)
         # TLS 1.2: an alert is in plaintext before ChangeCipherSpec is sent. After that, the connection just closes.
         return _ALERT_RECORD + b"\x03\x03\x00\x02" + message if withheld else b""
-
-    def output(self) -> bytes:
-        """Take the bytes that are to be sent."""
-        size = _lib.BIO_read(self._outgoing, self._buffer, _BUFFER_BYTES)
-        data: bytes = self._bytes[:size] if size > 0 else b""
-        return data + self.output() if size == _BUFFER_BYTES else data
-
-    def read(self) -> bytes | None:
-        """Return the data of the next record: None if it has none, and empty if the peer has closed the session."""
-        size = _lib.SSL_read(self._ssl, self._buffer, RECORD_BYTES)
-        if size > 0:
-            data: bytes = self._bytes[:size]
-            return data
-        try:
-            self._connection._raise_ssl_error(self._ssl, size)
-        except SSL.WantReadError:
-            return None
-        except SSL.ZeroReturnError:
-            pass
-        except SSL.Error as error:
-            raise TlsError(_problem(error)) from None
-        return b""
-
-    def encrypt(self, data: bytes | memoryview) -> bytes:
-        """Return the records for data that is not empty."""
-        if _lib.SSL_write(self._ssl, data if type(data) is bytes else _ffi.from_buffer(data), len(data)) != len(data):
-            _lib.ERR_clear_error()
-            raise TlsError("tls: use of closed connection")
-        return self.output()
 
     def close(self) -> bytes:
         """Return the close_notify alert. The peer's own is not waited for."""
@@ -237,7 +211,7 @@ class Session:
             self._connection.shutdown()
         except SSL.Error:
             return b""
-        return self.output()
+        return self.records.output()
 
 
 def _seal(secret: bytes, cipher: str | None, alert: bytes) -> bytes:

@@ -15,13 +15,13 @@ between the handshake and the first byte, and keeps a 256 KiB buffer per connect
 from __future__ import annotations
 
 import asyncio
-import os
-import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
 from quorate.base import tls_errors
 from quorate.runtime.loop import UvLoop
+from quorate.runtime.tls.records import Records
+from quorate.runtime.transports import prepare_socket, write
 from quorate.tls import TlsError, VerificationError
 
 if TYPE_CHECKING:
@@ -42,11 +42,13 @@ _OPEN: Final = 2
 _CLOSED: Final = 3
 
 
-class TlsPipe(asyncio.Transport, asyncio.Protocol):
-    """One TLS connection. `make` creates the protocol above it when the connection opens."""
+class TlsPipe:
+    """One TLS connection. `make` creates the protocol above it when the connection opens.
+
+    It has the methods of asyncio's `Protocol` and `Transport`, from which a compiled class cannot inherit.
+    """
 
     def __init__(self, loop: UvLoop, make: Callable[[], asyncio.Protocol], eager: bool) -> None:
-        super().__init__()
         self.tls: Session | None = None
         self.common_name: str | None = None
         """The common name in the peer's verified certificate."""
@@ -55,6 +57,8 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         self._make = make
         self._eager = eager
         self._raw: asyncio.Transport | None = None
+        self._fd = -1  # of the raw transport, if writes are eager
+        self._records: Records | None = None  # set when the connection opens
         self._inner: asyncio.Protocol | None = None
         self._state = _HANDSHAKING
         self._timer: asyncio.TimerHandle | None = None
@@ -89,9 +93,8 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._raw = cast(asyncio.Transport, transport)
-        plain = transport.get_extra_info("socket")
-        if plain is not None and plain.family != socket.AF_UNIX:
-            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        fd = prepare_socket(transport)
+        self._fd = fd if self._eager else -1
         self._timer = self._aio.call_later(HANDSHAKE_S, self._on_timeout)
 
     def data_received(self, data: bytes) -> None:
@@ -143,15 +146,16 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
             return
         session = self.tls
         assert session is not None
+        records = session.records
         try:
             complete = self._feed_handshake(session)
             if complete:
                 self.verify(session)
         except TlsError as error:
-            self._send_raw(session.rejection(error.alert) if isinstance(error, VerificationError) else session.output())
+            self._send_raw(session.rejection(error.alert) if isinstance(error, VerificationError) else records.output())
             self.refuse(str(error))
             return
-        self._send_raw(session.output())
+        self._send_raw(records.output())
         if complete:
             self._state = _CHECKING
             self.on_handshake_done()
@@ -167,7 +171,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
                 if self._handshake_records > HANDSHAKE_RECORDS_MAX:
                     raise TlsError("tls: too many handshake records")
             piece = data[at : at + left]
-            session.feed(piece)
+            session.records.feed(piece)
             at += len(piece)
             left -= len(piece)
             complete = session.handshake()
@@ -181,12 +185,13 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
     def open(self) -> None:
         """Create the inner protocol, and pass it the data that has already arrived."""
         raw = self._raw
-        if self._state != _CHECKING or raw is None:
+        if self._state != _CHECKING or raw is None or self.tls is None:
             return
+        self._records = self.tls.records
         self._state = _OPEN
         self._disarm()
         self._inner = self._make()
-        self._inner.connection_made(self)
+        self._inner.connection_made(cast(asyncio.Transport, self))
         self._decrypt(b"")
 
     def switch_to_plaintext(self, first: bytes) -> None:
@@ -224,7 +229,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         if self._rest:
             data = self._rest + data
             self._rest = b""
-        tls = self.tls
+        tls = self._records
         assert tls is not None
         left = self._left
         size = len(data)
@@ -244,7 +249,7 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
         if at < size:
             self._rest = data[at:]
 
-    def _read(self, tls: Session) -> None:
+    def _read(self, tls: Records) -> None:
         """Pass the data of a complete record to the inner protocol."""
         inner = self._inner
         if inner is None:
@@ -274,24 +279,20 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
     def _send_raw(self, data: bytes) -> None:
         raw = self._raw
         if data and raw is not None and not raw.is_closing():
-            if self._eager and raw.get_write_buffer_size() == 0:
-                data = write_now(raw, data)
-            if data:
-                raw.write(data)
+            write(raw, self._fd, data)
 
     # Transport methods, called by the inner protocol
 
-    def write(self, data: bytes) -> None:  # type: ignore[override]
-        tls = self.tls
+    def write(self, data: bytes) -> None:
+        tls = self._records
         if self._state != _OPEN or tls is None:
             return
         try:
-            if 0 < len(data) <= CHUNK_BYTES:
-                self._send_raw(tls.encrypt(data))
-                return
-            view = memoryview(data)
-            for at in range(0, len(data), CHUNK_BYTES):
-                self._send_raw(tls.encrypt(view[at : at + CHUNK_BYTES]))
+            at = 0
+            while at < len(data):
+                end = min(at + CHUNK_BYTES, len(data))
+                self._send_raw(tls.encrypt(data, at, end))
+                at = end
         except TlsError:
             self.abort()
 
@@ -354,17 +355,6 @@ class TlsPipe(asyncio.Transport, asyncio.Protocol):
     def abort(self) -> None:
         if self._raw is not None:
             self._raw.abort()
-
-
-def write_now(transport: asyncio.Transport, data: bytes) -> bytes:
-    """Write directly to the socket, bypassing the loop's write buffer. Return the bytes that were not written."""
-    plain = transport.get_extra_info("socket")
-    if plain is None or transport.is_closing():
-        return data
-    try:
-        return data[os.write(plain.fileno(), data) :]
-    except OSError:
-        return data  # the socket is full or broken; the transport's own write handles both
 
 
 class ClientPipe(TlsPipe):

@@ -65,7 +65,7 @@ class TlsGate:
         self._rejected = rejected
         self._handshakes: deque[ServerPipe] = deque()
         self._scheduled = False
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[tuple[bool, str]]] = set()
 
     def close(self) -> None:
         """Close all connections that are not open yet."""
@@ -107,14 +107,17 @@ class TlsGate:
             pipe.refuse(identity.not_for(host))
         else:
             pipe.pause_reading()
-            task = self.loop.aio.create_task(self._check_names(pipe, identity, host))
+            task = self.loop.aio.create_task(leads_to(self.loop.aio, host, identity.dns_names))
             self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            task.add_done_callback(lambda _: self._check_names(pipe, identity, host, task))
 
-    async def _check_names(self, pipe: ServerPipe, identity: Identity, host: str) -> None:
-        found, problem = await leads_to(self.loop.aio, host, identity.dns_names)
-        if pipe not in self.waiting:
+    def _check_names(
+        self, pipe: ServerPipe, identity: Identity, host: str, task: asyncio.Task[tuple[bool, str]]
+    ) -> None:
+        self._tasks.discard(task)
+        if task.cancelled() or pipe not in self.waiting:
             return
+        found, problem = task.result()
         if not found:
             text = f"tls: {quote(host)} does not match any of DNSNames {quote_all(identity.dns_names)}"
             pipe.refuse(f"{text} ({problem})" if problem else text)
