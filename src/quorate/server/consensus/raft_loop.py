@@ -118,6 +118,7 @@ class RaftLoop:
         self._timeout_ticks = config.request_timeout_ticks
         self._transport = parts.transport
         self._stats = parts.stats
+        self._watch_hub = parts.watch_hub
         self._durable_log = durable_log
         self._applier = applier
         self._membership = applier.membership
@@ -358,7 +359,9 @@ class RaftLoop:
     def _apply(self, entries: list[Entry]) -> None:
         applier = self._applier
         was_unfinished = applier.unfinished()
+        self._watch_hub.hold()
         applier.apply(entries)
+        self._watch_hub.flush()
         self._applied()
         if applier.unfinished() and not was_unfinished:
             self.apply_backlogs.begun_ns = self._loop.monotonic_ns()
@@ -380,7 +383,10 @@ class RaftLoop:
         self._stats.turns_total += 1
         self._running = True
         try:
-            if self._applier.resume():
+            self._watch_hub.hold()
+            finished = self._applier.resume()
+            self._watch_hub.flush()
+            if finished:
                 self._applied()
             self._node.applied_to(self._applier.applied_index)
         except Exception as error:
