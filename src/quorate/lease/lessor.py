@@ -29,7 +29,7 @@ from quorate.base.units import SECOND
 from quorate.errors import LEASE_EXIST, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, CorruptError
 from quorate.lease.lease_queue import LeaseQueue
 from quorate.mvcc.key_leases import KeyLeases
-from quorate.mvcc.key_map import KeyMap
+from quorate.mvcc.key_map import KeyMap, KeySet
 from quorate.mvcc.untracked import untracked
 from quorate.storage import schema
 from quorate.storage.backend import Backend
@@ -71,7 +71,7 @@ class Lease:
         self.scan_ns = FOREVER  # its time in the expiry queue
         self.checkpoint_ns = FOREVER  # its time in the checkpoint queue
         self.checkpointed = False  # a checkpoint was proposed; if it is still in flight, it could undo the next renewal
-        self.keys: set[bytes] = untracked(set())
+        self.keys = KeySet()
         self.checks: dict[tuple[str, bool], KeyCheck] = {}  # by user name and whether it is a write
         self.added: list[bytes] = untracked([])  # keys attached since the first cached check; some may be detached
 

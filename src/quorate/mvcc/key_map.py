@@ -1,4 +1,4 @@
-"""A mapping from keys that is split into many dictionaries, so that it grows without long pauses.
+"""A mapping and a set of keys that are split into shards, so that they grow without long pauses.
 
 A dictionary copies all its entries when it is full, which takes 355 ms at 2.8 million keys. Here each key belongs to
 one of 251 shards, and only that shard is copied. Python's hash of bytes is salted, so a client cannot choose keys that
@@ -11,11 +11,14 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final, Generic, TypeVar
 
+from mypy_extensions import mypyc_attr
+
 from quorate.mvcc.untracked import untracked
 
 V = TypeVar("V")
 
 SHARDS: Final = 251  # a prime, because each dictionary uses the low bits of the same hash
+SPLIT_KEYS: Final = 1 << 14
 
 
 class KeyMap(Generic[V]):
@@ -42,6 +45,44 @@ class KeyMap(Generic[V]):
 
     def __getitem__(self, key: bytes) -> V:
         return self.shard(key)[key]
+
+    def __iter__(self) -> Iterator[bytes]:
+        return chain.from_iterable(self._shards)
+
+    def __len__(self) -> int:
+        return sum([len(shard) for shard in self._shards])
+
+
+def _new_set() -> set[bytes]:
+    return untracked(set())
+
+
+@mypyc_attr(acyclic=True)
+class KeySet:
+    """A set of keys. It has one shard until it reaches SPLIT_KEYS, because there may be many small sets."""
+
+    def __init__(self) -> None:
+        self._shards: tuple[set[bytes], ...] = (_new_set(),)
+
+    def add(self, key: bytes) -> None:
+        """Add a key if it is absent."""
+        shard = self._shard(key)
+        shard.add(key)
+        if len(self._shards) == 1 and len(shard) == SPLIT_KEYS:
+            self._shards = tuple([_new_set() for _ in range(SHARDS)])
+            for each in shard:
+                self._shard(each).add(each)
+
+    def discard(self, key: bytes) -> None:
+        """Remove a key if it is present."""
+        self._shard(key).discard(key)
+
+    def _shard(self, key: bytes) -> set[bytes]:
+        shards = self._shards
+        return shards[0] if len(shards) == 1 else shards[hash(key) % SHARDS]
+
+    def __contains__(self, key: object) -> bool:
+        return isinstance(key, bytes) and key in self._shard(key)
 
     def __iter__(self) -> Iterator[bytes]:
         return chain.from_iterable(self._shards)

@@ -93,7 +93,8 @@ def test_many_leases_are_listed_in_slices(bench):
 
 def test_many_keys_of_a_lease_are_listed_in_order():
     lease = Lease(1, 60, 0)
-    lease.keys = {b"%d" % number for number in range(5_500)}
+    for number in range(5_500):
+        lease.attach(b"%d" % number)
     parts = list(key_fields(lease))
     assert len(parts) == 12
     assert list(pb.LeaseTimeToLiveResponse.FromString(b"".join(parts)).keys) == sorted(lease.keys)
@@ -101,7 +102,8 @@ def test_many_keys_of_a_lease_are_listed_in_order():
 
 def test_long_keys_of_a_lease_are_listed_a_few_at_a_time():
     lease = Lease(1, 60, 0)
-    lease.keys = {b"%03d" % number + bytes(100_000) for number in range(30)}
+    for number in range(30):
+        lease.attach(b"%03d" % number + bytes(100_000))
     parts = [part for part in key_fields(lease) if part]
     assert max(map(len, parts)) < 400_000
     assert list(pb.LeaseTimeToLiveResponse.FromString(b"".join(parts)).keys) == sorted(lease.keys)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
 from quorate import errors
@@ -234,14 +232,18 @@ def test_the_keys_of_a_lease() -> None:
     assert world.error(LEASE + "LeaseRevoke", pb.LeaseRevokeRequest(ID=7), root) is None
 
 
-class Keys(set[bytes]):
-    """Knows how often somebody has looked at all of them."""
+class CountingKey(bytes):
+    """Counts how often it is compared, which happens whenever all keys of its lease are checked."""
 
     looks = 0
 
-    def __iter__(self) -> Iterator[bytes]:
+    def __gt__(self, other: bytes) -> bool:
         self.looks += 1
-        return super().__iter__()
+        return super().__gt__(other)
+
+    def __lt__(self, other: bytes) -> bool:
+        self.looks += 1
+        return super().__lt__(other)
 
 
 def test_who_may_write_all_keys_of_a_lease_is_remembered() -> None:
@@ -252,19 +254,18 @@ def test_who_may_write_all_keys_of_a_lease_is_remembered() -> None:
     world.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=100), user)
     for number in range(200):
         world.server.lessor.attach(7, b"a%d" % number)
-    lease = world.server.lessor.lookup(7)
-    assert lease is not None
-    keys = lease.keys = Keys(lease.keys)
+    counted = CountingKey(b"a200")
+    world.server.lessor.attach(7, counted)
 
     def refusal(token: bytes) -> RpcError | None:
         return world.stream(LEASE + "LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=7), token=token).error
 
     def looks() -> int:
         """Return how often somebody looks at all keys while both ask again and again."""
-        before = keys.looks
+        before = counted.looks
         for _ in range(5):
             assert refusal(user) is refusal(other)
-        return keys.looks - before
+        return counted.looks - before
 
     assert looks() > 0
     for key in (b"a1", b"b2", b"b3"):

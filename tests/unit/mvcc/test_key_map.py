@@ -7,7 +7,7 @@ import random
 import sys
 
 from quorate.mvcc.key_index import RUN_KEYS, KeyIndex
-from quorate.mvcc.key_map import KeyMap
+from quorate.mvcc.key_map import SPLIT_KEYS, KeyMap, KeySet
 from quorate.mvcc.untracked import untracked
 
 
@@ -27,6 +27,20 @@ def test_key_map_agrees_with_a_dict() -> None:
     assert (len(popped), len(fast)) == (700, len(slow) - 700)
     assert dict(popped + fast.pop_some(5_000)) == slow
     assert not fast
+
+
+def test_key_set_agrees_with_a_set_before_and_after_it_splits() -> None:
+    dice = random.Random(1)
+    fast, slow = KeySet(), set[bytes]()
+    assert not fast
+    for _ in range(3 * SPLIT_KEYS):
+        key = b"%d" % dice.randrange(2 * SPLIT_KEYS)
+        assert (key in fast) == (key in slow)
+        for each in (fast, slow):
+            (each.discard if key.endswith(b"7") and key in each else each.add)(key)
+    assert len(fast) == len(slow) > SPLIT_KEYS
+    assert sorted(fast) == sorted(slow)
+    assert max(map(len, fast._shards)) < len(slow) // 100
 
 
 def test_keys_with_a_common_prefix_and_suffix_spread_over_the_shards() -> None:

@@ -403,7 +403,7 @@ def test_leases_outlive_a_restart() -> None:
     node.loop.advance(5 * SECOND)
     node.stop()
     again = Node(disk=node.disk, loop=node.loop).start()
-    assert again.server.lessor.lookup(5).keys == {b"k"}  # type: ignore[union-attr]
+    assert set(again.server.lessor.lookup(5).keys) == {b"k"}  # type: ignore[union-attr]
     # The new leader extends it: its whole TTL and an election timeout.
     again.loop.advance(10 * SECOND)
     assert again.get(b"k") == b"v"
