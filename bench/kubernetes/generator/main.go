@@ -1,0 +1,173 @@
+// The load generator of `python -m bench.kubernetes`. It uses etcd's Go client as a Kubernetes API server does.
+//
+// The driver writes JSON lines to standard input, and reads one JSON line for each:
+//
+//	a request   the generator prepares the workload (connections, watches, leases), and replies {}
+//	"start"     the generator runs the workload, and replies with its figures
+//	"stop"      only for the workloads that run until they are stopped; they reply {} to "start"
+//
+// The steps are separate so that the driver can exclude the preparation from the servers' CPU time.
+// A wrong or missing response ends the process with status 1.
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// request selects a workload and its size.
+type request struct {
+	Workload string `json:"workload"`
+	Endpoint string `json:"endpoint"`
+	InFlight int    `json:"in_flight"`
+	Count    int    `json:"count"`
+	First    int    `json:"first"` // bulk and insert: the number of the first key
+	Keys     int    `json:"keys"`  // bulk, insert and verify: the number of distinct keys
+	Path     string `json:"path"`  // echo: the file to append to, or empty for no disk access
+}
+
+// job is a prepared workload. The workers share its calls.
+type job struct {
+	calls  int
+	call   func(worker, n int)
+	finish func() int // waits for outstanding events, and returns the number of operations; nil if that is `calls`
+}
+
+type figures map[string]any
+
+var (
+	input  = json.NewDecoder(os.Stdin)
+	output = json.NewEncoder(os.Stdout)
+)
+
+func fail(format string, args ...any) {
+	fmt.Fprintf(os.Stderr, "load generator: "+format+"\n", args...)
+	os.Exit(1)
+}
+
+func failOn(err error, action string) {
+	if err != nil {
+		fail("failed to %s: %v", action, err)
+	}
+}
+
+func reply(message figures) { failOn(output.Encode(message), "reply to the driver") }
+
+func await(want string) {
+	var got string
+	if input.Decode(&got) != nil {
+		os.Exit(0) // the driver has ended
+	}
+	if got != want {
+		fail("expected %q from the driver, got %q", want, got)
+	}
+}
+
+func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+
+// run makes the job's calls with a fixed number in flight.
+func (j job) run(inFlight int) figures {
+	latencies := make([]time.Duration, j.calls)
+	var taken atomic.Int64
+	var workers sync.WaitGroup
+	start := time.Now()
+	for worker := range inFlight {
+		workers.Go(func() {
+			for {
+				n := int(taken.Add(1) - 1)
+				if n >= j.calls {
+					return
+				}
+				sent := time.Now()
+				j.call(worker, n)
+				latencies[n] = time.Since(sent)
+			}
+		})
+	}
+	workers.Wait()
+	operations := j.calls
+	if j.finish != nil {
+		operations = j.finish()
+	}
+	elapsed := time.Since(start)
+	slices.Sort(latencies)
+	return figures{
+		"operations": operations,
+		"seconds":    elapsed.Seconds(),
+		"p50_ms":     milliseconds(latencies[j.calls/2]),
+		"p99_ms":     milliseconds(latencies[j.calls*99/100]),
+	}
+}
+
+// mutualTLS returns a configuration for both the client and the server side.
+func mutualTLS(caFile, certFile, keyFile string) *tls.Config {
+	ca, err := os.ReadFile(caFile)
+	failOn(err, "read the CA certificate")
+	pool := x509.NewCertPool()
+	pool.AppendCertsFromPEM(ca)
+	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	failOn(err, "read the certificate")
+	return &tls.Config{
+		Certificates: []tls.Certificate{pair},
+		RootCAs:      pool,
+		ClientCAs:    pool,
+		ClientAuth:   tls.RequireAndVerifyClientCert,
+	}
+}
+
+func main() {
+	caFile := flag.String("cacert", "", "CA certificate")
+	certFile := flag.String("cert", "", "certificate")
+	keyFile := flag.String("key", "", "private key")
+	pods := flag.Int("pods", 0, "number of pods")
+	var size sizes
+	flag.IntVar(&size.podMin, "pod-min", 1024, "minimum size of a pod's value")
+	flag.IntVar(&size.podMax, "pod-max", 4096, "maximum size of a pod's value")
+	flag.IntVar(&size.put, "put-size", 256, "size of a plain put's value")
+	flag.Parse()
+	debug.SetGCPercent(800) // the generator shares the cores with the servers
+
+	secure := mutualTLS(*caFile, *certFile, *keyFile)
+	store := newStore(secure, *pods, size)
+	record := []byte(store.value((size.podMin + size.podMax) / 2))
+	release := func() {}
+	for {
+		var r request
+		if input.Decode(&r) != nil {
+			return
+		}
+		release() // the previous workload's streams; closing them is not part of any measurement
+		ctx, cancel := context.WithCancel(context.Background())
+		release = cancel
+		switch r.Workload {
+		case "probe":
+			probe(store.dial(r.Endpoint))
+		case "echo":
+			serveEcho(secure, r, record)
+		case "round-trip":
+			measure(roundTrips(secure, r, record), r)
+		default:
+			prepare, known := workloads[r.Workload]
+			if !known {
+				fail("unknown workload %q", r.Workload)
+			}
+			measure(prepare(store.session(ctx, r)), r)
+		}
+	}
+}
+
+func measure(j job, r request) {
+	reply(figures{})
+	await("start")
+	reply(j.run(r.InFlight))
+}

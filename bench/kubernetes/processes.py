@@ -1,0 +1,210 @@
+"""The processes of a run: members with mutual TLS, load generators, their resource usage and their cleanup."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import psutil
+
+from bench.kubernetes.results import Sample
+from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.world import TlsCluster
+from tests.support.oracle import Member, free_port
+from tests.support.waiting import until
+
+SOURCE = Path(__file__).with_name("generator")
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+# The first two are kubeadm's settings.
+FLAGS = ("--snapshot-count=10000", "--watch-progress-notify-interval=5s", f"--quota-backend-bytes={8 << 30}")
+START_TIMEOUT_S = 600
+IDLE_WINDOW_S = 0.15  # longer than the interval between two commits of the database
+IDLE_CPU_SHARE = 0.02
+IDLE_TIMEOUT_S = 15
+
+
+class BenchmarkError(Exception):
+    """A measurement failed, or its result would be invalid."""
+
+
+@contextlib.contextmanager
+def workspace() -> Iterator[Path]:
+    """Yield the directory of all temporary files. At the end, kill all child processes and remove the directory.
+
+    This also covers a process or a directory whose owner was interrupted before it could register its own cleanup.
+    """
+
+    def ignore_signals() -> None:
+        for number in STOP_SIGNALS:
+            signal.signal(number, signal.SIG_IGN)
+
+    def interrupt(*_: object) -> None:
+        ignore_signals()  # a second Ctrl-C must not interrupt the cleanup
+        raise KeyboardInterrupt
+
+    free_port()  # opens the port registry in the shared temporary directory, before that is replaced
+    handlers = {number: signal.signal(number, interrupt) for number in STOP_SIGNALS}
+    if handlers[signal.SIGHUP] == signal.SIG_IGN:  # under nohup
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    tempfile.tempdir = folder = tempfile.mkdtemp(prefix="quorate-bench-")
+    try:
+        yield Path(folder)
+    finally:
+        ignore_signals()
+        children = psutil.Process().children(recursive=True)
+        for child in children:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                child.kill()
+        psutil.wait_procs(children, timeout=30)
+        tempfile.tempdir = None
+        shutil.rmtree(folder)
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
+
+
+def build_generator(scratch: Path) -> Path:
+    """Return the load generator's executable. It is built once for each version of its source."""
+    digest = hashlib.sha256(b"".join(path.read_bytes() for path in sorted(SOURCE.iterdir()))).hexdigest()
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate"
+    executable = cache / f"bench-kubernetes-{digest[:12]}"
+    if executable.exists():
+        return executable
+    if shutil.which("go") is None:
+        raise BenchmarkError("cannot build the load generator: install Go 1.26 or later")
+    built = scratch / "generator"
+    environment = {**os.environ, "CGO_ENABLED": "0", "GOTMPDIR": str(scratch)}
+    if subprocess.call(["go", "build", "-C", SOURCE, "-trimpath", "-o", built], env=environment):
+        raise BenchmarkError(f"failed to build the load generator in {SOURCE}")
+    cache.mkdir(parents=True, exist_ok=True)
+    partial = executable.with_suffix(f".{os.getpid()}")
+    try:
+        shutil.copy(built, partial)
+        partial.replace(executable)
+    finally:
+        partial.unlink(missing_ok=True)
+    return executable
+
+
+class Generator:
+    """A load generator process. generator/main.go describes the protocol."""
+
+    def __init__(self, command: Sequence[str]) -> None:
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+
+    def send(self, message: object) -> dict[str, Any]:
+        """Send one message, and return the reply."""
+        assert self.process.stdin is not None
+        assert self.process.stdout is not None
+        with contextlib.suppress(BrokenPipeError):
+            self.process.stdin.write(json.dumps(message).encode() + b"\n")
+        if line := self.process.stdout.readline():
+            return dict(json.loads(line))
+        raise BenchmarkError(f"the load generator exited with status {self.process.wait()}")
+
+    def prepare(self, workload: str, endpoint: str, in_flight: int = 1, count: int = 1, **more: int) -> None:
+        """Prepare a workload. The message "start" then runs it."""
+        self.send({"workload": workload, "endpoint": endpoint, "in_flight": in_flight, "count": count, **more})
+
+    def run(self, workload: str, endpoint: str, in_flight: int, count: int, **more: int) -> dict[str, Any]:
+        """Prepare and run a workload, and return the generator's figures."""
+        self.prepare(workload, endpoint, in_flight, count, **more)
+        return self.send("start")
+
+    def __enter__(self) -> Generator:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self.process:
+            self.process.kill()
+
+
+class Testbed:
+    """Starts clusters and load generators that trust one CA."""
+
+    def __init__(self, folder: Path, value_size: Sequence[int], put_size: int) -> None:
+        self.folder = folder
+        self.authority = Authority(folder / "certs")
+        self.pair = self.authority.issue("bench", "bench")
+        self.command = [
+            str(build_generator(folder)),
+            *(f"-cacert={self.authority.cert}", f"-cert={self.pair.cert}", f"-key={self.pair.key}"),
+            *(f"-pod-min={value_size[0]}", f"-pod-max={value_size[1]}", f"-put-size={put_size}"),
+        ]
+
+    def generator(self, pods: int = 0) -> Generator:
+        """Start a load generator for a cluster that will hold that many pods."""
+        return Generator([*self.command, f"-pods={pods}"])
+
+    @contextlib.contextmanager
+    def cluster(self, kind: str, size: int, *flags: str) -> Iterator[list[Member]]:
+        """Run a cluster, and yield its members with the leader first."""
+        # A long election timeout keeps a busy machine from changing the leader.
+        timing = ["--election-timeout=5000"] if size > 1 else []
+        cluster = TlsCluster([kind] * size, self.authority, self.pair, self.pair, [*FLAGS, *timing, *flags])
+        with contextlib.closing(cluster):
+            cluster.start()
+            until(lambda: any(map(is_leader, cluster.members)), why="the cluster has no leader")
+            yield sorted(cluster.members, key=is_leader, reverse=True)
+
+
+def is_leader(member: Member) -> bool:
+    return member.metric("etcd_server_is_leader") == 1
+
+
+def pid_of(member: Member) -> int:
+    if member.process is None or member.process.poll() is not None:
+        raise BenchmarkError(f"member {member.name} has exited:\n{member.log_tail()}")
+    return member.process.pid
+
+
+def cpu_seconds(members: Sequence[Member]) -> float:
+    """Return the CPU time of all threads of the members."""
+    # This is the clock that clock_getcpuclockid(3) returns. /proc/PID/stat has a resolution of only 10 ms.
+    return sum(time.clock_gettime((~pid_of(member) << 3) | 2) for member in members)
+
+
+def wait_until_idle(members: Sequence[Member]) -> None:
+    """Wait until the members have finished their background work, such as commits and compactions."""
+    deadline = time.monotonic() + IDLE_TIMEOUT_S
+    while time.monotonic() < deadline:
+        before = cpu_seconds(members)
+        time.sleep(IDLE_WINDOW_S)
+        if cpu_seconds(members) - before < IDLE_WINDOW_S * IDLE_CPU_SHARE * len(members):
+            return
+
+
+def memory_of(member: Member) -> Sample:
+    """Return the resident memory, and the part of it that is not a mapped file."""
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid_of(member)}/status").read_text().splitlines())
+    fields = {"rss_mb": "VmRSS", "anon_mb": "RssAnon"}
+    return {metric: int(status[field].split()[0]) / 1024 for metric, field in fields.items()}
+
+
+def measure(
+    generator: Generator, members: Sequence[Member], via: Member, workload: str, in_flight: int, count: int, **more: int
+) -> Sample:
+    """Run a workload with the client connected to the member `via`.
+
+    The CPU time is that of all members, and includes the work that remains after the last response.
+    """
+    generator.prepare(workload, via.endpoint, in_flight, count, **more)
+    wait_until_idle(members)
+    before = cpu_seconds(members)
+    figures = generator.send("start")
+    wait_until_idle(members)
+    return {
+        "rate": figures["operations"] / figures["seconds"],
+        "cpu_us": (cpu_seconds(members) - before) * 1e6 / figures["operations"],
+        **figures,
+        **memory_of(via),
+    }

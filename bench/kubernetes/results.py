@@ -1,0 +1,131 @@
+"""The results of a run, their JSON file and their statistics."""
+
+from __future__ import annotations
+
+import json
+import math
+import statistics
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any, NamedTuple
+
+Sample = dict[str, Any]
+"""One server's figures in one round, by metric. A pause also lists Quorate's longest "steps"."""
+
+SERVERS = {"ours": "Quorate", "real": "etcd"}
+LABELS = {
+    "rate": "per second",
+    "cpu_us": "CPU µs per operation",
+    "p50_ms": "p50 ms",
+    "p99_ms": "p99 ms",
+    "rss_mb": "resident MB",
+    "anon_mb": "anonymous MB",
+    "start_s": "start s",
+    "start_cpu_s": "start CPU s",
+    "pause_ms": "longest pause ms",
+    "step_ms": "longest step ms",
+    "noise_ms": "timer noise ms",
+}
+METRICS = {
+    "floor": ("rate", "p50_ms", "p99_ms"),
+    "load": ("rate", "cpu_us", "p99_ms", "rss_mb"),
+    "memory": ("rss_mb", "anon_mb"),
+    "start": ("start_s", "start_cpu_s", "rss_mb", "anon_mb"),
+    "growth": ("cpu_us", "start_s", "rss_mb", "anon_mb"),
+    "pause": ("pause_ms", "step_ms", "noise_ms"),
+}
+"""The metrics that the tables show for each kind of row."""
+
+
+class Spread(NamedTuple):
+    """The median and the range of a figure over the rounds."""
+
+    median: float
+    low: float
+    high: float
+    rounds: int
+
+    @classmethod
+    def of(cls, values: Sequence[float]) -> Spread | None:
+        """Summarize the values, or return None if there are none."""
+        return cls(statistics.median(values), min(values), max(values), len(values)) if values else None
+
+
+@dataclass
+class Row:
+    """The samples of one row, by server and round. The floor has the single server "floor"."""
+
+    name: str
+    kind: str
+    title: str
+    samples: dict[str, list[Sample]] = field(default_factory=dict)
+
+    def add(self, server: str, sample: Sample) -> None:
+        """Record a server's next round."""
+        self.samples.setdefault(server, []).append(sample)
+
+    def values(self, server: str, metric: str) -> list[float]:
+        """Return a server's figure in each round."""
+        return [sample[metric] for sample in self.samples.get(server, []) if metric in sample]
+
+    def spread(self, server: str, metric: str) -> Spread | None:
+        """Summarize a server's figure."""
+        return Spread.of(self.values(server, metric))
+
+    def ratio(self, metric: str) -> Spread | None:
+        """Summarize the ratios of the rounds. A ratio above 1 favors Quorate.
+
+        The two samples of a round are adjacent in time, so their ratio cancels slow changes in the machine's speed.
+        """
+        if metric == "noise_ms":  # a property of the machine
+            return None
+        pairs = zip(self.values("ours", metric), self.values("real", metric), strict=False)
+        return Spread.of([ours / real if metric == "rate" else real / ours for ours, real in pairs])
+
+
+@dataclass
+class Results:
+    """The rows by name, and a description of the run."""
+
+    about: dict[str, Any] = field(default_factory=dict)
+    rows: dict[str, Row] = field(default_factory=dict)
+
+    def of_kind(self, kind: str) -> list[Row]:
+        """Return the rows of one kind, in the order of the run."""
+        return [row for row in self.rows.values() if row.kind == kind]
+
+    def save(self, path: Path) -> None:
+        """Replace the file atomically, so that an interrupted run leaves valid JSON."""
+        partial = path.with_name(f"{path.name}.partial")
+        try:
+            rows = [asdict(row) for row in self.rows.values()]
+            partial.write_text(json.dumps({"about": self.about, "rows": rows}, indent=1) + "\n")
+            partial.replace(path)
+        finally:
+            partial.unlink(missing_ok=True)
+
+    @classmethod
+    def load(cls, paths: Iterable[Path]) -> Results:
+        """Merge files. A row of a later file replaces the row of the same name."""
+        results = cls()
+        for path in paths:
+            saved = json.loads(path.read_text())
+            results.about = results.about or saved["about"]
+            results.rows.update({row["name"]: Row(**row) for row in saved["rows"]})
+        return results
+
+
+def format_number(value: float) -> str:
+    """Round to three significant digits, but to at most three decimals."""
+    rounded = float(f"{value:.3g}")
+    decimals = 2 - math.floor(math.log10(rounded)) if rounded else 0
+    return f"{rounded:,.{min(max(decimals, 0), 3)}f}"
+
+
+def format_spread(spread: Spread | None, ratio: bool = False) -> str:
+    """Return "median (min-max)", or only the figure of a single round."""
+    if spread is None:
+        return "-"
+    median, low, high = (f"{value:.2f}" if ratio else format_number(value) for value in spread[:3])
+    return f"{median} ({low}-{high})" if spread.rounds > 1 else median

@@ -1,0 +1,85 @@
+"""Formats results for the terminal and as Markdown."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from bench.kubernetes.results import LABELS, METRICS, SERVERS, Results, Row, format_number, format_spread
+
+NAME_WIDTH, SERVER_WIDTH = 20, 7
+WIDTHS = (28, 22, 21, 22)  # 120 columns in all
+
+
+def _line(name: str, server: str, cells: Iterable[str]) -> str:
+    columns = "".join(f" {cell}".rjust(width) for cell, width in zip(cells, WIDTHS, strict=False))
+    return f"{name:{NAME_WIDTH}}{server:{SERVER_WIDTH}}{columns}"
+
+
+def terminal_header(kind: str) -> str:
+    return _line("", "", (LABELS[metric] for metric in METRICS[kind]))
+
+
+def terminal_row(row: Row) -> str:
+    """Return a line for each server, and one for the ratios."""
+    metrics = METRICS[row.kind]
+    if row.kind == "floor":
+        return _line(row.name, "", (format_spread(row.spread("floor", metric)) for metric in metrics))
+    lines = [
+        _line(name, label, (format_spread(row.spread(server, metric)) for metric in metrics))
+        for name, (server, label) in zip((row.name, ""), SERVERS.items(), strict=True)
+    ]
+    return "\n".join([*lines, _line("", "ratio", (format_spread(row.ratio(metric), True) for metric in metrics))])
+
+
+class Terminal:
+    """Prints rows as they arrive, with a header whenever the columns change."""
+
+    def __init__(self) -> None:
+        self.kind = ""
+
+    def show(self, row: Row) -> None:
+        """Print one row."""
+        if row.kind != self.kind:
+            self.kind = row.kind
+            print(f"\n{terminal_header(row.kind)}")
+        print(terminal_row(row), flush=True)
+
+
+def _table(heading: str, metrics: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    header = [heading, *(LABELS[metric] for metric in metrics)]
+    lines = [f"| {' | '.join(cells)} |" for cells in (header, *rows)]
+    return "\n".join([lines[0], "|---|" + "--:|" * len(metrics), *lines[1:]])
+
+
+def _medians(row: Row, metric: str) -> str:
+    spreads = (row.spread(server, metric) for server in SERVERS)
+    return " / ".join(format_number(spread.median) if spread else "-" for spread in spreads)
+
+
+def _markdown_tables(kind: str, rows: Sequence[Row]) -> Iterator[str]:
+    metrics = METRICS[kind]
+    if kind == "floor":
+        cells = ([row.title, *(format_spread(row.spread("floor", metric)) for metric in metrics)] for row in rows)
+        yield _table("Floor", metrics, cells)
+        return
+    compared = [metric for metric in metrics if any(row.ratio(metric) for row in rows)]
+    ratios = ([row.title, *(format_spread(row.ratio(metric), True) for metric in compared)] for row in rows)
+    yield _table(f"{kind.capitalize()}: ratio", compared, ratios)
+    medians = ([row.title, *(_medians(row, metric) for metric in metrics)] for row in rows)
+    yield _table(f"{kind.capitalize()}: Quorate / etcd", metrics, medians)
+
+
+def _losses(results: Results) -> Iterator[str]:
+    for row in results.rows.values():
+        ratios = ((metric, row.ratio(metric)) for metric in METRICS[row.kind])
+        lost = [f"{LABELS[metric]} {ratio.median:.2f}" for metric, ratio in ratios if ratio and ratio.median < 0.995]
+        if lost:
+            yield f"| {row.title} | {', '.join(lost)} |"
+
+
+def markdown(results: Results) -> str:
+    """Return the ratios and the medians of each kind of row, and then the figures in which etcd is better."""
+    tables = [table for kind in METRICS if (rows := results.of_kind(kind)) for table in _markdown_tables(kind, rows)]
+    if losses := list(_losses(results)):
+        tables.append("\n".join(["| Where etcd wins | Ratio |", "|---|---|", *losses]))
+    return "\n\n".join(tables)

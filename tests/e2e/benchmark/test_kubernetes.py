@@ -1,0 +1,86 @@
+"""`python -m bench.kubernetes` at tiny sizes: its rows, its checks and its cleanup."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import psutil
+import pytest
+
+from bench.kubernetes import processes, rows
+from bench.kubernetes.results import METRICS, SERVERS, Results
+from tests.support.oracle import ROOT, environment, today_only
+from tests.support.waiting import until
+
+pytestmark = [
+    pytest.mark.oracle,
+    today_only("the benchmark compares with the current etcd"),
+    pytest.mark.skipif(sys.platform != "linux" or not shutil.which("go"), reason="the benchmark needs Linux and Go"),
+]
+
+
+@contextmanager
+def benchmark(folder: Path, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run the benchmark, and check afterwards that it left no temporary directory."""
+    command = [sys.executable, "-m", "bench.kubernetes", f"--json={folder / 'results.json'}", *arguments]
+    # The port registry stays shared with the other tests.
+    registry = f"quorate-test-ports-{os.getuid()}"
+    (folder / registry).symlink_to(Path(tempfile.gettempdir(), registry))
+    with subprocess.Popen(command, cwd=ROOT, env=environment({"TMPDIR": str(folder)})) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+    assert [path for path in folder.iterdir() if path.is_dir()] == []
+
+
+def test_interrupted_run_keeps_its_results_and_leaves_no_process(tmp_path: Path) -> None:
+    saved = tmp_path / "results.json"
+    with benchmark(tmp_path, "single/put/64", "--keys=64", "--rounds=1", "--scale=100") as process:
+        until(lambda: saved.exists() or process.poll() is not None, 600)  # the first run builds the generator
+        children = psutil.Process(process.pid).children(recursive=True)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(60) == 130
+    assert len(children) == 4  # a member and a generator for each server
+    assert not any(child.is_running() for child in children)
+    assert Results.load([saved]).rows["single/create/64"].values("ours", "operations") == [64]
+
+
+def test_generator_rejects_a_wrong_response(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    testbed = processes.Testbed(tmp_path, (10, 20), 10)
+    with testbed.cluster("real", 1) as (member,), testbed.generator(pods=1) as generator:
+        assert generator.run("create", member.endpoint, 1, 1)["operations"] == 1
+        assert generator.run("get", member.endpoint, 1, 5)["operations"] == 5
+        assert member.etcdctl("del", "--prefix", "/registry/").stdout == "1\n"
+        with pytest.raises(processes.BenchmarkError, match="exited with status 1"):
+            generator.run("get", member.endpoint, 1, 1)
+    assert "did not return the value of revision 2" in capfd.readouterr().err
+
+
+@pytest.mark.slow
+def test_every_row_runs(tmp_path: Path) -> None:
+    with benchmark(tmp_path, "--rounds=1", "--scale=0.01", "--keys=600", "--growth-keys=500,2000") as process:
+        assert process.wait(900) == 0
+    results = Results.load([tmp_path / "results.json"])
+    extra = {"leader/create/64", "single/create/64", "single/memory", "floor/tls", "floor/tls+fsync"}
+    stages = {f"{kind}/{keys}" for kind in ("growth", "pause") for keys in (500, 2000)}
+    assert set(results.rows) == set(rows.ALL_ROWS) - {"floor", "growth"} | extra | stages
+    for row in results.rows.values():
+        for server in ["floor"] if row.kind == "floor" else SERVERS:
+            (sample,) = row.samples[server]
+            assert set(sample) >= set(METRICS[row.kind]) - {"step_ms"}, row.name
+    assert results.rows["single/fanout/8"].values("ours", "operations") == [20 * 100]
+    assert results.rows["single/compact/64"].values("real", "operations") == [600 + 120]
+    picture = tmp_path / "plot.svg"
+    report = [sys.executable, "-m", "bench.kubernetes.report", str(tmp_path / "results.json"), f"--svg={picture}"]
+    printed = subprocess.run(report, cwd=ROOT, env=environment(), capture_output=True, text=True, check=True).stdout
+    assert all(f"| {row.title} |" in printed for row in results.rows.values())
+    assert "watch fan-out, 8 in flight" in picture.read_text()

@@ -1,0 +1,114 @@
+"""The statistics, row selection, tables and plot of `python -m bench.kubernetes`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from bench.kubernetes import plot, rows, tables
+from bench.kubernetes.results import METRICS, Results, Row, Spread, format_number
+
+SVG = "{http://www.w3.org/2000/svg}"
+
+
+def make_row(name: str, kind: str, title: str, **metrics: tuple[list[float], list[float]]) -> Row:
+    """Return a row from each metric's values for Quorate and for etcd."""
+    row = Row(name, kind, title)
+    for side, server in enumerate(("ours", "real")):
+        for values in zip(*(pair[side] for pair in metrics.values()), strict=True):
+            row.add(server, dict(zip(metrics, values, strict=True)))
+    return row
+
+
+@pytest.fixture
+def results() -> Results:
+    update = make_row(
+        "leader/update/1", "load", "3 members, update",
+        rate=([200, 900, 400], [100, 300, 400]), cpu_us=([40, 40, 40], [10, 20, 30]),
+    )  # fmt: skip
+    pause = make_row("pause/9", "pause", "growing to <9> keys", pause_ms=([10], [40]), noise_ms=([2], [1]))
+    pause.samples["ours"][0]["step_ms"] = 7
+    floor = Row("floor/tls", "floor", "round trip", {"floor": [{"rate": 12345}]})
+    return Results({"cores": 2}, {row.name: row for row in (floor, update, pause)})
+
+
+def test_ratios_pair_the_rounds_and_favor_quorate_above_1(results: Results) -> None:
+    row = results.rows["leader/update/1"]
+    assert row.spread("ours", "rate") == Spread(400, 200, 900, 3)
+    assert row.ratio("rate") == Spread(2, 1, 3, 3)  # the ratio of the medians would be 1.33
+    assert row.ratio("cpu_us") == Spread(0.5, 0.25, 0.75, 3)
+
+
+@pytest.mark.parametrize(
+    ("value", "text"), [(0, "0"), (0.01234, "0.012"), (1.234, "1.23"), (99.97, "100"), (123456, "123,000")]
+)
+def test_numbers_have_three_significant_digits(value: float, text: str) -> None:
+    assert format_number(value) == text
+
+
+def test_servers_alternate_in_going_first() -> None:
+    assert [server for _, server in rows.turns(3)] == ["ours", "real", "real", "ours", "ours", "real"]
+
+
+def test_selection_matches_whole_parts_of_names() -> None:
+    assert rows.select(["start", "put/1"]) == ["leader/put/1", "start"]
+    assert rows.select(["mixed"]) == ["leader/mixed/64", "follower/mixed/64"]
+    assert set(rows.select([])) - set(rows.select(["main"])) == {"start", "growth"}
+    with pytest.raises(ValueError, match="no row matches 'upd'"):
+        rows.select(["upd"])
+
+
+def test_later_file_replaces_rows(results: Results, tmp_path: Path) -> None:
+    first, second = tmp_path / "first.json", tmp_path / "second.json"
+    results.save(first)
+    assert Results.load([first]) == results
+    repeated = make_row("leader/update/1", "load", "3 members, update", rate=([5], [1]))
+    Results({}, {repeated.name: repeated}).save(second)
+    assert list(Results.load([first, second]).rows.values()) == [
+        results.rows["floor/tls"], repeated, results.rows["pause/9"]
+    ]  # fmt: skip
+    assert sorted(tmp_path.iterdir()) == [first, second]
+
+
+def test_terminal_table_is_aligned_within_120_columns() -> None:
+    largest = {"rate": 999_000, "cpu_us": 9_990, "p99_ms": 9_990, "rss_mb": 9_990}
+    metrics = {metric: ([value] * 3, [value / 2] * 3) for metric, value in largest.items()}
+    row = make_row(max(rows.ALL_ROWS, key=len), "load", "", **metrics)
+    lines = [tables.terminal_header("load"), *tables.terminal_row(row).splitlines()]
+    assert [len(line) for line in lines] == [120] * 4
+    assert lines[1].split()[1:4] == ["Quorate", "999,000", "(999,000-999,000)"]
+    assert lines[3].split()[:5] == ["ratio", "2.00", "(2.00-2.00)", "0.50", "(0.50-0.50)"]
+    assert max(map(len, METRICS.values())) <= len(tables.WIDTHS)
+
+
+def test_markdown_has_ratios_medians_and_losses(results: Results) -> None:
+    lines = tables.markdown(results).splitlines()
+    assert "| round trip | 12,300 | - | - |" in lines
+    assert "| 3 members, update | 2.00 (1.00-3.00) | 0.50 (0.25-0.75) |" in lines
+    assert "| 3 members, update | 400 / 300 | 40.0 / 20.0 | - / - | - / - |" in lines
+    assert "| growing to <9> keys | 10.0 / 40.0 | 7.00 / - | 2.00 / 1.00 |" in lines
+    assert lines[-2:] == ["|---|---|", "| 3 members, update | CPU µs per operation 0.50 |"]
+
+
+def test_plot_places_ratios_on_a_logarithmic_axis(results: Results) -> None:
+    picture = ElementTree.fromstring(plot.svg(results))
+    parity = float(picture.find(f"{SVG}line[@class='parity']").get("x1"))
+
+    def bar(series: str) -> list[float]:
+        line = picture.find(f"{SVG}g[@class='series {series}']/{SVG}line")
+        return [float(line.get(end)) - parity for end in ("x1", "x2")]
+
+    doubling = float(picture.findall(f"{SVG}g/{SVG}circle")[-1].get("cx")) - parity
+    assert doubling > 50
+    assert bar("rate") == pytest.approx([0, 1.585 * doubling], abs=0.5)
+    assert bar("cpu") == pytest.approx([-2 * doubling, -0.415 * doubling], abs=0.5)
+    assert bar("other") == pytest.approx([2 * doubling] * 2, abs=0.5)
+    assert plot.LEFT < parity - 2 * doubling < parity + 2 * doubling < plot.RIGHT
+    assert "pause, growing to <9> keys" in picture.itertext()
+
+
+def test_plot_needs_a_ratio() -> None:
+    with pytest.raises(ValueError, match="no ratio"):
+        plot.svg(Results())
