@@ -182,6 +182,10 @@ class File:
         """Write all of `data` at `offset`."""
         raise NotImplementedError
 
+    def write_parts(self, parts: list[bytes | memoryview], size: int, offset: int) -> None:  # noqa: ARG002
+        """Like `write_at`, for consecutive parts of `size` bytes in total."""
+        self.write_at(b"".join(parts), offset)
+
     def sync(self) -> None:
         """Make the file's data and length durable (fdatasync). An error means that unsynced data may be gone."""
         raise NotImplementedError
@@ -205,6 +209,9 @@ class File:
     def map(self) -> memoryview:
         """Return a read-only view of the whole file that shows later writes within its length. Old views stay valid."""
         raise NotImplementedError
+
+    def evict_map(self) -> None:
+        """Stop counting the mapped pages as resident memory until they are read again. Views stay valid."""
 
     def close(self) -> None:
         """Close and unlock."""

@@ -2,20 +2,19 @@
 
 - A write either completes or raises.
 - `sync` is fdatasync. It is never retried after an error, because the kernel may have dropped the dirty pages.
-- A view from `map` holds its own mapping, so it stays valid after the file grows or is closed.
+- A view from `map` keeps its mapping, so it stays valid after the file grows or is closed.
 - Locks are the same as etcd's, so Quorate and etcd exclude each other: flock on the database, and OFD record locks on
   WAL segments. Without OFD locks, flock is used for both (etcd's client/pkg/fileutil/lock_linux.go).
 - Directories are created with mode 0700, and files with the requested mode. The umask applies.
 
-The methods block. They are called from the loop's thread and from worker threads. Only locking and `close` change the
-state of an `OsFile`.
+The methods block. They are called from the loop's thread and from worker threads. Only locking, `map` and `close`
+change the state of an `OsFile`.
 """
 
 from __future__ import annotations
 
 import errno
 import fcntl
-import mmap
 import os
 import shutil
 import struct
@@ -27,6 +26,7 @@ from typing import Final, ParamSpec, TypeVar
 
 from quorate.errors import storage_error
 from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, LOCK_OFD, Disk, File
+from quorate.runtime.mapping import Mapping
 
 INHERIT_S: Final = 10.0
 _RETRY_S: Final = 0.01
@@ -36,6 +36,7 @@ _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOS
 _FLOCK: Final = struct.Struct("hhqqi4x")
 _HAS_OFD: Final = sys.platform == "linux" and hasattr(fcntl, "F_OFD_SETLK") and struct.calcsize("P") == 8
 _MAX_IO: Final = 0x7FFFF000  # the most bytes that one read or write transfers on Linux
+_MAX_PARTS: Final = 1024  # IOV_MAX of Linux and macOS
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -63,6 +64,7 @@ class OsFile(File):
         self._fd = fd
         self._lock_timeout_s = lock_timeout_s
         self._locked = 0
+        self._mapping: Mapping | None = None
 
     @_storage
     def named(self) -> bool:
@@ -125,6 +127,17 @@ class OsFile(File):
         except OSError as error:
             error.filename = self.path
             raise
+
+    @_storage
+    def write_parts(self, parts: list[bytes | memoryview], size: int, offset: int) -> None:
+        """Write the parts without joining them, if one system call can write them all."""
+        try:
+            done = os.pwritev(self._fd, parts, offset) if len(parts) <= _MAX_PARTS and size <= _MAX_IO else 0
+        except OSError as error:
+            error.filename = self.path
+            raise
+        if done < size:
+            self.write_at(b"".join(parts)[done:], offset + done)
 
     @_storage
     def sync(self) -> None:
@@ -200,11 +213,19 @@ class OsFile(File):
 
     @_storage
     def map(self) -> memoryview:
-        """Return a shared read-only mapping of the whole file."""
+        """Return a read-only view of the whole file. The file is mapped again only if it has outgrown its mapping."""
         size = self.size()
         if size == 0:
             return memoryview(b"")
-        return memoryview(mmap.mmap(self._fd, size, flags=mmap.MAP_SHARED, prot=mmap.PROT_READ))
+        if self._mapping is None or self._mapping.length < size:
+            writable = fcntl.fcntl(self._fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY
+            self._mapping = Mapping(self._fd, size, may_grow=writable)
+        return self._mapping.view(size)
+
+    def evict_map(self) -> None:
+        mapping = self._mapping
+        if mapping is not None:
+            mapping.evict()
 
     @_storage
     def close(self) -> None:
@@ -212,8 +233,9 @@ class OsFile(File):
         fd, self._fd = self._fd, -1
         if fd < 0:
             return
+        self._mapping = None
         try:
-            # Mappings keep a duplicate of the descriptor, and with it the lock, so unlock explicitly.
+            # A mapping keeps the file open, and with it the lock, so unlock explicitly.
             if self._locked == LOCK_OFD:
                 fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_UNLCK, os.SEEK_SET, 0, 0, 0))
             elif self._locked:

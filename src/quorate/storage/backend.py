@@ -54,6 +54,10 @@ class Backend(BatchedDb):
         """Commit, then hash all buckets in slices, and call `done` (Maintenance.Hash)."""
         self.read_view(_HashRun(self._loop, self.hash_seconds, done).start)
 
+    def evict_map(self) -> None:
+        """After a scan of the whole file, release the resident memory of its mapping, in the background."""
+        self._loop.work(self._db.evict_map, _ignore)
+
     # -- defragmentation
 
     @property
@@ -187,6 +191,10 @@ class _Adopted:
 
 def _nothing() -> None:
     """A callback that does nothing."""
+
+
+def _ignore(_result: object, _error: BaseException | None) -> None:
+    """A callback for a job whose outcome does not matter."""
 
 
 class _SnapshotView:

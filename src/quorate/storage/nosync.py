@@ -37,7 +37,14 @@ class NoSyncFile(File):
 
     def write_at(self, data: bytes, offset: int) -> None:
         self._file.write_at(data, offset)
-        self._unsynced += len(data)
+        self._count(len(data))
+
+    def write_parts(self, parts: list[bytes | memoryview], size: int, offset: int) -> None:
+        self._file.write_parts(parts, size, offset)
+        self._count(size)
+
+    def _count(self, written: int) -> None:
+        self._unsynced += written
         if self.no_sync and 0 < self._part <= self._unsynced:
             self._sync()
 
@@ -63,6 +70,9 @@ class NoSyncFile(File):
 
     def map(self) -> memoryview:
         return self._file.map()
+
+    def evict_map(self) -> None:
+        self._file.evict_map()
 
     def close(self) -> None:
         self._file.close()

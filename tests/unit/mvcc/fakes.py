@@ -96,6 +96,9 @@ class FakeBackend(Buckets, Backend):
     def resume(self) -> None:
         self.suspended = False
 
+    def evict_map(self) -> None:
+        pass
+
     def get_many(self, bucket: bytes, keys: list[bytes]) -> list[bytes | None]:
         assert keys == sorted(keys)
         return [self.get(bucket, key) for key in keys]

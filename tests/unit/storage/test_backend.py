@@ -183,7 +183,7 @@ def test_commits_join_and_tell_when_durable() -> None:
 
 def test_a_large_commit_is_built_in_slices_while_reads_and_writes_go_on() -> None:
     disk, loop = SimDisk(), FakeLoop()
-    backend = start(disk, loop, BackendOptions(batch_limit=1 << 30, build_steps=3))
+    backend = start(disk, loop, BackendOptions(batch_limit=1 << 30, build_steps=1))
     for main in range(20_000):
         backend.append_revision(rev(main), b"%d" % main)
         backend.put(LEASE, b"%d" % (main * 7919 % 20_000), b"x")

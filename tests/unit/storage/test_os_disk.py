@@ -184,6 +184,28 @@ def test_short_writes_and_reads_are_completed(tmp_path: Path, monkeypatch: pytes
     assert file.read_at(42, 10) == data[7:49]
 
 
+@pytest.mark.parametrize("count", [0, 3, 1024, 1025])
+def test_parts_are_written_in_order(place: tuple[Disk, str], count: int) -> None:
+    disk, root = place
+    rng = random.Random(count)
+    parts = [rng.choice([bytes, memoryview])(rng.randbytes(rng.randrange(9))) for _ in range(count)]
+    data = b"".join(parts)
+    file = disk.open(f"{root}/f", create=True)
+    file.write_parts(parts, len(data), 3)
+    assert file.read_at(len(data) + 1, 3) == data
+    file.close()
+
+
+def test_a_short_write_of_parts_is_completed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os_disk.os, "pwritev", lambda fd, parts, at: os.pwrite(fd, b"".join(parts)[:4], at))
+    file = OsDisk().open(str(tmp_path / "f"), create=True)
+    file.write_parts([b"abc", memoryview(b"def"), b"g"], 7, 2)
+    assert file.read_at(100, 0) == b"\0\0abcdefg"
+    file.close()
+    with pytest.raises(OSError, match=file.path):
+        file.write_parts([b"abc"], 3, 0)
+
+
 def test_without_fallocate_the_file_is_extended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise OSError(errno.EOPNOTSUPP, "not supported")

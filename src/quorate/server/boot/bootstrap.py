@@ -508,6 +508,7 @@ class Bootstrap:
         hub = WatchHub(budgets, config.watch_step_cost, config.fragment_bytes)
         store = Store(backend, lessor, hub, self.options.store, self.loop, self.log)
         store.restore()
+        store.backend.evict_map()
         alarms = Alarms(backend)
         alarms.recover()
         return ServerParts(

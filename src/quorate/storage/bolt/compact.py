@@ -119,7 +119,7 @@ class DenseWriter:
         return self._take(), meta.page(0, 3) + meta.page(1, 2)
 
     def _take(self) -> bytes:
-        data = b"".join([image for _, image in self._editor.images])
+        data = b"".join([part for image in self._editor.images for part in image.parts])
         self._editor.images.clear()
         self._editor.taken.clear()
         return data

@@ -164,10 +164,15 @@ class Db:
             view = self._file.map()
         branches = self.pages.branches
         if branches:
-            for pgid, _ in commit.images:
-                branches.pop(pgid, None)
+            for image in commit.images:
+                if image.pgid in branches:
+                    branches.pop(image.pgid, None)
         self.pages = Pages(self.path, view, self.meta.page_size, self.meta.high_water)
         self.pages.branches = branches
+
+    def evict_map(self) -> None:
+        """Release the resident memory of the mapping. This blocks, and may run in the storage thread."""
+        self._file.evict_map()
 
     def check(self) -> Iterator[str]:
         """Yield every inconsistency of the current state. Nothing may be committed meanwhile."""
@@ -196,7 +201,7 @@ class Db:
 
     def detach(self) -> File:
         """Retire this Db and return its file, still open and locked. Reading its pages fails from then on."""
-        # A mapping keeps the file's space allocated, and accessing a truncated part of it kills the process.
+        # Accessing a truncated part of the mapping would kill the process.
         self.pages.view.release()
         return self._file
 

@@ -17,8 +17,8 @@ The shape of the tree follows bbolt (node.go: splitTwo, rebalance):
   the fill percentage), or with one entry (leaf) or two (branch).
 - A root branch with one child is replaced by that child.
 
-Long operations are generators that yield after each page, so that the event loop can do other work. `complete` runs
-such a generator to its end.
+Long operations are generators that yield after every few pages, so that the event loop can do other work. `complete`
+runs such a generator to its end.
 """
 
 from __future__ import annotations
@@ -27,12 +27,14 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Generator
 from typing import Final, TypeVar
 
+from librt.strings import BytesWriter, write_u16_le, write_u32_le, write_u64_le
+from mypy_extensions import mypyc_attr
+
 from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.page import (
     BRANCH,
     BUCKET_FLAG,
     ELEMENT_SIZE,
-    HEADER,
     LEAF,
     MAX_DEPTH,
     PAGE_HEADER_SIZE,
@@ -40,7 +42,6 @@ from quorate.storage.bolt.page import (
     Pages,
     is_branch,
     overflow_of,
-    table_of,
 )
 from quorate.storage.bolt.tree import NO_PAGE, Tree
 
@@ -50,6 +51,8 @@ DEFAULT_FILL: Final = 0.5
 
 _MIN_ENTRIES: Final = 2  # per page after a split
 _APPEND_STEP: Final = 4096  # entries
+_STEP_PAGES: Final = 4  # read or written between yields, each of which passes through every level of the tree
+_JOINED_BYTES: Final = 512  # a page with smaller entries is joined, because each part of a write has a fixed cost
 
 T = TypeVar("T")
 
@@ -64,6 +67,17 @@ def complete(steps: Generator[None, None, T]) -> T:
             return result
 
 
+@mypyc_attr(acyclic=True)
+class Image:
+    """A new page with its overflow pages, `size` bytes in all. Large values are not copied: each is one of `parts`."""
+
+    def __init__(self, pgid: int, size: int, parts: list[bytes | memoryview]) -> None:
+        self.pgid = pgid
+        self.size = size
+        self.parts = parts
+
+
+@mypyc_attr(acyclic=True)
 class Node:
     """A decoded page of any size. A leaf has `values`, and `flags` if any is a bucket. A branch has `children`."""
 
@@ -74,11 +88,6 @@ class Node:
         self.flags: list[int] = []  # empty: all are plain pairs
         self.children: list[int] = []
         self.shrunk = False  # entries were deleted: it may have to be merged
-
-    def size(self) -> int:
-        """Return the bytes that it would take as one page."""
-        total = PAGE_HEADER_SIZE + ELEMENT_SIZE * len(self.keys) + sum(map(len, self.keys))
-        return total + sum(map(len, self.values))
 
     def is_larger(self, limit: int) -> bool:
         """Return whether it would take more than `limit` bytes. Stops counting at the limit."""
@@ -110,8 +119,20 @@ class Editor:
         self.txid = txid
         self.note_born = note_born  # readers are open: remember which pages this transaction allocates
         self.taken: list[int] = []  # page, count, page, count, ...: all that was allocated
-        self.images: list[tuple[int, bytes]] = []
-        self._zeros = bytes(pages.page_size)
+        self.images: list[Image] = []
+        self._zeros = memoryview(bytes(pages.page_size))
+        self._step_pages = 0
+
+    def count_pages(self, count: int) -> None:
+        """Count pages towards the current step."""
+        self._step_pages += count
+
+    def ends_step(self) -> bool:
+        """Return whether the current step has done enough work. If so, the next step begins."""
+        if self._step_pages < _STEP_PAGES:
+            return False
+        self._step_pages = 0
+        return True
 
     def apply(
         self, tree: Tree, keys: list[bytes], values: list[bytes | None], headers: dict[bytes, int], fill: float
@@ -125,7 +146,7 @@ class Editor:
         if tree.root == NO_PAGE:
             node = yield from change.leaf(tree.inline_leaf(), 0, len(keys))
         else:
-            node = yield from change.page(tree.root, 0, len(keys), 0)
+            node = yield from change.page(tree.root, self.pages.head(tree.root), 0, len(keys), 0)
         return node
 
     def plant(self, node: Node, fill: float) -> Generator[None, None, int]:
@@ -141,7 +162,8 @@ class Editor:
         """Write a node as one page or several, and add them to the parent's entries."""
         first = self.cut_page(node, fill, parent, 0, 0)
         while first < len(node.keys):
-            yield
+            if self.ends_step():
+                yield
             first = self.cut_page(node, fill, parent, first, 0)
 
     def cut_page(self, node: Node, fill: float, parent: Node, first: int, keep: int) -> int:
@@ -184,7 +206,9 @@ class Editor:
 
     def _allocate(self, count: int) -> int:
         pgid = self.freelist.allocate(count) or self.freelist.grow(count)
-        self.taken += [pgid, count]
+        self.taken.append(pgid)
+        self.taken.append(count)
+        self.count_pages(count)
         if self.note_born:
             self.freelist.born[pgid] = self.txid
         return pgid
@@ -224,65 +248,86 @@ class Editor:
 
     def _leaf_page(self, node: Node, first: int, last: int) -> int:
         """Allocate and encode one leaf page of the entries first..last-1."""
-        body, size = leaf_body(node, first, last)
+        size = _size_of(node, first, last)
         pages = (size + self.page_size - 1) // self.page_size
         pgid = self._allocate(pages)
-        body[0] = HEADER.pack(pgid, LEAF, last - first, pages - 1)
-        body.append(self._zeros[: pages * self.page_size - size])
-        self.images.append((pgid, b"".join(body)))
+        self._add_image(pgid, pages, size, _leaf_parts(node, first, last, pgid, pages - 1), last - first)
         return pgid
 
     def _branch_page(self, node: Node, first: int, last: int) -> int:
-        keys = node.keys
-        children = node.children
-        count = last - first
-        table: list[int] = []
-        position = ELEMENT_SIZE * count
-        for index in range(first, last):
-            length = len(keys[index])
-            table.append(position)
-            table.append(length)
-            table.append(children[index])
-            table.append(0)
-            position += length - ELEMENT_SIZE
-        size = PAGE_HEADER_SIZE + ELEMENT_SIZE * count + position
+        size = _size_of(node, first, last)
         pages = (size + self.page_size - 1) // self.page_size
         pgid = self._allocate(pages)
-        body = [HEADER.pack(pgid, BRANCH, count, pages - 1), table_of(count).pack(*table)]
-        body += keys[first:last]
-        body.append(self._zeros[: pages * self.page_size - size])
-        self.images.append((pgid, b"".join(body)))
+        page = _header(pgid, BRANCH, last - first, pages - 1)
+        position = ELEMENT_SIZE * (last - first)
+        for index in range(first, last):
+            length = len(node.keys[index])
+            write_u32_le(page, position)
+            write_u32_le(page, length)
+            write_u64_le(page, node.children[index])
+            position += length - ELEMENT_SIZE
+        for index in range(first, last):
+            page.write(node.keys[index])
+        self._add_image(pgid, pages, size, [page.getvalue()], last - first)
         return pgid
 
+    def _add_image(self, pgid: int, pages: int, size: int, parts: list[bytes | memoryview], entries: int) -> None:
+        parts.append(self._zeros[: pages * self.page_size - size])
+        if size < entries * _JOINED_BYTES:
+            parts = [b"".join(parts)]
+        self.images.append(Image(pgid, pages * self.page_size, parts))
 
-def leaf_body(node: Node, first: int, last: int) -> tuple[list[bytes], int]:
-    """Return a leaf page's parts, the first one empty for the header, and its size."""
-    keys = node.keys
-    values = node.values
-    count = last - first
-    flags = node.flags
-    table: list[int] = []
-    body: list[bytes] = [b"", b""]
-    position = ELEMENT_SIZE * count
+
+def _size_of(node: Node, first: int, last: int) -> int:
+    """Return the bytes of a page with the entries first..last-1, without padding."""
+    size = PAGE_HEADER_SIZE
     for index in range(first, last):
-        key = keys[index]
-        value = values[index]
-        table.append(flags[index] if flags else 0)
-        table.append(position)
-        table.append(len(key))
-        table.append(len(value))
+        size += ELEMENT_SIZE + len(node.keys[index])
+        if node.leaf:
+            size += len(node.values[index])
+    return size
+
+
+def _header(pgid: int, flags: int, count: int, overflow: int) -> BytesWriter:
+    page = BytesWriter()
+    write_u64_le(page, pgid)
+    write_u16_le(page, flags)
+    write_u16_le(page, count)
+    write_u32_le(page, overflow)
+    return page
+
+
+def _leaf_parts(node: Node, first: int, last: int, pgid: int, overflow: int) -> list[bytes | memoryview]:
+    """Return a leaf page without padding: its header with the element table, then each key and value."""
+    flags = node.flags
+    head = _header(pgid, LEAF, last - first, overflow)
+    parts: list[bytes | memoryview] = [b""]
+    position = ELEMENT_SIZE * (last - first)
+    for index in range(first, last):
+        key = node.keys[index]
+        value = node.values[index]
+        write_u32_le(head, flags[index] if flags else 0)
+        write_u32_le(head, position)
+        write_u32_le(head, len(key))
+        write_u32_le(head, len(value))
         position += len(key) + len(value) - ELEMENT_SIZE
-        body.append(key)
-        body.append(value)
-    body[1] = table_of(count).pack(*table)
-    return body, PAGE_HEADER_SIZE + ELEMENT_SIZE * count + position
+        parts.append(key)
+        parts.append(value)
+    parts[0] = head.getvalue()
+    return parts
 
 
 def inline_page(node: Node) -> bytes:
     """Return a leaf node as the inline page of a bucket."""
-    body, _ = leaf_body(node, 0, len(node.keys))
-    body[0] = HEADER.pack(0, LEAF, len(node.keys), 0)
-    return b"".join(body)
+    return b"".join(_leaf_parts(node, 0, len(node.keys), 0, 0))
+
+
+def _keep(node: Node, leaf: Leaf, index: int, key: bytes, flagged: bool) -> None:
+    """Add an unchanged element of a page to a node."""
+    node.keys.append(key)
+    node.values.append(leaf.value(index))
+    if flagged:
+        node.flags.append(leaf.flags(index))
 
 
 class _Change:
@@ -299,11 +344,10 @@ class _Change:
         self.fill = fill
         self.small = int(editor.page_size * fill) // 2
 
-    def page(self, pgid: int, low: int, high: int, depth: int) -> Generator[None, None, Node | None]:
-        """Apply the changes low..high-1 to the subtree at a page; None when nothing changed."""
-        page = self.pages.head(pgid)
-        base = pgid * self.pages.page_size
+    def page(self, pgid: int, page: bytes, low: int, high: int, depth: int) -> Generator[None, None, Node | None]:
+        """Apply the changes low..high-1 to the subtree at a page, given its head; None when nothing changed."""
         if is_branch(page):
+            base = pgid * self.pages.page_size
             if depth >= MAX_DEPTH:
                 raise self.pages.fault(base, f"the tree is deeper than {MAX_DEPTH} pages")
             node = yield from self._branch(page, base, low, high, depth)
@@ -315,19 +359,22 @@ class _Change:
         return node
 
     def leaf(self, leaf: Leaf, low: int, high: int) -> Generator[None, None, Node | None]:
-        """Apply changes to a leaf page."""
-        node = Node(True)
-        leaf.add_pairs(node.keys, node.values)
-        node.flags = leaf.all_flags()
-        if node.flags or self.headers or (node.keys and self.keys[low] <= node.keys[-1]):
-            return self._merge(node, low, high)
+        """Apply changes to a leaf page. Many changes after its last key are appended in steps."""
+        if high - low <= _APPEND_STEP or self.headers or leaf.all_flags():
+            return self._merge(leaf, low, high)
+        middle = bisect_right(self.keys, leaf.key(leaf.count - 1), low, high) if leaf.count else low
+        node = self._merge(leaf, low, middle)
+        changed = node is not None
+        if node is None:
+            node = Node(True)
+            leaf.add_pairs(node.keys, node.values)
         before = len(node.keys)
-        while low < high:
-            end = min(low + _APPEND_STEP, high)
-            self._append(node, low, end)
-            low = end
+        while middle < high:
+            end = min(middle + _APPEND_STEP, high)
+            self._append(node, middle, end)
+            middle = end
             yield
-        return node if len(node.keys) > before else None
+        return node if changed or len(node.keys) > before else None
 
     def _append(self, node: Node, low: int, high: int) -> None:
         """Append changes whose keys are greater than all of the node's keys."""
@@ -337,28 +384,27 @@ class _Change:
                 node.keys.append(self.keys[index])
                 node.values.append(value)
 
-    def _merge(self, old: Node, low: int, high: int) -> Node | None:
-        """Return a node that merges the old entries with the changes."""
+    def _merge(self, leaf: Leaf, low: int, high: int) -> Node | None:
+        """Return a node that merges a page with the changes. Values that are deleted or replaced are not read."""
         node = Node(True)
-        flagged = bool(old.flags or self.headers)
-        old_flags = old.flags or ([0] * len(old.keys) if flagged else [])
-        count = len(old.keys)
+        flagged = bool(self.headers) or bool(leaf.all_flags())
         changed = False
+        leaf.prefetch()
         at = 0  # the first old entry that is not taken over yet
         for index in range(low, high):
             key = self.keys[index]
-            value = self.values[index]
-            place = bisect_left(old.keys, key, at)
-            if place > at:
-                node.keys += old.keys[at:place]
-                node.values += old.values[at:place]
-                node.flags += old_flags[at:place]
-                at = place
-            hit = at < count and old.keys[at] == key
-            if flagged and bool(hit and old_flags[at] & BUCKET_FLAG) and key not in self.headers:
-                raise ValueError(f"incompatible value: {key!r} is a bucket")
-            if hit:
+            hit = False
+            while at < leaf.count and not hit:
+                old = leaf.key(at)
+                hit = old == key
+                if not hit:
+                    if old > key:
+                        break
+                    _keep(node, leaf, at, old, flagged)
+                elif flagged and leaf.flags(at) & BUCKET_FLAG and key not in self.headers:
+                    raise ValueError(f"incompatible value: {key!r} is a bucket")
                 at += 1
+            value = self.values[index]
             if value is not None:
                 node.keys.append(key)
                 node.values.append(value)
@@ -369,10 +415,9 @@ class _Change:
                 node.shrunk = changed = True
         if not changed:
             return None
-        node.keys += old.keys[at:]
-        node.values += old.values[at:]
-        node.flags += old_flags[at:]
-        if not any(node.flags):
+        for index in range(at, leaf.count):
+            _keep(node, leaf, index, leaf.key(index), flagged)
+        if flagged and not any(node.flags):
             node.flags = []
         return node
 
@@ -383,12 +428,15 @@ class _Change:
         nodes: list[Node | None] = [None] * len(keys)
         changed = False
         while low < high:
-            index = max(bisect_right(keys, self.keys[low]) - 1, 0)
-            end = high
-            if index + 1 < len(keys):
-                # Always advance. Otherwise a corrupt page with unordered keys would cause an endless loop.
-                end = max(bisect_left(self.keys, keys[index + 1], low, high), low + 1)
-            node = yield from self.page(children[index], low, end, depth + 1)
+            index, end = self._next_child(keys, low, high)
+            pgid = children[index]
+            head = self.pages.head(pgid)
+            if is_branch(head) or end - low > _APPEND_STEP:
+                node = yield from self.page(pgid, head, low, end, depth + 1)
+            else:
+                node = self._small_leaf(pgid, head, low, end)
+            if self.editor.ends_step():
+                yield
             nodes[index] = node
             changed = changed or node is not None
             low = end
@@ -409,6 +457,22 @@ class _Change:
             else:
                 yield from self.editor.cut(node, self.fill, branch)
         return branch
+
+    def _next_child(self, keys: list[bytes], low: int, high: int) -> tuple[int, int]:
+        """Return which child of a branch page covers the change `low`, and where that child's changes end."""
+        index = max(bisect_right(keys, self.keys[low]) - 1, 0)
+        if index + 1 == len(keys):
+            return index, high
+        # Always advance. Otherwise a corrupt page with unordered keys would cause an endless loop.
+        return index, max(bisect_left(self.keys, keys[index + 1], low, high), low + 1)
+
+    def _small_leaf(self, pgid: int, head: bytes, low: int, high: int) -> Node | None:
+        """Like `page`, for a leaf with few changes. It saves two generators for each leaf of a compaction."""
+        node = self._merge(self.pages.leaf(head, pgid), low, high)
+        if node is not None:
+            self.editor.release_page(head, pgid)
+        self.editor.count_pages(overflow_of(head) + 1)
+        return node
 
     def _join(self, keys: list[bytes], children: list[int], nodes: list[Node | None]) -> bool:
         """Drop the nodes that became empty and merge those that became too small; True when children went away."""

@@ -27,9 +27,7 @@ WAITING: Final = 2
 STRETCH_PAGES: Final = 4096
 RELEASE_RUNS_MAX: Final = 50_000  # runs of pages, about
 
-_USED_BYTE: Final = b"\x00"
 _FREE_BYTE: Final = b"\x01"
-_WAITING_BYTE: Final = b"\x02"
 
 
 class Freelist:
@@ -48,6 +46,7 @@ class Freelist:
         self.waiting: deque[tuple[int, list[int]]] = deque()
         self.born: dict[int, int] = {}
         self.lowest = 0  # no page below it is free
+        self._search_from: dict[int, int] = {}  # by run length: no such run starts below it; reset when pages are freed
 
     def allocate(self, count: int) -> int:
         """Take a run of free pages and return its first, or 0 when there is none."""
@@ -61,9 +60,14 @@ class Freelist:
             page = self._find_run(count)
             if page < 0:
                 return 0
-            self.state[page : page + count] = _USED_BYTE * count
+            self._mark(page, count, USED)
         self.free_count -= count
         return page
+
+    def _mark(self, page: int, count: int, value: int) -> None:
+        state = self.state
+        for each in range(page, page + count):
+            state[each] = value
 
     def _find_run(self, count: int) -> int:
         """Return the first page of the lowest run of `count` free pages, -1 when there is none."""
@@ -71,11 +75,13 @@ class Freelist:
         if count > self.stretch:
             return self.state.find(run, self.lowest)
         longest = self.longest
-        for number in range(self.lowest // self.stretch, len(longest)):
+        lowest = max(self.lowest, self._search_from.get(count, 0))
+        for number in range(lowest // self.stretch, len(longest)):
             if longest[number] >= count:
                 begin = number * self.stretch
-                page = self.state.find(run, begin, begin + self.stretch + count - 1)
+                page = self.state.find(run, max(begin, lowest), begin + self.stretch + count - 1)
                 if page >= 0:
+                    self._search_from[count] = page + count
                     return page
                 longest[number] = count - 1
         return -1
@@ -90,9 +96,11 @@ class Freelist:
 
     def free(self, txid: int, page: int, count: int) -> bool:
         """Let a run of pages wait for the readers older than `txid`; False when they were not all in use."""
-        if self.state.count(_USED_BYTE, page, page + count) != count:
-            return False
-        self.state[page : page + count] = _WAITING_BYTE * count
+        state = self.state
+        for each in range(page, page + count):
+            if each >= len(state) or state[each] != USED:
+                return False
+        self._mark(page, count, WAITING)
         self.waiting_count += count
         entry = self.freed.get(txid)
         if entry is None:
@@ -141,7 +149,9 @@ class Freelist:
             self.waiting.append((txid, rest))
 
     def _make_free(self, page: int, count: int) -> None:
-        self.state[page : page + count] = _FREE_BYTE * count
+        self._mark(page, count, FREE)
+        if self._search_from:
+            self._search_from.clear()
         self.waiting_count -= count
         self.free_count += count
         self.lowest = min(self.lowest, page)
@@ -157,7 +167,7 @@ class Freelist:
         entry = self.freed.pop(txid, [])
         for at in range(0, len(entry), 3):
             page, count = entry[at], entry[at + 1]
-            self.state[page : page + count] = _USED_BYTE * count
+            self._mark(page, count, USED)
             self.waiting_count -= count
             if entry[at + 2]:
                 self.born[page] = entry[at + 2]

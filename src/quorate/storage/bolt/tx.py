@@ -16,7 +16,7 @@ from collections.abc import Generator, Iterator
 from typing import Final
 
 from quorate.interfaces import File
-from quorate.storage.bolt.edit import DEFAULT_FILL, Editor, Node, complete, inline_page
+from quorate.storage.bolt.edit import DEFAULT_FILL, Editor, Image, Node, complete, inline_page
 from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.page import (
     BUCKET,
@@ -34,7 +34,9 @@ from quorate.storage.bolt.tree import NO_PAGE, Tree
 
 EMPTY_LEAF: Final = HEADER.pack(0, LEAF, 0, 0)
 GROWTH_STEP: Final = 16 << 20  # bytes that the file grows beyond what is needed (bbolt >= 1.3.7: AllocSize)
-_WRITE_LIMIT: Final = 4 << 20  # bytes of adjacent pages that are joined into one write
+# Bytes of adjacent pages in one write. Linux caches a write in folios of up to its size, and maps a whole folio when
+# one byte is read: after writes of 4 MiB, 1,500 reads made a file of 256 MiB resident.
+_WRITE_LIMIT: Final = 256 << 10
 
 
 class Readers:
@@ -114,7 +116,7 @@ class Commit:
     `write` runs in the storage thread. If it raises, the content of the disk is unknown, and it must never be retried.
     """
 
-    def __init__(self, file: File, meta: Meta, images: list[tuple[int, bytes]], grow_to: int) -> None:
+    def __init__(self, file: File, meta: Meta, images: list[Image], grow_to: int) -> None:
         self.file = file
         self.meta = meta
         self.images = images  # by page id
@@ -138,23 +140,27 @@ class Commit:
         self.written = True
 
 
-def write_images(file: File, images: list[tuple[int, bytes]], page_size: int) -> None:
+def write_images(file: File, images: list[Image], page_size: int) -> None:
     """Write page images, which ascend by page id; adjacent ones in one write."""
-    run: list[bytes] = []
+    run: list[bytes | memoryview] = []
     length = 0
     begin = 0
-    for pgid, image in images:
-        at = pgid * page_size
+    for image in images:
+        at = image.pgid * page_size
         if length and (at != begin + length or length >= _WRITE_LIMIT):
-            file.write_at(b"".join(run), begin)
+            file.write_parts(run, length, begin)
             length = 0
             run = []
         if not length:
             begin = at
-        run.append(image)
-        length += len(image)
+        run += image.parts
+        length += image.size
     if length:
-        file.write_at(b"".join(run), begin)
+        file.write_parts(run, length, begin)
+
+
+def _pgid_of(image: Image) -> int:
+    return image.pgid
 
 
 class Bucket:
@@ -377,7 +383,7 @@ class WriteTx:
         if old.freelist != NO_FREELIST:
             # The new state has no persisted freelist. The old one's pages stay reserved until this commit finishes.
             editor.release_run(old.freelist, read_freelist(self._pages, old.freelist)[1])
-        editor.images.sort()
+        editor.images.sort(key=_pgid_of)
         high_water = len(freelist.state)
         meta = Meta(old.page_size, root, self._root.sequence, NO_FREELIST, high_water, self.txid)
         needed = (high_water + 1) * old.page_size
