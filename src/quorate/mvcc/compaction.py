@@ -23,15 +23,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from mypy_extensions import mypyc_attr
+
 from quorate.base.gotext import format_duration
 from quorate.base.histogram import Histogram, exponential
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import CorruptError
 from quorate.interfaces import Log, Loop, Timer
-from quorate.mvcc.hash import HASHES_KEPT, RevisionHash, RevisionHasher
+from quorate.mvcc.hash import HASHES_KEPT, RevisionHash, RevisionHasher, record_key
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.pins import Pins
-from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_key, sub_of
 from quorate.sched.limits import ITERATION_NS
 from quorate.sched.scheduler import BACKGROUND
@@ -49,6 +50,17 @@ def read_meta_revision(backend: Backend | ReadView, name: bytes) -> int:
         raise CorruptError("db", -1, f"meta key {name.decode()}: {stored!r} is not a valid revision")
     check_key(stored)
     return main_of(stored)
+
+
+@mypyc_attr(acyclic=True)
+class _Row:
+    """An entry of the `key` bucket. Its record of `size` bytes is copied only if a pin may need it."""
+
+    def __init__(self, revision: bytes, key: bytes, size: int, record: bytes | None) -> None:
+        self.revision = revision
+        self.key = key
+        self.size = size
+        self.record = record
 
 
 class _Job:
@@ -171,8 +183,7 @@ class Compactor:
             hasher = RevisionHasher(job.index, job.rev, job.before, job.any_key)
             job.hasher = hasher
             self._pins.deleted_rev = job.rev
-        rows, job.next = job.backend.part(KEY, job.next, job.end, self._batch_limit - job.since_pause)
-        hasher.add(rows)
+        rows = self._read(job, hasher)
         self.owed -= min(self.owed, len(rows))
         index_begin_ns = self._loop.monotonic_ns()
         self._delete_superseded(job, rows)
@@ -188,20 +199,34 @@ class Compactor:
             self._finish(job, hasher)
         self.pause_ms.observe((self._loop.monotonic_ns() - begin_ns) // MILLISECOND)  # whole milliseconds, as in etcd
 
-    def _delete_superseded(self, job: _Job, rows: list[tuple[bytes, bytes]]) -> None:
-        index = job.index
-        deleted = []
-        for revision, record in rows:
+    def _read(self, job: _Job, hasher: RevisionHasher) -> list[_Row]:
+        """Hash the next entries, and return what is needed to delete them."""
+        cursor = job.backend.cursor(KEY, job.next, job.end, self._batch_limit - job.since_pause)
+        pinned = len(self._pins) > 0
+        rows: list[_Row] = []
+        while cursor.next():
+            revision = cursor.key()
             try:
-                key = key_of(record)
+                key = record_key(cursor)
             except ValueError as error:
                 raise CorruptError("db", -1, f"revision {revision.hex()}: {error}") from error
-            index.compact(key, job.rev)
-            if not index.keeps(key, main_of(revision), sub_of(revision), job.rev):
+            hasher.add(cursor, revision)
+            rows.append(_Row(revision, key, cursor.end_at - cursor.value_at, cursor.value() if pinned else None))
+        job.next = cursor.rest
+        return rows
+
+    def _delete_superseded(self, job: _Job, rows: list[_Row]) -> None:
+        index = job.index
+        deleted: list[tuple[bytes, bytes]] = []
+        for row in rows:
+            revision, record = row.revision, row.record
+            index.compact(row.key, job.rev)
+            if not index.keeps(row.key, main_of(revision), sub_of(revision), job.rev):
                 job.backend.delete(KEY, revision)
-                deleted.append((revision, record))
-                self.bytes_deleted += len(record)
-        self.keys_deleted += len(deleted)
+                self.keys_deleted += 1
+                self.bytes_deleted += row.size
+                if record is not None:
+                    deleted.append((revision, record))
         self._pins.deleted(deleted)
 
     def _finish(self, job: _Job, hasher: RevisionHasher) -> None:
@@ -223,6 +248,7 @@ class Compactor:
             self._log.info("mvcc/kvstore.go", "previous compaction was interrupted, skip storing compaction hash value")
         if job.done is not None:
             job.backend.commit(job.done)
+        job.backend.evict_map()
         del self._jobs[0]
         if self._jobs:
             self._arm(0)

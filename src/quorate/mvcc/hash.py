@@ -29,6 +29,7 @@ from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.sched.scheduler import CLIENT
+from quorate.storage.bolt.cursor import Cursor
 from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
@@ -54,28 +55,53 @@ class RevisionHasher:
         self._compact_rev = compact_rev
         self._kept_at = rev if keeps_any else compact_rev
         self._crc: int = value(KEY)
+        # The bytes that are not in `_crc` yet. A page stores keys and values in hash order, so it takes one call.
+        self._data = b""
+        self._start = 0
+        self._end = 0
 
-    def add(self, rows: list[tuple[bytes, bytes]]) -> None:
-        parts: list[bytes] = []
-        for revision, record in rows:
-            main = main_of(revision)
-            if main > self._rev:
-                break
-            if main <= self._compact_rev:
-                if not self._kept(revision, record, main):
-                    continue
-                if main == self._compact_rev and is_tombstone(revision):
-                    continue
-                self.any_older = True
-            parts.append(revision)
-            parts.append(record)
-        self._crc = extend(self._crc, b"".join(parts))
+    def add(self, entry: Cursor, revision: bytes) -> None:
+        """Add the current entry of a cursor, whose key is `revision`. Raises ValueError."""
+        main = main_of(revision)
+        if main > self._rev:
+            return
+        if main <= self._compact_rev:
+            if self._index.at(record_key(entry), self._kept_at) != (main, sub_of(revision)):
+                return
+            if main == self._compact_rev and is_tombstone(revision):
+                return
+            self.any_older = True
+        if entry.data is not self._data or entry.key_at != self._end:
+            self._flush()
+            self._data = entry.data
+            self._start = entry.key_at
+        self._end = entry.end_at
+
+    def add_all(self, cursor: Cursor) -> bytes:
+        """Add all entries of a cursor, and return the key to resume at. Raises CorruptError, ValueError."""
+        while cursor.next():
+            self.add(cursor, cursor.key())
+        return cursor.rest
 
     def finish(self) -> RevisionHash:
+        self._flush()
         return RevisionHash(self._crc, self._rev, self._compact_rev)
 
-    def _kept(self, revision: bytes, record: bytes, main: int) -> bool:
-        return self._index.at(key_of(record), self._kept_at) == (main, sub_of(revision))
+    def _flush(self) -> None:
+        data = self._data
+        whole = self._end - self._start == len(data)  # compiled code copies even a slice of everything
+        self._crc = extend(self._crc, data if whole else data[self._start : self._end])
+        self._start = self._end
+
+
+def record_key(entry: Cursor) -> bytes:
+    """Return `key_of` the current record of a cursor, normally without copying the record. Raises ValueError."""
+    data, at = entry.data, entry.value_at
+    if at + 2 < entry.end_at and data[at] == 0x0A and data[at + 1] < 0x80:
+        end = at + 2 + data[at + 1]
+        if end <= entry.end_at:
+            return data[at + 2 : end]
+    return key_of(entry.value())
 
 
 class HashJob:
@@ -131,8 +157,7 @@ class HashJob:
                     return
             hasher = self._hasher = RevisionHasher(self._index, self._rev, self._compact_rev, keeps_any)
         if self._rev >= 0:
-            rows, self._next = view.part(KEY, self._next, revision_key(self._rev + 1, 0), limit)
-            hasher.add(rows)
+            self._next = hasher.add_all(view.cursor(KEY, self._next, revision_key(self._rev + 1, 0), limit))
             if self._next:
                 self._store.loop.scheduler.submit(CLIENT, self._run)
                 return
@@ -150,8 +175,7 @@ def hash_stored(store: StoreReader) -> RevisionHash:
     hasher = RevisionHasher(store.index, rev, store.compact_rev, keeps_any)
     start, end = b"", revision_key(rev + 1, 0)
     while True:
-        rows, start = store.backend.part(KEY, start, end, limit)
-        hasher.add(rows)
+        start = hasher.add_all(store.backend.cursor(KEY, start, end, limit))
         if not start:
             return hasher.finish()
 

@@ -14,6 +14,7 @@ from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.record import record_fields
 from quorate.mvcc.revision import check_key, is_tombstone, main_of, sub_of
 from quorate.ops.offline.files import BackupError, leaves, meta_value, reading, require_file
+from quorate.storage.bolt.cursor import ListCursor
 from quorate.storage.bolt.tree import Tree
 from quorate.storage.bolt.tx import ReadTx
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, SCHEDULED_COMPACT_REV
@@ -36,7 +37,7 @@ def hash_kv(disk: Disk, path: str, revision: int, log: Log) -> RevisionHash:
         keeps_any = compacted >= 0 and index.any_at(wanted)
         hasher = RevisionHasher(index, wanted, compacted, keeps_any)
         for scan in leaves(tree):
-            hasher.add(list(zip(scan.keys, scan.values, strict=True)))
+            hasher.add_all(ListCursor(list(zip(scan.keys, scan.values, strict=True)), b""))
         return hasher.finish()
 
 
