@@ -24,7 +24,7 @@ START_REVISIONS, START_KEYS = 1_000_000, 1_000
 SINGLE_PUTS = 12_000
 # With the default of 5,000 entries, the Raft log would keep 200 MB of bulk transactions in memory.
 BULK_FLAG = "--snapshot-catchup-entries=100"
-BULK_IN_FLIGHT = 2  # keeps the member busy; with more, the probe would measure the queue instead of a pause
+PROBED_IN_FLIGHT = 2  # with more bulk transactions in flight, the probe would measure their queue
 
 
 @dataclass(frozen=True)
@@ -199,7 +199,7 @@ def start(testbed: Testbed, options: Options) -> Iterator[Row]:
         members = {server: stack.enter_context(testbed.cluster(server, 1, BULK_FLAG))[0] for server in SERVERS}
         for member in members.values():
             with testbed.generator() as generator:
-                generator.run("bulk", member.endpoint, BULK_IN_FLIGHT, bulk, keys=START_KEYS)
+                generator.run("bulk", member.endpoint, 8, bulk, keys=START_KEYS)
                 generator.run("insert", member.endpoint, 64, single, first=bulk, keys=START_KEYS)
         wait_until_idle(list(members.values()))
         for _, server in turns(options.rounds):
@@ -214,7 +214,7 @@ def longest_steps(member: Member) -> list[dict[str, str]]:
 
 def probed_bulk_load(testbed: Testbed, generator: Generator, member: Member, first: int, count: int) -> Sample:
     """Add keys while another process probes the member, and return the longest pause and step of that time."""
-    generator.prepare("bulk", member.endpoint, BULK_IN_FLIGHT, count, first=first, keys=first + count)
+    generator.prepare("bulk", member.endpoint, PROBED_IN_FLIGHT, count, first=first, keys=first + count)
     with testbed.generator() as probe:
         probe.prepare("probe", member.endpoint)
         longest_steps(member)  # serving the first request for this page can itself be a long step
