@@ -2,6 +2,8 @@
 
     python -m tests.unit.raft.simulator FIRST COUNT [STEPS]     run many seeds; print the first failure and stop
 
+That command runs the odd seeds with the rules of `quorate.raft.thrift`.
+
 It injects delays, losses, duplicates, reordering, partitions, crashes that lose unsynced data, torn writes,
 compactions, membership changes and leadership transfers. These invariants are checked continuously (paper, figure 3,
 and thesis 6.4):
@@ -137,9 +139,10 @@ def require(condition: bool, text: str) -> None:
 class World:
     """The group, its network and its checkers."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, thrifty: bool = False) -> None:
         rng = random.Random(seed)
         self.rng = rng
+        self.thrifty = thrifty
         self.now = 0
         self.pre_vote = rng.random() < 0.6
         self.check_quorum = rng.random() < 0.6
@@ -212,6 +215,7 @@ class World:
             check_quorum=self.check_quorum,
             async_storage_writes=self.is_async,
             step_down_on_removal=self.step_down,
+            thrifty=self.thrifty,
         )
         member.node = RawNode(config)
         storage.member = member
@@ -496,6 +500,10 @@ class World:
         if not running:
             return
         member = rng.choice(running)
+        if self.thrifty:
+            member.node.raft.may_defer = rng.random() < 0.8
+            if rng.random() < 0.2:
+                member.node.send_deferred()
         self._client(member)
         if rng.random() < self.crashes:
             self.crash(member)
@@ -682,9 +690,9 @@ class World:
         return True
 
 
-def run(seed: int, steps: int) -> World:
+def run(seed: int, steps: int, thrifty: bool = False) -> World:
     """Run one seed to its end; raises Violation."""
-    world = World(seed)
+    world = World(seed, thrifty)
     world.chaos(steps)
     world.heal()
     return world
@@ -696,7 +704,7 @@ def main(argv: list[str]) -> int:
     totals: dict[str, int] = {}
     for seed in range(first, first + count):
         try:
-            world = run(seed, steps)
+            world = run(seed, steps, thrifty=seed % 2 == 1)
         except BaseException:
             print(f"seed {seed}, {steps} steps", file=sys.stderr)
             raise

@@ -1,0 +1,130 @@
+"""The messages that a thrifty group omits or defers, and what makes up for them."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.raft.types import MESSAGE_NAMES, MSG_READ_INDEX, REMOVE_NODE, ConfChange, Entry, Message
+from tests.unit.raft.group import Group
+
+
+def busy(count=3, thrifty=True, learners=None):
+    """Return a group whose leader, member 1, may defer messages and has confirmed a read."""
+    group = Group(count, learners, thrifty=thrifty)
+    group.elect(1)
+    group[1].raft.may_defer = thrifty
+    write(group, 1)
+    read(group, 1)
+    group[1].node.send_deferred()
+    group.settle()
+    return group
+
+
+def messages(group):
+    group.delivered.clear()
+    group.settle()
+    return [(MESSAGE_NAMES[message.type], message.to) for message in group.delivered]
+
+
+def write(group, member, data=b"x"):
+    group[member].node.propose([data])
+    return messages(group)
+
+
+def read(group, member):
+    group[member].reads.clear()
+    group[member].node.read_index(b"context")
+    return messages(group)
+
+
+def commits(group):
+    return [member.raft.log.committed for member in group.members.values()]
+
+
+@pytest.mark.parametrize(("thrifty", "per_write", "per_read"), [(False, 8, 4), (True, 4, 2)])
+def test_messages_per_request(thrifty, per_write, per_read):
+    group = busy(thrifty=thrifty)
+    assert len(write(group, 1)) == per_write
+    assert len(read(group, 1)) == per_read
+    assert [state.index for state in group[1].reads] == [group[1].raft.log.last_index()]
+
+
+def test_a_deferred_commit_index_goes_with_the_next_append_or_on_request():
+    group = busy()
+    first = commits(group)[0] + 1
+    write(group, 1)
+    assert commits(group) == [first, first - 1, first - 1]
+    write(group, 1)
+    assert commits(group) == [first + 1, first, first]
+    assert group[1].raft.deferred
+    group[1].node.send_deferred()
+    assert messages(group) == [("MsgApp", 2), ("MsgApp", 3)]
+    assert commits(group) == [first + 1] * 3
+    assert not group[1].raft.deferred
+
+
+def test_a_follower_learns_at_once_that_its_own_proposal_is_committed():
+    group = busy()
+    write(group, 3, b"forwarded")
+    assert group[3].applied[-1].data == b"forwarded"
+
+
+@pytest.mark.parametrize(("count", "learners"), [(3, None), (5, None), (3, [3])])
+def test_a_follower_can_apply_up_to_the_index_of_its_read(count, learners):
+    group = busy(count, learners=learners)
+    write(group, 1)
+    read(group, 3)
+    assert [state.index for state in group[3].reads] == [commits(group)[0]] == [group[3].applied[-1].index]
+
+
+def test_a_removed_member_learns_of_its_removal():
+    group = busy()
+    group[1].node.propose_conf_change(ConfChange(0, REMOVE_NODE, 3))
+    group.settle()
+    assert group[3].raft.removed
+
+
+def test_a_read_is_confirmed_by_the_others_if_the_usual_quorum_is_gone():
+    group = busy()
+    group.isolated = {2}
+    read(group, 1)
+    assert not group[1].reads
+    group[1].node.send_deferred()
+    group.settle()
+    assert len(group[1].reads) == 1
+    assert read(group, 1) == [("MsgHeartbeat", 3), ("MsgHeartbeatResp", 1)]
+
+
+@pytest.mark.parametrize(("count", "learners", "enough"), [(3, None, True), (4, None, False), (3, [3], False)])
+def test_a_read_needs_no_heartbeat_only_if_its_sender_completes_a_quorum(count, learners, enough):
+    group = busy(count, learners=learners)
+    group.isolated = set(group.members) - {1, 3}
+    read(group, 3)
+    group[1].node.send_deferred()
+    group.settle()
+    assert bool(group[3].reads) is enough
+    assert ("MsgHeartbeat" not in {MESSAGE_NAMES[message.type] for message in group.delivered}) is enough
+
+
+def test_a_deposed_leader_does_not_confirm_its_own_read_that_comes_back():
+    group = busy()
+    group.isolated = {1}
+    group[1].node.step(Message(MSG_READ_INDEX, to=1, frm=1, entries=[Entry(data=b"context")]))
+    group[1].reads.clear()
+    group.settle()
+    assert not group[1].reads
+
+
+def test_a_lost_acknowledgement_is_repeated_after_a_heartbeat():
+    group = busy()
+    group[1].node.propose([b"x"])
+    for append in group[1].work():
+        responses = group[append.to].step(append)
+        if append.to == 2:
+            group[1].node.step(responses[0])
+    group[1].node.send_deferred()
+    group.settle()
+    leader = group[1].raft
+    assert leader.tracker.progress[3].match == leader.log.last_index() - 1
+    group.tick(1, 1)
+    assert leader.tracker.progress[3].match == leader.log.last_index()
