@@ -144,6 +144,11 @@ lint: build .venv/.dev
 bench: build .venv/.dev
 	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m bench $(ROWS)
 
+# Kubernetes' workload with etcd's Go client, on Quorate and etcd 3.7.4. Needs Go. ARGS="--help" lists the rows.
+.PHONY: bench-kubernetes
+bench-kubernetes: build .venv/.dev $(RELEASES)/etcd-3.7.4
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m bench.kubernetes $(ARGS)
+
 # The backup agent's memory, lag and effect on latency, and the time of a restore. KIND=real backs up upstream etcd.
 .PHONY: bench-backup
 bench-backup: build .venv/.dev
