@@ -21,6 +21,7 @@ from quorate.server.apply.applier import Applier
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.consensus.read_index import Read
 from quorate.server.kv.authorizer import Authorizer
+from quorate.server.kv.key_read import KeyRead
 from quorate.server.kv.range_scan import Position, RangeScan
 from quorate.server.kv.ranges import run_get
 from quorate.server.kv.txn import Check, Planning, is_serializable
@@ -65,6 +66,13 @@ class Reads:
         """Read a range. The caller has checked the key and the sort options."""
         if request.serializable or self._safe_now():
             self._range(request, done, 0)
+        else:
+            self.wait(request, done, None)
+
+    def get(self, request: KeyRead, done: Completion) -> None:
+        """Like `range`, for a scanned read of one key."""
+        if request.serializable or self._safe_now():
+            self._get(request, done, 0)
         else:
             self.wait(request, done, None)
 
@@ -124,7 +132,9 @@ class Reads:
                 then(None)
             elif done is not None:
                 try:
-                    if isinstance(read.request, RangeRequest):
+                    if isinstance(read.request, KeyRead):
+                        self._get(read.request, done, read.begun_ns)
+                    elif isinstance(read.request, RangeRequest):
                         self._range(read.request, done, read.begun_ns)
                     else:
                         self._txn(cast(TxnRequest, read.request), done, read.begun_ns)
@@ -159,6 +169,21 @@ class Reads:
             self.responses.answered(request, False, begun_ns or start_ns)
             done.fail(error)
             return
+        self._respond(request, done, response, begun_ns, start_ns)
+
+    def _get(self, request: KeyRead, done: Completion, begun_ns: int) -> None:
+        refused = self.authorizer.read_error(done, request.key, b"")
+        if refused is not None:
+            done.fail(refused)
+            return
+        start_ns = self._loop.monotonic_ns()
+        done.runs(start_ns)
+        found = self.store.range(request.key, b"", 0, 0, False)
+        response = self.headers.get_response(found.rev, found.kvs[0] if found.kvs else None)
+        self._respond(request, done, response, begun_ns, start_ns)
+
+    def _respond(self, request: object, done: Completion, response: bytes, begun_ns: int, start_ns: int) -> None:
+        """Record the duration of a read of one key, and send its response."""
         end_ns = self._loop.monotonic_ns()
         self._stats.range_seconds.observe((end_ns - start_ns) / 1e9)
         self._stats.answered(RANGE, True, end_ns - (begun_ns or start_ns))
