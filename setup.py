@@ -68,7 +68,7 @@ def extensions() -> list[Extension]:
     shutil.copytree(include_dir(), TARGET / "runtime", dirs_exist_ok=True)
     for extension in made:
         if extension.name.endswith("__mypyc"):
-            extension.include_dirs = [str(TARGET / name) for name in ("runtime", ".", "quorate")]
+            extension.include_dirs = [str(TARGET / name) for name in ("runtime", "runtime/strings", ".", "quorate")]
             extension.sources = joined(extension)
             extension.extra_compile_args.append("-fcommon")  # every C file defines the table of its imports
         else:
