@@ -5,7 +5,8 @@
     Txn    quota -> structure, depth first -> puts and deletes of one branch do not touch the same key twice
 
 The call itself is passed to the server as the Completion, so a put allocates nothing here except its parsed request.
-Plain puts and Kubernetes' transactions are scanned by `server.kv.key_write`, which accepts only valid requests.
+Plain gets, plain puts and Kubernetes' transactions are not parsed but scanned, by `server.kv.key_read` and
+`server.kv.key_write`. The scanners accept only valid requests.
 
 Source: etcd's server/etcdserver/api/v3rpc/{key,quota}.go.
 """
@@ -20,6 +21,7 @@ from quorate.auth.access import NEEDS_ROOT
 from quorate.interfaces import Completion
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.core import Server
+from quorate.server.kv.key_read import scan_range
 from quorate.server.kv.key_write import KeyWrite, scan_put, scan_txn
 from quorate.server.kv.quota import cost_of_key_write, cost_of_put
 from quorate.server.kv.txn import is_read_only
@@ -37,13 +39,20 @@ class KVService:
 
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/etcdserverpb.KV/"
-        add_raw(router, guard, prefix + "Range", pb.RangeRequest, self.range, LEARNER_SERIALIZABLE, logged=False)
+        path, get = prefix + "Range", self._scanned_get
+        add_raw(router, guard, path, pb.RangeRequest, self.range, LEARNER_SERIALIZABLE, logged=False, shortcut=get)
         add_server_stream(router, guard, prefix + "RangeStream", pb.RangeRequest, self.range_stream)
         add_raw(router, guard, prefix + "Put", pb.PutRequest, self.put, shortcut=self._scanned_put)
         add_raw(router, guard, prefix + "DeleteRange", pb.DeleteRangeRequest, self.delete_range)
         check = self._validator.check_txn_bytes
         add_raw(router, guard, prefix + "Txn", pb.TxnRequest, self.txn, check=check, shortcut=self._scanned_txn)
         add_raw(router, guard, prefix + "Compact", pb.CompactionRequest, self.compact, need=NEEDS_ROOT)
+
+    def _scanned_get(self, call: ServerCall, raw: bytes) -> bool:
+        read = scan_range(raw)
+        if read is not None:
+            self._server.reads.get(read, call)
+        return read is not None
 
     def range(self, call: ServerCall, request: pb.RangeRequest, raw: bytes) -> None:
         error = self._validator.check_range(request)
