@@ -101,6 +101,7 @@ class Plan:
             pre_vote=self.pre_vote,
             snapshot_count=self.snapshot_count,
             snapshot_catchup_entries=self.catchup_entries,
+            log_trim_entries=max(40, self.snapshot_count // 20),
             purge_interval_ns=self.purge_interval_ns,
             max_learners=MAX_LEARNERS,
             strict_reconfig_check=self.strict_reconfig,

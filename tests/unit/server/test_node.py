@@ -448,6 +448,25 @@ def test_the_log_is_cut_between_snapshots_to_a_follower_that_can_take_none() -> 
         assert storage.last_index() - storage.first_index() < 20, attempt
 
 
+def test_the_log_in_memory_is_trimmed_without_a_snapshot_on_disk() -> None:
+    config = ServerConfig(snapshot_catchup_entries=20, log_trim_entries=10)
+    node = Node(config=config).start()
+    storage = node.parts.raft_storage
+    while storage.last_index() < 100 or storage.snapshot().index != storage.last_index():
+        node.put(b"k", b"%d" % storage.last_index())
+        assert storage.last_index() - storage.first_index() <= 30
+    assert storage.last_index() - storage.first_index() + 1 == 20
+    assert not [name for name in node.disk.list_dir("d/member/snap") if name.endswith(".snap")]
+    node.server.snapshots.wanted = True
+    node.server.snapshots.applied()  # at the index of the trim
+    node.loop.advance(SECOND)
+    value = node.get(b"k")
+    node.stop()
+    again = Node(disk=node.disk, loop=node.loop, config=config)
+    assert again.parts.raft_storage.snapshot().index == storage.snapshot().index
+    assert again.start().get(b"k") == value
+
+
 def test_large_entries_do_not_pile_up_in_memory() -> None:
     limit = 100_000
     node = Node(config=ServerConfig(snapshot_log_bytes=limit)).start()

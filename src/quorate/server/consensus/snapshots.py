@@ -108,6 +108,10 @@ class Snapshots:
         due = applier.applied_index - self.index > config.snapshot_count or grown > config.snapshot_log_bytes
         if due or self.wanted:
             self._begin()
+        elif applier.applied_index > self._storage.snapshot().index + config.log_trim_entries and not self.busy:
+            # Raft needs a snapshot before it drops entries, but only its index: followers get one from `make`.
+            self._storage.create_snapshot(applier.applied_index, applier.membership.conf_state, None)
+            self._compact(applier.applied_index)
 
     def _begin(self) -> None:
         applier = self._applier
@@ -117,8 +121,10 @@ class Snapshots:
         self.busy = True
         self.index = applier.applied_index
         self._appended_bytes = self._storage.appended_bytes
-        data = self._cluster.snapshot_data()
-        snapshot = self._storage.create_snapshot(self.index, applier.membership.conf_state, data)
+        conf_state = applier.membership.conf_state
+        snapshot = Snapshot(self._cluster.snapshot_data(), self.index, self._storage.term(self.index), conf_state)
+        if self.index != self._storage.snapshot().index:
+            self._storage.create_snapshot(self.index, conf_state, snapshot.data)
         fields = {"local-member-id": f"{self._cluster.local_id:x}", "local-member-applied-index": self.index}
         self._log.info(_CALLER, "triggering snapshot", **fields)
         self._backend.commit(lambda: self._loop.work(partial(self._write, snapshot), partial(self._written, snapshot)))
@@ -139,11 +145,17 @@ class Snapshots:
         """Release the WAL segments and Raft entries that the snapshot replaces."""
         self._wal.release_to(record.index)
         self._log.info(_CALLER, "saved snapshot", **{"snapshot-index": record.index})
-        compact_index = self._compact_index(record.index)
-        if compact_index >= self._storage.first_index():
-            self._storage.compact(compact_index)
-            self._log.info(_CALLER, "compacted Raft logs", **{"compact-index": compact_index})
+        if self._compact(record.index):
+            self._log.info(_CALLER, "compacted Raft logs", **{"compact-index": self._storage.first_index() - 1})
         self.busy = False
+
+    def _compact(self, index: int) -> bool:
+        """Drop entries from memory after a snapshot at `index`. Return whether there were any to drop."""
+        compact_index = self._compact_index(index)
+        if compact_index < self._storage.first_index():
+            return False
+        self._storage.compact(compact_index)
+        return True
 
     def _compact_index(self, index: int) -> int:
         """Return the last entry that can be dropped after a snapshot at `index`."""
@@ -172,7 +184,7 @@ class Snapshots:
         """Return the last entry to drop if only the configured catch-up entries are kept."""
         config, storage = self._config, self._storage
         droppable = max(index - config.snapshot_catchup_entries, storage.first_index() - 1)
-        if droppable >= index:
+        if droppable >= index or storage.held_bytes <= config.snapshot_log_bytes:
             return droppable
         size = 0
         for entry in reversed(storage.entries(droppable + 1, index + 1, NO_LIMIT)):

@@ -52,6 +52,8 @@ class ServerConfig:
         old="experimental-snapshot-catchup-entries")
     snapshot_log_bytes: int = 256 << 20
     """The Raft log is in memory, so this much new data also triggers a snapshot. No more is kept after a snapshot."""
+    log_trim_entries: int = 500
+    """Between snapshots, the log in memory is cut to the catch-up entries after so many entries, as in etcd."""
 
     max_snapshots: int = flag("max-snapshots", "uint", 5,
         "Maximum number of snapshot files to retain (0 is unlimited). Deprecated in v3.6 and will be decommissioned in "
