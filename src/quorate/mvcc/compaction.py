@@ -4,9 +4,9 @@ A compaction at revision C keeps what reads at C or later need: all revisions af
 to C if that is a put. It also keeps tombstones exactly at C, so that a watch from C misses no deletion.
 
 Compactions run one at a time. Each scans the `key` bucket up to C in steps, and pauses after every `batch_limit`
-entries. A step reads fewer entries if values are large. It compacts the index entry of each key that it finds, and
-deletes the revisions that are not kept. Every indexed revision is in the bucket, so this compacts the whole index
-without a separate long scan.
+entries. A step reads fewer entries if values are large. It deletes the revisions that are not kept, and compacts the
+index entries of their keys. Every indexed revision is in the bucket, so this compacts the whole index without a
+separate long scan.
 
 Progress is stored for crash recovery:
     meta/scheduledCompactRev     written when a compaction is accepted
@@ -58,6 +58,7 @@ class _Row:
 
     def __init__(self, revision: bytes, key: bytes, size: int, record: bytes | None) -> None:
         self.revision = revision
+        self.main = main_of(revision)
         self.key = key
         self.size = size
         self.record = record
@@ -210,8 +211,9 @@ class Compactor:
                 key = record_key(cursor)
             except ValueError as error:
                 raise CorruptError("db", -1, f"revision {revision.hex()}: {error}") from error
-            hasher.add(cursor, revision)
-            rows.append(_Row(revision, key, cursor.end_at - cursor.value_at, cursor.value() if pinned else None))
+            row = _Row(revision, key, cursor.end_at - cursor.value_at, cursor.value() if pinned else None)
+            hasher.add(cursor, revision, row.main, key)
+            rows.append(row)
         job.next = cursor.rest
         return rows
 
@@ -220,8 +222,8 @@ class Compactor:
         deleted: list[tuple[bytes, bytes]] = []
         for row in rows:
             revision, record = row.revision, row.record
-            index.compact(row.key, job.rev)
-            if not index.keeps(row.key, main_of(revision), sub_of(revision), job.rev):
+            if not index.keeps(row.key, row.main, sub_of(revision), job.rev):
+                index.compact(row.key, job.rev)
                 job.backend.delete(KEY, revision)
                 self.keys_deleted += 1
                 self.bytes_deleted += row.size

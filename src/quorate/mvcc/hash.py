@@ -60,13 +60,12 @@ class RevisionHasher:
         self._start = 0
         self._end = 0
 
-    def add(self, entry: Cursor, revision: bytes) -> None:
-        """Add the current entry of a cursor, whose key is `revision`. Raises ValueError."""
-        main = main_of(revision)
+    def add(self, entry: Cursor, revision: bytes, main: int, key: bytes | None) -> None:
+        """Add the current entry of a cursor. `key` is that of its record, if known. Raises ValueError."""
         if main > self._rev:
             return
         if main <= self._compact_rev:
-            if self._index.at(record_key(entry), self._kept_at) != (main, sub_of(revision)):
+            if self._index.at(key or record_key(entry), self._kept_at) != (main, sub_of(revision)):
                 return
             if main == self._compact_rev and is_tombstone(revision):
                 return
@@ -80,7 +79,8 @@ class RevisionHasher:
     def add_all(self, cursor: Cursor) -> bytes:
         """Add all entries of a cursor, and return the key to resume at. Raises CorruptError, ValueError."""
         while cursor.next():
-            self.add(cursor, cursor.key())
+            revision = cursor.key()
+            self.add(cursor, revision, main_of(revision), None)
         return cursor.rest
 
     def finish(self) -> RevisionHash:

@@ -36,7 +36,9 @@ _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOS
 _FLOCK: Final = struct.Struct("hhqqi4x")
 _HAS_OFD: Final = sys.platform == "linux" and hasattr(fcntl, "F_OFD_SETLK") and struct.calcsize("P") == 8
 _MAX_IO: Final = 0x7FFFF000  # the most bytes that one read or write transfers on Linux
-_MAX_PARTS: Final = 1024  # IOV_MAX of Linux and macOS
+# IOV_MAX. A part may be a view of the file that is written, which only Linux is known to support: elsewhere, parts are
+# joined first.
+_MAX_PARTS: Final = 1024 if sys.platform == "linux" else -1
 
 P = ParamSpec("P")
 R = TypeVar("R")

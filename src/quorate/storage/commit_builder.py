@@ -99,11 +99,13 @@ def _divide(
     pairs: Iterator[tuple[bytes, bytes | None]], bucket: Bucket, keys: list[bytes], values: list[bytes]
 ) -> bool:
     """Apply the deletes among the next changes, and collect the puts. Return False if there were no more changes."""
-    part = list(islice(pairs, _STEP_CHANGES))
-    for key, value in part:
+    deleted: list[bytes] = []
+    before = len(keys)
+    for key, value in islice(pairs, _STEP_CHANGES):
         if value is None:
-            bucket.delete(key)
+            deleted.append(key)
         else:
             keys.append(key)
             values.append(value)
-    return bool(part)
+    bucket.delete_all(deleted)
+    return bool(deleted) or len(keys) > before

@@ -196,6 +196,16 @@ def test_parts_are_written_in_order(place: tuple[Disk, str], count: int) -> None
     file.close()
 
 
+def test_a_part_may_be_a_view_of_the_same_file(place: tuple[Disk, str]) -> None:
+    disk, root = place
+    data = random.Random(1).randbytes(1 << 16)
+    file = disk.open(f"{root}/f", create=True)
+    file.write_at(data, 0)
+    file.write_parts([b"x", file.map()[100:5000]], 4901, 8192)
+    assert file.read_at(4901, 8192) == b"x" + data[100:5000]
+    file.close()
+
+
 def test_a_short_write_of_parts_is_completed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os_disk.os, "pwritev", lambda fd, parts, at: os.pwrite(fd, b"".join(parts)[:4], at))
     file = OsDisk().open(str(tmp_path / "f"), create=True)

@@ -52,6 +52,7 @@ DEFAULT_FILL: Final = 0.5
 _MIN_ENTRIES: Final = 2  # per page after a split
 _APPEND_STEP: Final = 4096  # entries
 _STEP_PAGES: Final = 4  # read or written between yields, each of which passes through every level of the tree
+_LINEAR_SEARCH: Final = 16  # changes
 _JOINED_BYTES: Final = 512  # a page with smaller entries is joined, because each part of a write has a fixed cost
 
 T = TypeVar("T")
@@ -84,7 +85,7 @@ class Node:
     def __init__(self, leaf: bool) -> None:
         self.leaf = leaf
         self.keys: list[bytes] = []
-        self.values: list[bytes] = []
+        self.values: list[bytes | memoryview] = []  # views: of old pages, which are not reused until the next commit
         self.flags: list[int] = []  # empty: all are plain pairs
         self.children: list[int] = []
         self.shrunk = False  # entries were deleted: it may have to be merged
@@ -104,9 +105,9 @@ class Node:
         """Take over all entries of the sibling to the right."""
         if self.flags or right.flags:
             self.flags = (self.flags or [0] * len(self.keys)) + (right.flags or [0] * len(right.keys))
-        self.keys += right.keys
-        self.values += right.values
-        self.children += right.children
+        self.keys.extend(right.keys)
+        self.values.extend(right.values)
+        self.children.extend(right.children)
 
 
 class Editor:
@@ -325,9 +326,19 @@ def inline_page(node: Node) -> bytes:
 def _keep(node: Node, leaf: Leaf, index: int, key: bytes, flagged: bool) -> None:
     """Add an unchanged element of a page to a node."""
     node.keys.append(key)
-    node.values.append(leaf.value(index))
+    node.values.append(leaf.shared_value(index))
     if flagged:
         node.flags.append(leaf.flags(index))
+
+
+def _node_of(leaf: Leaf) -> Node:
+    """Return a leaf page as a node."""
+    node = Node(True)
+    flagged = leaf.has_flags()
+    leaf.prefetch()
+    for index in range(leaf.count):
+        _keep(node, leaf, index, leaf.key(index), flagged)
+    return node
 
 
 class _Change:
@@ -360,14 +371,13 @@ class _Change:
 
     def leaf(self, leaf: Leaf, low: int, high: int) -> Generator[None, None, Node | None]:
         """Apply changes to a leaf page. Many changes after its last key are appended in steps."""
-        if high - low <= _APPEND_STEP or self.headers or leaf.all_flags():
+        if high - low <= _APPEND_STEP or self.headers or leaf.has_flags():
             return self._merge(leaf, low, high)
         middle = bisect_right(self.keys, leaf.key(leaf.count - 1), low, high) if leaf.count else low
         node = self._merge(leaf, low, middle)
         changed = node is not None
         if node is None:
-            node = Node(True)
-            leaf.add_pairs(node.keys, node.values)
+            node = _node_of(leaf)
         before = len(node.keys)
         while middle < high:
             end = min(middle + _APPEND_STEP, high)
@@ -387,7 +397,7 @@ class _Change:
     def _merge(self, leaf: Leaf, low: int, high: int) -> Node | None:
         """Return a node that merges a page with the changes. Values that are deleted or replaced are not read."""
         node = Node(True)
-        flagged = bool(self.headers) or bool(leaf.all_flags())
+        flagged = bool(self.headers) or leaf.has_flags()
         changed = False
         leaf.prefetch()
         at = 0  # the first old entry that is not taken over yet
@@ -427,8 +437,9 @@ class _Change:
         children = self.pages.children(page, base)
         nodes: list[Node | None] = [None] * len(keys)
         changed = False
+        index = max(bisect_right(keys, self.keys[low]) - 1, 0)
         while low < high:
-            index, end = self._next_child(keys, low, high)
+            index, end = self._next_child(keys, index, low, high)
             pgid = children[index]
             head = self.pages.head(pgid)
             if is_branch(head) or end - low > _APPEND_STEP:
@@ -454,17 +465,26 @@ class _Change:
             if node is None:
                 branch.keys.append(keys[index])
                 branch.children.append(children[index])
-            else:
-                yield from self.editor.cut(node, self.fill, branch)
+                continue
+            first = 0
+            while first < len(node.keys):  # like `Editor.cut`, without a generator for each node
+                first = self.editor.cut_page(node, self.fill, branch, first, 0)
+                if self.editor.ends_step():
+                    yield
         return branch
 
-    def _next_child(self, keys: list[bytes], low: int, high: int) -> tuple[int, int]:
-        """Return which child of a branch page covers the change `low`, and where that child's changes end."""
-        index = max(bisect_right(keys, self.keys[low]) - 1, 0)
+    def _next_child(self, keys: list[bytes], index: int, low: int, high: int) -> tuple[int, int]:
+        """Return which child from `index` on covers the change `low`, and where that child's changes end."""
+        while index + 1 < len(keys) and keys[index + 1] <= self.keys[low]:
+            index += 1
         if index + 1 == len(keys):
             return index, high
-        # Always advance. Otherwise a corrupt page with unordered keys would cause an endless loop.
-        return index, max(bisect_left(self.keys, keys[index + 1], low, high), low + 1)
+        # A leaf has few changes, and a binary search would touch a dozen keys that are not in the CPU's cache.
+        bound = keys[index + 1]
+        for end in range(low + 1, min(low + _LINEAR_SEARCH, high)):
+            if self.keys[end] >= bound:
+                return index, end
+        return index, bisect_left(self.keys, bound, low + 1, high)
 
     def _small_leaf(self, pgid: int, head: bytes, low: int, high: int) -> Node | None:
         """Like `page`, for a leaf with few changes. It saves two generators for each leaf of a compaction."""
@@ -506,12 +526,10 @@ class _Change:
         pgid = children[index]
         page = self.pages.head(pgid)
         base = pgid * self.pages.page_size
-        node = Node(not is_branch(page))
-        if node.leaf:
-            leaf = self.pages.leaf(page, pgid)
-            leaf.add_pairs(node.keys, node.values)
-            node.flags = leaf.all_flags()
+        if not is_branch(page):
+            node = _node_of(self.pages.leaf(page, pgid))
         else:
+            node = Node(False)
             node.keys = self.pages.branch_keys(page, base)
             node.children = self.pages.children(page, base)
         self.editor.release_page(page, pgid)

@@ -289,12 +289,12 @@ class Leaf:
         """Return the flags of an element."""
         return int(read_u32_le(self.head, PAGE_HEADER_SIZE + ELEMENT_SIZE * index))
 
-    def all_flags(self) -> list[int]:
-        """Return the flags of all elements, or an empty list if all are zero."""
+    def has_flags(self) -> bool:
+        """Return whether any element has flags."""
+        flags = 0
         for index in range(self.count):
-            if self.flags(index):
-                return [self.flags(each) for each in range(self.count)]
-        return []
+            flags |= self.flags(index)
+        return flags != 0
 
     def span(self, index: int) -> tuple[int, int, int]:
         """Return the start of an element's key, the start of its value, and its end, within the page."""
@@ -323,6 +323,13 @@ class Leaf:
         _, middle, end = self.span(index)
         return self.read(middle, end)
 
+    def shared_value(self, index: int) -> bytes | memoryview:
+        """Like `value`, without copying from the map. The result is valid until the page is reused."""
+        _, middle, end = self.span(index)
+        if end <= len(self.head):
+            return self.head[middle:end]
+        return self.pages.view[self.base + middle : self.base + end]
+
     def search(self, key: bytes) -> tuple[int, bool]:
         """Return the position of the first element whose key is not below `key`, and whether it has that key."""
         low = 0
@@ -342,14 +349,6 @@ class Leaf:
         """Prepare to read most elements. If they are small, one copy of the page costs less than a slice for each."""
         if len(self.head) < self.size <= self.count << 10:
             self.head = self.pages.read(self.base, self.base + self.size)
-
-    def add_pairs(self, keys: list[bytes], values: list[bytes]) -> None:
-        """Add all keys and values to the lists."""
-        self.prefetch()
-        for index in range(self.count):
-            start, middle, end = self.span(index)
-            keys.append(self.read(start, middle))
-            values.append(self.read(middle, end))
 
 
 def is_branch(page: bytes) -> bool:

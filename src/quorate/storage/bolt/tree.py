@@ -261,8 +261,12 @@ class Scan:
     def _decode(self, leaf: Leaf) -> bool:
         keys: list[bytes] = []
         values: list[bytes] = []
-        leaf.add_pairs(keys, values)
-        flags = leaf.all_flags()
+        leaf.prefetch()
+        for index in range(leaf.count):
+            start, middle, end = leaf.span(index)
+            keys.append(leaf.read(start, middle))
+            values.append(leaf.read(middle, end))
+        flags = [leaf.flags(each) for each in range(leaf.count)] if leaf.has_flags() else []
         self.base = leaf.base
         if self._start:
             # Only the first leaf with pairs can hold keys below the start.

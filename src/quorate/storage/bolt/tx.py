@@ -204,15 +204,30 @@ class Bucket:
     def append(self, keys: list[bytes], values: list[bytes]) -> None:
         """Put many keys: the same as `put` for each, but quick when they ascend and lie above all changes so far."""
         assert len(keys) == len(values), f"{len(keys)} keys with {len(values)} values"
+        if self._ascend(keys):
+            self._tail_keys += keys
+            self._tail_values += values
+        else:
+            for index in range(len(keys)):
+                self.put(keys[index], values[index])
+
+    def delete_all(self, keys: list[bytes]) -> None:
+        """Remove many keys: the same as `delete` for each, and quick under the same condition as `append`."""
+        if self._ascend(keys):
+            self._tail_keys += keys
+            self._tail_values += [None] * len(keys)
+        else:
+            for key in keys:
+                self.delete(key)
+
+    def _ascend(self, keys: list[bytes]) -> bool:
+        """Return whether keys are valid, ascend, and lie above all changes so far."""
         above = self._tail_keys[-1] if self._tail_keys else self._highest
         for key in keys:
             if key <= above or len(key) > MAX_KEY_SIZE:
-                for index in range(len(keys)):
-                    self.put(keys[index], values[index])
-                return
+                return False
             above = key
-        self._tail_keys += keys
-        self._tail_values += values
+        return True
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key with the changes so far; None when there is none or it names a bucket."""

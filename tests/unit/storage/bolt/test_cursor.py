@@ -1,4 +1,4 @@
-"""Reading in place agrees with a model, and with decoding whole pages."""
+"""Reading and changing pages in place agrees with a model, and with decoding whole pages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quorate.storage.bolt.cursor import Cursor, TreeCursor
 from quorate.storage.bolt.page import BRANCH_CACHE_BYTES
 from quorate.storage.bolt.tree import PART_BYTES
 from quorate.storage.schema import KEY
-from tests.unit.storage.bolt.memory import commit, fill_revisions, new_db, revision, sample_db
+from tests.unit.storage.bolt.memory import assert_clean, commit, fill_revisions, new_db, plain_db, revision, sample_db
 from tests.unit.storage.loop import FakeLoop
 from tests.unit.storage.test_backend import committed, start
 
@@ -83,6 +83,31 @@ def test_the_cache_of_branch_pages_is_bounded() -> None:
     assert tree is not None
     assert tree.get(revision(150)) is not None
     assert len(db.pages.branches) == 2, "only the path of this lookup is left"
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_changes_in_bulk_match_a_model(seed: int) -> None:
+    """Covers ascending and unordered deletes, and a leaf that takes more changes than one step appends."""
+    rng = random.Random(seed)
+    _, db = new_db()
+    model: dict[bytes, bytes] = {}
+    top = 0
+    for count in rng.sample([3, 40, 300, 4200], 4):
+        tx = db.begin_write()
+        bucket = tx.create_bucket(KEY)
+        deleted = [revision(number) for number in range(top + 3) if rng.random() < (0.1, 0.5, 0.99)[seed % 3]]
+        if seed > 2:
+            rng.shuffle(deleted)
+        bucket.delete_all(deleted)
+        for key in deleted:
+            model.pop(key, None)
+        added = {revision(top + n): rng.randbytes(rng.choice([1, 9, 9, 2000])) for n in range(count)}
+        bucket.append(list(added), list(added.values()))
+        model |= added
+        top += count
+        commit(db, tx)
+        assert_clean(db)
+        assert plain_db(db) == (0, [(KEY, (0, sorted(model.items())))])
 
 
 def outcome(read: Callable[[], Part]) -> Part | str:
