@@ -23,7 +23,7 @@ from compiled import client_modules, compiled_modules, hot_modules  # noqa: E402
 CORES = os.cpu_count() or 1
 TARGET = Path("build/c")
 UNITS = 8  # C files per kind (hot and cold); each costs the compiler a second for 900 kB of declarations
-LEVELS = {"hot": "-O2", "cold": "-O0"}
+LEVELS = {"hot": "-O2", "runtime": "-O2", "cold": "-O0"}
 
 # The parts of Python.h that a shim needs. Parsing the full header would take longer than compiling all shims.
 SHIM_HEADER = """
