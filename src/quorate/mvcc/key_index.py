@@ -26,7 +26,6 @@ range is scanned.
 from __future__ import annotations
 
 from bisect import bisect_left
-from struct import Struct
 from typing import Final
 
 from mypy_extensions import mypyc_attr
@@ -41,9 +40,7 @@ _WALK_STEP_MAX: Final = 1024
 _ALL: Final = 1 << 60
 RUN_KEYS: Final = 1 << 14  # keys that loading sorts in one step
 
-# An earlier revision: main, and sub * 2 + 1 for a tombstone or sub * 2 for a put.
-_REVISION: Final = Struct("<QQ")
-_PACK: Final = _REVISION.pack
+# An earlier revision is two little-endian u64: main, and sub * 2 + 1 for a tombstone or sub * 2 for a put.
 _SIZE: Final = 16
 
 
@@ -53,6 +50,14 @@ def _number(packed: bytearray, at: int) -> int:
     for place in range(at + 7, at - 1, -1):
         number = number << 8 | packed[place]
     return number
+
+
+def _store(packed: bytearray, at: int, number: int) -> None:
+    """Write a little-endian u64 over zeros. Compiled, this allocates nothing, unlike `Struct.pack`."""
+    while number:
+        packed[at] = number & 0xFF
+        number >>= 8
+        at += 1
 
 
 def _revision(packed: bytearray, place: int) -> tuple[int, int]:
@@ -70,15 +75,20 @@ class History:
         self.dead = dead
         self.create = create  # of the current generation; meaningless when dead
         self.version = version
-        self.older: bytearray | None = None  # packed, ascending
+        self.older: bytearray | None = None  # packed, ascending, followed by zeros for later ones
+        self.count = 0  # of the revisions in `older`
 
     def push(self, main: int, sub: int, dead: bool) -> None:
         """Make (main, sub) the latest revision."""
-        packed = _PACK(self.main, self.sub * 2 + 1 if self.dead else self.sub * 2)
-        if self.older is None:
-            self.older = bytearray(packed)
-        else:
-            self.older += packed
+        older = self.older
+        at = self.count * _SIZE
+        if older is None:
+            older = self.older = bytearray(_SIZE)
+        elif at == len(older):
+            older += bytes((1 + self.count // 4) * _SIZE)
+        _store(older, at, self.main)
+        _store(older, at + 8, self.sub * 2 + 1 if self.dead else self.sub * 2)
+        self.count += 1
         self.main = main
         self.sub = sub
         self.dead = dead
@@ -116,7 +126,7 @@ class History:
             return 0, 0
         older = self.older
         if older is not None:
-            for place in range(self._count_up_to(older, main - 1), len(older) // _SIZE):
+            for place in range(self._count_up_to(older, main - 1), self.count):
                 later, packed_sub = _revision(older, place)
                 if later > main or packed_sub >> 1 >= sub:
                     return later, packed_sub
@@ -128,6 +138,7 @@ class History:
         if older is None:
             return 0 if self.dead and self.main < rev else 1
         if self.main <= rev:
+            self.count = 0
             self.older = None
             return 0 if self.dead and self.main < rev else 1
         place = self._count_up_to(older, rev)
@@ -137,15 +148,17 @@ class History:
                 place -= 1
         # A compaction calls this once per old revision, so usually nothing is left to remove.
         if place > 0:
+            del older[self.count * _SIZE :]
             del older[: place * _SIZE]
-        if not older:
+            self.count -= place
+        if self.count == 0:
             self.older = None
-        return 1 + len(older) // _SIZE
+        return 1 + self.count
 
     def _count_up_to(self, older: bytearray, rev: int) -> int:
         """Return how many of the earlier revisions have main <= rev."""
         low = 0
-        high = len(older) // _SIZE
+        high = self.count
         while low < high:
             middle = (low + high) // 2
             if _number(older, middle * _SIZE) <= rev:
@@ -304,7 +317,8 @@ class KeyIndex:
             return []
         if isinstance(entry, int):
             return [(entry, 0, False)]
-        packed = list(_REVISION.iter_unpack(entry.older)) if entry.older is not None else []
+        older = entry.older
+        packed = [] if older is None else [_revision(older, place) for place in range(entry.count)]
         result = [(main, packed_sub >> 1, packed_sub & 1 == 1) for main, packed_sub in packed]
         result.append((entry.main, entry.sub, entry.dead))
         return result

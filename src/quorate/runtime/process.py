@@ -128,8 +128,7 @@ class Process:
     def _ready(self) -> None:
         for number in _SIGNAL_NAMES:
             self.loop.aio.add_signal_handler(number, self._on_signal, number)
-        gc.collect()
-        gc.freeze()
+        gc.freeze()  # a collection before this would take 15 ms, and free only a few hundred objects
         gc.set_threshold(*_GC_THRESHOLDS)
         if self.settings.listen_console_urls:
             self._console.start()

@@ -299,3 +299,19 @@ def test_long_keys_that_are_gone_take_little_memory() -> None:
     for rev in range(index.key_count_log.since, 202):
         assert index.key_count_log.net_creates(b"", b"", rev) == (0 if rev % 2 else -1)
     assert 0 < index.key_count_log.since < 190
+
+
+def test_a_history_keeps_large_revisions_through_growth_and_compaction() -> None:
+    dice = random.Random(1)
+    index = KeyIndex()
+    wanted: list[tuple[int, int, bool]] = []
+    for main in sorted({dice.getrandbits(dice.randrange(8, 64)) | 2 for _ in range(400)}):
+        sub = dice.getrandbits(dice.choice([0, 8, 63]))
+        index.put(b"k", main, sub)
+        wanted.append((main, sub, False))
+        if dice.random() < 0.05:
+            del wanted[: dice.randrange(len(wanted))]
+            index.compact(b"k", wanted[0][0])
+        assert index.revisions(b"k") == wanted
+        some = dice.choice(wanted)
+        assert index.at(b"k", some[0]) == some[:2]

@@ -14,6 +14,7 @@ Source: etcd's server/etcdmain/{main,etcd,config}.go.
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 from collections.abc import Sequence
@@ -32,6 +33,9 @@ if TYPE_CHECKING:
 _MAIN: Final = "etcdmain/etcd.go"
 _CONFIG: Final = "etcdmain/config.go"
 _FLAG: Final = "flags/flag.go"
+
+# Imports create about 60,000 objects and little garbage. By default the collector would run 90 times meanwhile.
+_STARTUP_GC_THRESHOLD: Final = 200_000
 
 LOADED: Final = (
     "loaded server configuration, other configuration command line flags and environment variables will be ignored if "
@@ -101,6 +105,7 @@ def print_version() -> None:
 
 
 def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
+    gc.set_threshold(_STARTUP_GC_THRESHOLD)
     from quorate.base.gotext import FlagValueError
     from quorate.cli.etcd.logger import build_log
     from quorate.cli.etcd.settings import NO_ADVERTISED, resolve
