@@ -86,6 +86,12 @@ def key_and_value_length(data: bytes) -> tuple[bytes, int]:
     return key, end - start
 
 
+def key_and_value_length_in(data: bytes, first: int, stop: int) -> tuple[bytes, int]:
+    """Like `key_and_value_length` of data[first:stop], without copying the record."""
+    key, _, _, _, start, end, _ = _fields(data, first, stop)
+    return key, end - start
+
+
 def _fields(data: bytes, first: int, stop: int) -> tuple[bytes, int, int, int, int, int, int]:
     """Return the fields of data[first:stop], with the value's start and end in it instead of the value.
 

@@ -16,6 +16,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from librt.strings import read_u64_be
+
 from quorate.errors import CorruptError
 
 PUT_LENGTH: Final = 17
@@ -50,10 +52,9 @@ def sub_of(key: bytes) -> int:
 
 def _number(key: bytes, at: int) -> int:
     """Return the big-endian u64 at an offset. Compiled, this allocates nothing, unlike `int.from_bytes`."""
-    number = 0
-    for place in range(at, at + 8):
-        number = number << 8 | key[place]
-    return number
+    if len(key) < at + 8:  # offline tools pass keys that are absent or corrupt
+        return int.from_bytes(key[at:], "big")
+    return int(read_u64_be(key, at))
 
 
 def is_tombstone(key: bytes) -> bool:
