@@ -23,20 +23,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from mypy_extensions import mypyc_attr
-
 from quorate.base.gotext import format_duration
 from quorate.base.histogram import Histogram, exponential
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import CorruptError
 from quorate.interfaces import Log, Loop, Timer
-from quorate.mvcc.hash import HASHES_KEPT, RevisionHash, RevisionHasher, record_key
+from quorate.mvcc.hash import HASHES_KEPT, RevisionHash, RevisionHasher
 from quorate.mvcc.key_index import KeyIndex
-from quorate.mvcc.pins import Pins
+from quorate.mvcc.pins import Pins, ScannedRevision
+from quorate.mvcc.record import key_and_value_length_in, key_of
 from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_key, sub_of
 from quorate.sched.limits import ITERATION_NS
 from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.backend import Backend
+from quorate.storage.bolt.cursor import Cursor
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, META, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
 
@@ -52,16 +52,16 @@ def read_meta_revision(backend: Backend | ReadView, name: bytes) -> int:
     return main_of(stored)
 
 
-@mypyc_attr(acyclic=True)
-class _Row:
-    """An entry of the `key` bucket. Its record of `size` bytes is copied only if a pin may need it."""
-
-    def __init__(self, revision: bytes, key: bytes, size: int, record: bytes | None) -> None:
-        self.revision = revision
-        self.main = main_of(revision)
-        self.key = key
-        self.size = size
-        self.record = record
+def _scanned(entry: Cursor) -> ScannedRevision:
+    """Parse the current entry of a cursor. Raises CorruptError only if not even the record's key can be read."""
+    try:
+        key, value_length = key_and_value_length_in(entry.data, entry.value_at, entry.end_at)
+    except ValueError:
+        try:
+            key, value_length = key_of(entry.value()), 0
+        except ValueError as error:
+            raise CorruptError("db", -1, f"revision {entry.key().hex()}: {error}") from error
+    return ScannedRevision(entry.key(), key, value_length, entry.end_at - entry.value_at)
 
 
 class _Job:
@@ -200,35 +200,27 @@ class Compactor:
             self._finish(job, hasher)
         self.pause_ms.observe((self._loop.monotonic_ns() - begin_ns) // MILLISECOND)  # whole milliseconds, as in etcd
 
-    def _read(self, job: _Job, hasher: RevisionHasher) -> list[_Row]:
+    def _read(self, job: _Job, hasher: RevisionHasher) -> list[ScannedRevision]:
         """Hash the next entries, and return what is needed to delete them."""
         cursor = job.backend.cursor(KEY, job.next, job.end, self._batch_limit - job.since_pause)
-        pinned = len(self._pins) > 0
-        rows: list[_Row] = []
+        rows: list[ScannedRevision] = []
         while cursor.next():
-            revision = cursor.key()
-            try:
-                key = record_key(cursor)
-            except ValueError as error:
-                raise CorruptError("db", -1, f"revision {revision.hex()}: {error}") from error
-            row = _Row(revision, key, cursor.end_at - cursor.value_at, cursor.value() if pinned else None)
-            hasher.add(cursor, revision, row.main, key)
+            row = _scanned(cursor)
+            hasher.add(cursor, row.revision, row.key)
             rows.append(row)
         job.next = cursor.rest
         return rows
 
-    def _delete_superseded(self, job: _Job, rows: list[_Row]) -> None:
+    def _delete_superseded(self, job: _Job, rows: list[ScannedRevision]) -> None:
         index = job.index
-        deleted: list[tuple[bytes, bytes]] = []
+        deleted: list[ScannedRevision] = []
         for row in rows:
-            revision, record = row.revision, row.record
-            if not index.keeps(row.key, row.main, sub_of(revision), job.rev):
+            if not index.keeps(row.key, main_of(row.revision), sub_of(row.revision), job.rev):
                 index.compact(row.key, job.rev)
-                job.backend.delete(KEY, revision)
-                self.keys_deleted += 1
-                self.bytes_deleted += row.size
-                if record is not None:
-                    deleted.append((revision, record))
+                job.backend.delete(KEY, row.revision)
+                deleted.append(row)
+                self.bytes_deleted += row.record_length
+        self.keys_deleted += len(deleted)
         self._pins.deleted(deleted)
 
     def _finish(self, job: _Job, hasher: RevisionHasher) -> None:

@@ -60,12 +60,13 @@ class RevisionHasher:
         self._start = 0
         self._end = 0
 
-    def add(self, entry: Cursor, revision: bytes, main: int, key: bytes | None) -> None:
+    def add(self, entry: Cursor, revision: bytes, key: bytes | None) -> None:
         """Add the current entry of a cursor. `key` is that of its record, if known. Raises ValueError."""
+        main = main_of(revision)
         if main > self._rev:
             return
         if main <= self._compact_rev:
-            if self._index.at(key or record_key(entry), self._kept_at) != (main, sub_of(revision)):
+            if self._index.at(key or key_of(entry.value()), self._kept_at) != (main, sub_of(revision)):
                 return
             if main == self._compact_rev and is_tombstone(revision):
                 return
@@ -79,8 +80,7 @@ class RevisionHasher:
     def add_all(self, cursor: Cursor) -> bytes:
         """Add all entries of a cursor, and return the key to resume at. Raises CorruptError, ValueError."""
         while cursor.next():
-            revision = cursor.key()
-            self.add(cursor, revision, main_of(revision), None)
+            self.add(cursor, cursor.key(), None)
         return cursor.rest
 
     def finish(self) -> RevisionHash:
@@ -92,16 +92,6 @@ class RevisionHasher:
         whole = self._end - self._start == len(data)  # compiled code copies even a slice of everything
         self._crc = extend(self._crc, data if whole else data[self._start : self._end])
         self._start = self._end
-
-
-def record_key(entry: Cursor) -> bytes:
-    """Return `key_of` the current record of a cursor, normally without copying the record. Raises ValueError."""
-    data, at = entry.data, entry.value_at
-    if at + 2 < entry.end_at and data[at] == 0x0A and data[at + 1] < 0x80:
-        end = at + 2 + data[at + 1]
-        if end <= entry.end_at:
-            return data[at + 2 : end]
-    return key_of(entry.value())
 
 
 class HashJob:

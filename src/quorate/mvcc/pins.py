@@ -5,7 +5,20 @@ It waits for COMPACTION_WAIT_NS at most. A reader that has not finished by then 
 
 from __future__ import annotations
 
+from mypy_extensions import mypyc_attr
+
 from quorate.sched.limits import COMPACTION_WAIT_NS
+
+
+@mypyc_attr(acyclic=True)
+class ScannedRevision:
+    """What a compaction needs of an entry of the `key` bucket. The record itself is not copied."""
+
+    def __init__(self, revision: bytes, key: bytes, value_length: int, record_length: int) -> None:
+        self.revision = revision
+        self.key = key
+        self.value_length = value_length
+        self.record_length = record_length
 
 
 class Pin:
@@ -22,7 +35,7 @@ class Pin:
         """Called when a compaction stops waiting for this pin."""
         self.lost = True
 
-    def deleted(self, rows: list[tuple[bytes, bytes]]) -> None:
+    def deleted(self, rows: list[ScannedRevision]) -> None:
         """Called with the revisions that a compaction has just deleted."""
 
 
@@ -49,7 +62,7 @@ class Pins:
     def remove(self, pin: Pin) -> None:
         self._pins.pop(pin, None)
 
-    def deleted(self, rows: list[tuple[bytes, bytes]]) -> None:
+    def deleted(self, rows: list[ScannedRevision]) -> None:
         """Notify the pins of the revisions that a compaction has deleted."""
         for pin in self._pins:
             pin.deleted(rows)

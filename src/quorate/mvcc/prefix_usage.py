@@ -24,12 +24,13 @@ from mypy_extensions import mypyc_attr
 
 from quorate.base.units import SECOND
 from quorate.errors import is_fatal
-from quorate.mvcc.pins import Pin
-from quorate.mvcc.record import key_and_value_length
+from quorate.mvcc.pins import Pin, ScannedRevision
+from quorate.mvcc.record import key_and_value_length, key_and_value_length_in
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.store import Store
 from quorate.proto import LEVEL_NAME_MAX
 from quorate.sched.scheduler import CLIENT
+from quorate.storage.bolt.cursor import Cursor
 from quorate.storage.schema import KEY
 
 LEVELS_MAX: Final = 20_000
@@ -101,7 +102,7 @@ class _Follower(Pin):
         """A compaction waits."""
         self._usage.on_compaction_waiting()
 
-    def deleted(self, rows: list[tuple[bytes, bytes]]) -> None:
+    def deleted(self, rows: list[ScannedRevision]) -> None:
         """A compaction has deleted some revisions."""
         self._usage.deleted(rows)
 
@@ -154,11 +155,8 @@ class PrefixUsage:
         end = revision_key((self._base if building else now) + 1, 0)
         if self._next >= end:
             return False
-        rows, rest = store.backend.part(KEY, self._next, end, limit)
-        if building:
-            self._add(rows)
-        else:
-            rest = self._follow(rows) or rest
+        cursor = store.backend.cursor(KEY, self._next, end, limit)
+        rest = self._add(cursor) if building else self._follow(cursor)
         self._next = rest or end
         pin.rev = max(main_of(self._next) - 1, self._base)
         return main_of(self._next) <= now
@@ -287,28 +285,31 @@ class PrefixUsage:
         self._pin = _Follower(self, self._base)
         store.pins.put(self._pin)
 
-    def _add(self, rows: list[tuple[bytes, bytes]]) -> None:
-        """Count what is there at the base revision."""
+    def _add(self, cursor: Cursor) -> bytes:
+        """Count what is there at the base revision. Return the key to resume at."""
         index, base = self._index, self._base
-        for revision, record in rows:
-            key, value = key_and_value_length(record)
+        while cursor.next():
+            revision = cursor.key()
+            key, value = key_and_value_length_in(cursor.data, cursor.value_at, cursor.end_at)
             if not is_tombstone(revision):
                 main, sub = index.at(key, base)
                 if main == main_of(revision) and sub == sub_of(revision):
                     self._change(key, _ABSENT, value, 0)
                     continue
             self._change(key, _ABSENT, _ABSENT, len(key) + value)
+        return cursor.rest
 
-    def _follow(self, rows: list[tuple[bytes, bytes]]) -> bytes:
+    def _follow(self, cursor: Cursor) -> bytes:
         """Count each change against the record that it replaced, until a page of replaced records has been read.
 
-        Return the first revision that was not counted, or b"" if all were.
+        Return the key to resume at.
         """
         left = self._store.options.page_bytes
-        for revision, record in rows:
+        while cursor.next():
+            revision = cursor.key()
             if left <= 0:
                 return revision
-            key, value = key_and_value_length(record)
+            key, value = key_and_value_length_in(cursor.data, cursor.value_at, cursor.end_at)
             main, sub = self._index.before(key, main_of(revision), sub_of(revision))
             old, history = _ABSENT, len(key) if is_tombstone(revision) else 0
             if main:
@@ -316,15 +317,14 @@ class PrefixUsage:
                 history += len(key) + old
                 left -= old
             self._change(key, old, _ABSENT if is_tombstone(revision) else value, history)
-        return b""
+        return cursor.rest
 
-    def deleted(self, rows: list[tuple[bytes, bytes]]) -> None:
+    def deleted(self, rows: list[ScannedRevision]) -> None:
         """Subtract revisions that a compaction has deleted. None of them is a key's current revision."""
         if self._store.index is self._index:
-            for revision, record in rows:
-                if revision < self._next:
-                    key, value = key_and_value_length(record)
-                    self._change(key, _ABSENT, _ABSENT, -len(key) - value)
+            for row in rows:
+                if row.revision < self._next:
+                    self._change(row.key, _ABSENT, _ABSENT, -len(row.key) - row.value_length)
 
     def _change(self, key: bytes, old: int, new: int, history: int) -> None:
         """Count a value whose size changed from `old` to `new`, and `history` more bytes of history."""
