@@ -21,7 +21,7 @@ from quorate.mvcc.watch.watcher import encode_event
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import WatchResponse
 from quorate.sched.budget import Budgets
-from quorate.sched.limits import COMPACTION_WAIT_NS, STALLED_WATCH_NS, WATCH_BATCH_BYTES
+from quorate.sched.limits import COMPACTION_WAIT_NS, STALLED_WATCH_NS, WATCH_BATCH_BYTES, WATCH_BATCH_REVISIONS
 from tests.unit.mvcc.fakes import Buckets, FakeBackend, Member, Seen, Sink, see
 from tests.unit.mvcc.model import Model
 
@@ -267,8 +267,10 @@ def test_revisions_of_one_applied_batch_are_merged_and_shared() -> None:
     assert member.hub.slow_watchers() == 0
 
 
-@pytest.mark.parametrize("sizes", [[100_000] * 30, [10, WATCH_BATCH_BYTES - 20, 10], [200_000, 900_000, 1_500_000]])
-def test_merged_revisions_stay_below_the_batch_size(sizes: list[int]) -> None:
+@pytest.mark.parametrize(
+    "sizes", [[100_000] * 30, [10, WATCH_BATCH_BYTES - 20, 10], [200_000, 900_000, 1_500_000], [1] * 1100]
+)
+def test_merged_revisions_stay_within_the_limits_of_a_batch(sizes: list[int]) -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a")
@@ -279,6 +281,7 @@ def test_merged_revisions_stay_below_the_batch_size(sizes: list[int]) -> None:
     member.loop.run()
     assert [len(fields[4]) for _, fields, _ in sink.seen(0)] == sizes
     for call, parts in zip(sink.calls, sink.parts, strict=True):
+        assert len(call[2]) <= WATCH_BATCH_REVISIONS
         assert len(call[2]) == 1 or sum(len(part.data) for part in parts) <= WATCH_BATCH_BYTES
 
 

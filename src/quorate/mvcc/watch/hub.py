@@ -19,7 +19,7 @@ Guarantees: all events of a revision come in one call of the sink. The revision 
 event. No sink is called from inside `watch`. Nothing is buffered for an unsynced watcher; it only has `min_rev`.
 
 Between `hold` and `flush`, which enclose a batch of applied entries, the revisions of a synced watcher are merged into
-one response, within the same size limit as a batch from the history. etcd merges revisions only for unsynced watchers.
+one response, within the same limits as a batch from the history. etcd merges revisions only for unsynced watchers.
 Its Go client spends about 8 microseconds on a response, so fewer responses are what makes a fan-out faster.
 
 A stream with unsynced watchers is a job of its client, and pins the history that they need (see `pins`). They take
@@ -184,7 +184,8 @@ class WatchHub:
             return
         if self._holding and self._bytes < self._merged_bytes // 4:  # the rest is for the next transaction
             cost = _WATCHER_COST * len(self._notified) + self._matches + self._sent_bytes // _BYTES_PER_COST
-            if cost < self.step_cost:
+            revisions = self.history.current_rev + 1 - self._notified[0].first_rev if self._notified else 0
+            if cost < self.step_cost and revisions < limits.WATCH_BATCH_REVISIONS:
                 self._held_cost = cost
                 return
         self._send_pending()
