@@ -62,14 +62,14 @@ class KeySet:
     """A set of keys. It has one shard until it reaches SPLIT_KEYS, because there may be many small sets."""
 
     def __init__(self) -> None:
-        self._shards: tuple[set[bytes], ...] = (_new_set(),)
+        self._shards: list[set[bytes]] = untracked([_new_set()])
 
     def add(self, key: bytes) -> None:
         """Add a key if it is absent."""
         shard = self._shard(key)
         shard.add(key)
         if len(self._shards) == 1 and len(shard) == SPLIT_KEYS:
-            self._shards = tuple([_new_set() for _ in range(SHARDS)])
+            self._shards = [_new_set() for _ in range(SHARDS)]
             for each in shard:
                 self._shard(each).add(each)
 

@@ -16,7 +16,7 @@ _UNTRACK: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrac
 
 
 def untracked(container: T) -> T:
-    """Hide a list, set or dictionary from the collector, and return it. Its elements must never refer back to it."""
+    """Hide a built-in container from the collector, and return it. Its elements must never refer back to it."""
     if gc.is_tracked(container):
         _UNTRACK(container)
     return container
