@@ -65,8 +65,8 @@ CLUSTER: Final = (
             Edit(
                 "server/consensus/raft_loop.py",
                 "            return\n        except Exception as trouble:\n            self._die(trouble)\n"
-                "            return\n        self.schedule()\n\n    def _call_raft",
-                "            return\n        self.schedule()\n\n    def _call_raft",
+                "            return\n        if self._node.has_ready() or",
+                "            return\n        if self._node.has_ready() or",
             ),
         ),
     ),
