@@ -131,13 +131,13 @@ class Proposals:
         header = suffix if info is NOBODY else info.header + suffix
         origins = self.origins
         origin: Origin | None = None
-        added, unix_ms = b"", 0
+        who, when, unix_ms = b"", b"", 0
         if origins is not None:
             origins.update_time(begun_ns)
             origin, unix_ms = origins.of_call(done), origins.unix_ms
-            added = origin.timed_header(origins.time_header)
-        data = entry_data(kind, raw, header, added)
-        if len(data) - len(added) > max_bytes:
+            who, when = origin.header, origins.time_header
+        data = entry_data(kind, raw, header, who, when)
+        if len(data) - len(who) - len(when) > max_bytes:
             return False
         pending = self._pending[suffix] = Pending(kind, request, done, data, self._ticks.now, info, begun_ns)
         pending.origin, pending.unix_ms = origin, unix_ms

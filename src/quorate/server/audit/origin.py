@@ -58,8 +58,6 @@ class Origin:
         self._who = self._fields
         self._suffix = b""
         self._joined = self._fields
-        self._time_header = b""
-        self._timed = self.header
 
     def who(self, user: str, suffix: bytes = b"") -> bytes:
         """Return the fields that name the caller, and `suffix`. The member's own requests have no user, not root."""
@@ -71,13 +69,6 @@ class Origin:
             self._suffix = suffix
             self._joined = self._who + suffix
         return self._joined
-
-    def timed_header(self, time_header: bytes) -> bytes:
-        """Return `header` and `time_header`. The requests that a connection sends together share the result."""
-        if time_header is not self._time_header:
-            self._time_header = time_header
-            self._timed = self.header + time_header
-        return self._timed
 
 
 def _encode(text: str) -> bytes:

@@ -118,9 +118,9 @@ class RequestIds:
         return self._member_bits | self._counter
 
 
-def entry_data(kind: int, raw: bytes, suffix: bytes, origin: bytes = b"") -> bytes:
-    """Return an entry's data: the request's bytes as field `kind`, then the header fields `origin` and `suffix`."""
-    return b"%b%b%b%b%b" % (varint(kind << 3 | BYTES), varint(len(raw)), raw, origin, suffix)
+def entry_data(kind: int, raw: bytes, suffix: bytes, origin: bytes = b"", time: bytes = b"") -> bytes:
+    """Return an entry's data: the request's bytes as field `kind`, then the header fields, with `suffix` last."""
+    return b"%b%b%b%b%b%b" % (varint(kind << 3 | BYTES), varint(len(raw)), raw, origin, time, suffix)
 
 
 class ParsedEntry:
