@@ -221,6 +221,7 @@ def test_all_members_come_to_the_same_state(world: World) -> None:
 
 def test_a_member_with_a_backlog_of_more_than_5000_entries_refuses_requests(world: World) -> None:
     leader, late = world.leader(), world.followers()[0]
+    world.parts[leader.member_id].config.snapshot_catchup_entries = 10_000  # or it would send a snapshot instead
     world.cut.add(late.member_id)
     answers = [world.put(leader, b"k", b"%d" % number) for number in range(6000)]
     world.wait(*answers)
