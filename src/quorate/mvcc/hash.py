@@ -55,7 +55,7 @@ class RevisionHasher:
         self._compact_rev = compact_rev
         self._kept_at = rev if keeps_any else compact_rev
         self._crc: int = value(KEY)
-        # The bytes that are not in `_crc` yet. A page stores keys and values in hash order, so it takes one call.
+        # The bytes that are not in `_crc` yet. A page stores keys and values in hash order, so one call hashes many.
         self._data = b""
         self._start = 0
         self._end = 0

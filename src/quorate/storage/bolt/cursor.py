@@ -5,14 +5,20 @@
         ...                        parse cursor.data from cursor.key_at, cursor.value_at and up to cursor.end_at
     start = cursor.rest            b"" at the end of the range
 
-The pairs of a leaf page are copied out of the map together, and share one `data`. A cursor does not pin its state, so
-it must be used up before the next commit finishes.
+The pairs of a few leaf pages are copied out of the map together, and share one `data`. A cursor does not pin its state,
+so it must be used up before the next commit finishes.
 """
 
 from __future__ import annotations
 
+from typing import Final
+
+from mypy_extensions import mypyc_attr
+
 from quorate.storage.bolt.page import BUCKET_FLAG, Leaf
 from quorate.storage.bolt.tree import PART_BYTES, Leaves, Tree
+
+_DATA_BYTES: Final = 32 << 10  # a copy for each leaf spent a tenth of a compaction in malloc
 
 
 class Cursor:
@@ -59,6 +65,17 @@ class ListCursor(Cursor):
         return True
 
 
+@mypyc_attr(acyclic=True)
+class _Run:
+    """The elements index..stop-1 of a leaf page. Byte 0 of the page would be at `offset` in the cursor's `data`."""
+
+    def __init__(self, leaf: Leaf, index: int, stop: int) -> None:
+        self.leaf = leaf
+        self.index = index
+        self.stop = stop
+        self.offset = 0
+
+
 class TreeCursor(Cursor):
     """A cursor over the pairs that `Tree.part` returns (`end` b"": no end). `rest` is `then` at the end."""
 
@@ -70,46 +87,59 @@ class TreeCursor(Cursor):
         self._end = end
         self._pairs_left = limit
         self._bytes_left = PART_BYTES
-        self._leaf: Leaf | None = None
-        self._index = 0  # the next element of the leaf
-        self._stop = 0  # the element after the last one to read
-        self._offset = 0  # of `data` in the leaf
+        self._runs: list[_Run] = []  # the unread part of `data`, last run first
 
     def next(self) -> bool:
         """Step to the next pair; False if there is none. Raises CorruptError."""
         while True:
-            leaf, index = self._leaf, self._index
-            if self._pairs_left <= 0 or (index == self._stop and self._bytes_left <= 0):
+            if self._pairs_left <= 0 or (not self._runs and self._bytes_left <= 0):
                 self.rest = self.key() + b"\x00"
                 return False
-            if leaf is None or index == self._stop:
-                if not self._next_leaf():
-                    return False
-                continue
-            self._index = index + 1
-            if not leaf.flags(index) & BUCKET_FLAG:
-                start, middle, end = leaf.span(index)
-                self.key_at = start - self._offset
-                self.value_at = middle - self._offset
-                self.end_at = end - self._offset
+            if not self._runs and not self._fill():
+                return False
+            run = self._runs[-1]
+            index = run.index
+            run.index = index + 1
+            if run.index == run.stop:
+                self._runs.pop()
+            if not run.leaf.flags(index) & BUCKET_FLAG:
+                start, middle, end = run.leaf.span(index)
+                self.key_at = start + run.offset
+                self.value_at = middle + run.offset
+                self.end_at = end + run.offset
                 self._pairs_left -= 1
                 self._bytes_left -= end - middle
                 return True
 
-    def _next_leaf(self) -> bool:
-        leaf = self._leaves.next()
-        if leaf is None:
-            return False
-        first = leaf.search(self._start)[0] if self._start else 0
+    def _fill(self) -> bool:
+        """Copy the pairs of the next pages into `data`, but of no page beyond the limits. Return False at the end."""
+        parts: list[bytes | memoryview] = []
+        size = pairs = 0
+        while pairs < self._pairs_left and size < min(_DATA_BYTES, self._bytes_left):
+            leaf = self._leaves.next()
+            if leaf is None:
+                break
+            run = self._run_of(leaf)
+            if run.index >= run.stop:
+                continue
+            low, high = leaf.size, 0
+            for index in range(run.index, run.stop):
+                start, _, end = leaf.span(index)
+                low, high = min(low, start), max(high, end)
+            parts.append(leaf.share(low, high))
+            run.offset = size - low
+            self._runs.append(run)
+            size += high - low
+            pairs += run.stop - run.index
+        self._runs.reverse()
+        self.data = b"".join(parts)
+        return bool(parts)
+
+    def _run_of(self, leaf: Leaf) -> _Run:
+        """Return the elements of the next page that are in the range."""
+        run = _Run(leaf, leaf.search(self._start)[0] if self._start else 0, leaf.count)
         self._start = b""
-        stop = leaf.count
         if self._end and self._leaves.last >= self._end:
-            stop = max(first, leaf.search(self._end)[0])
+            run.stop = leaf.search(self._end)[0]
             self._leaves.stop()
-        low, high = leaf.size, 0
-        for index in range(first, stop):
-            start, _, end = leaf.span(index)
-            low, high = min(low, start), max(high, end)
-        self.data = leaf.read(min(low, high), high)
-        self._leaf, self._index, self._stop, self._offset = leaf, first, stop, low
-        return True
+        return run

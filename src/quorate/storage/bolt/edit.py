@@ -326,7 +326,8 @@ def inline_page(node: Node) -> bytes:
 def _keep(node: Node, leaf: Leaf, index: int, key: bytes, flagged: bool) -> None:
     """Add an unchanged element of a page to a node."""
     node.keys.append(key)
-    node.values.append(leaf.shared_value(index))
+    _, middle, end = leaf.span(index)
+    node.values.append(leaf.share(middle, end))
     if flagged:
         node.flags.append(leaf.flags(index))
 

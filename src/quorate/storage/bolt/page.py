@@ -323,12 +323,11 @@ class Leaf:
         _, middle, end = self.span(index)
         return self.read(middle, end)
 
-    def shared_value(self, index: int) -> bytes | memoryview:
-        """Like `value`, without copying from the map. The result is valid until the page is reused."""
-        _, middle, end = self.span(index)
+    def share(self, start: int, end: int) -> bytes | memoryview:
+        """Like `read`, without copying from the map. The result is valid until the page is reused."""
         if end <= len(self.head):
-            return self.head[middle:end]
-        return self.pages.view[self.base + middle : self.base + end]
+            return self.head[start:end]
+        return self.pages.view[self.base + start : self.base + end]
 
     def search(self, key: bytes) -> tuple[int, bool]:
         """Return the position of the first element whose key is not below `key`, and whether it has that key."""

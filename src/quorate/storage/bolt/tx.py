@@ -34,9 +34,9 @@ from quorate.storage.bolt.tree import NO_PAGE, Tree
 
 EMPTY_LEAF: Final = HEADER.pack(0, LEAF, 0, 0)
 GROWTH_STEP: Final = 16 << 20  # bytes that the file grows beyond what is needed (bbolt >= 1.3.7: AllocSize)
-# Bytes of adjacent pages in one write. Linux caches a write in folios of up to its size, and maps a whole folio when
-# one byte is read: after writes of 4 MiB, 1,500 reads made a file of 256 MiB resident.
-_WRITE_LIMIT: Final = 256 << 10
+# Bytes of adjacent pages in one write. Linux caches a write in folios of up to its size, and may map a whole folio when
+# one byte is read. After writes of 4 MiB, a read made 2 MiB resident; after writes of this size 64 KiB, as in etcd.
+_WRITE_LIMIT: Final = 128 << 10
 
 
 class Readers:

@@ -197,7 +197,7 @@ def test_deleting_a_bucket_frees_all_that_is_in_it() -> None:
 
 
 def test_the_order_of_writes() -> None:
-    """Pages ascending and joined up to 256 KiB, sync, meta alone, sync; the file longer first."""
+    """Pages ascending and joined up to 128 KiB, sync, meta alone, sync; the file longer first."""
     disk, db = new_db()
     file = disk.files["db"]
     file.operations.clear()
@@ -207,9 +207,9 @@ def test_the_order_of_writes() -> None:
     assert file.operations == []
     done.write()
     kinds = [(kind, number) for kind, number, _ in file.operations]
-    pages = [("write", 4 * 1024), ("write", 260 * 1024)]
+    pages = [("write", 4 * 1024), ("write", 132 * 1024), ("write", 260 * 1024)]
     assert kinds == [("truncate", done.grow_to), *pages, ("sync", 0), ("write", 0), ("sync", 0)]
-    assert len(file.operations[4][2]) == 1024
+    assert len(file.operations[5][2]) == 1024
     db.finish(done)
     assert db.meta.txid == 2
     tx = db.begin_write()
