@@ -19,6 +19,7 @@ from quorate.mvcc.store import StoreOptions  # noqa: E402
 from quorate.peer import stream  # noqa: E402
 from quorate.proto import TIMES_OF_MAX  # noqa: E402
 from quorate.runtime.listeners import RESERVED_DESCRIPTORS  # noqa: E402
+from quorate.runtime.mapping import RESERVED_BYTES
 from quorate.sched import limits  # noqa: E402
 from quorate.sched.budget import Budgets  # noqa: E402
 from quorate.server.consensus.snapshots import HELD_LOGS  # noqa: E402
@@ -154,15 +155,17 @@ def sizing() -> list[str]:
     caches = StoreOptions().cache_bytes + key_count_log.BYTES_MAX + limits.WATCH_CACHE_BYTES
     per_peer = 2 * stream.MAX_QUEUED_BYTES
     fixed = log + caches + limits.UNSAVED_BYTES + 2 * per_peer
-    entries = CONFIG.snapshot_count + CONFIG.snapshot_catchup_entries
+    entries = CONFIG.log_trim_entries + CONFIG.snapshot_catchup_entries
     totals = (limits.MIN_TOTAL_BYTES, 512 * MIB, GIB, TOTAL_BYTES)
     return [
         "## Choosing a container memory limit",
         text("""First measure the *baseline*: the memory of a member that has your data and no clients. It grows with
             the number of keys, uncompacted revisions and leases. On Linux, read it shortly after a restart:"""),
         "    grep RssAnon /proc/PID/status",
-        text("""Do not use `process_resident_memory_bytes` for this. It includes pages of the memory-mapped database
-            file, which the kernel can reclaim. Then add up the worst case:"""),
+        text(f"""Do not use `process_resident_memory_bytes` for this. It includes pages of the memory-mapped database
+            file, which the kernel can reclaim, and which a member releases after its start and after each compaction.
+            Virtual memory says even less: unless `ulimit -v` is set, a member reserves {size(RESERVED_BYTES)} of
+            addresses for that file. Then add up the worst case:"""),
         table(
             ("Part", "At most", "Notes"),
             (
@@ -175,7 +178,7 @@ def sizing() -> list[str]:
                 "Raft log",
                 mib(log),
                 f"Reached only with large values or a lagging follower. Otherwise the log holds up to {entries:,} "
-                "entries (`--snapshot-count` plus `--snapshot-catchup-entries`).",
+                f"entries (`--snapshot-catchup-entries` plus {CONFIG.log_trim_entries}).",
             ),
             ("Caches", mib(caches), "Values, key counts and recent watch events."),
             ("Database batch", mib(limits.UNSAVED_BYTES), "Applied entries that wait for a database commit."),
@@ -312,6 +315,8 @@ def scheduling() -> list[str]:
         text(f"""An iteration of the event loop has a deadline of {duration(limits.ITERATION_NS)}. After it, all work
             except consensus shrinks to steps of {duration(limits.STEP_NS)}. `quorate_loop_step_seconds` shows how long
             single steps take."""),
+        text(f"""While writes follow each other closely, the leader tells followers of a commit with the next entries,
+            or after {duration(limits.DEFER_NS)} at most."""),
         table(
             ("Priority", "Work", "Time per iteration"),
             ("consensus", "Raft, apply, peer connections, lease timers", f"slices of {consensus}"),

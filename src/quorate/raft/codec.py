@@ -43,10 +43,10 @@ MAX_ENTRIES: Final = 1 << 18  # per message; a MsgApp carries 1 MB of entries, a
 
 def entry_head(entry: Entry) -> bytes:
     """Return the bytes that precede an entry's data, so that callers can copy the data just once."""
-    kind = b"\x08\x00\x10" if entry.type == 0 else b"\x08" + varint(entry.type) + b"\x10"
-    data = entry.data
-    size = b"" if data is None else b'"' + varint(len(data))
-    return b"".join((kind, varint(entry.term), b"\x18", varint(entry.index), size))
+    kind, term, index, data = varint(entry.type), varint(entry.term), varint(entry.index), entry.data
+    if data is None:
+        return b"\x08%b\x10%b\x18%b" % (kind, term, index)
+    return b"\x08%b\x10%b\x18%b\x22%b" % (kind, term, index, varint(len(data)))
 
 
 def encode_entry(entry: Entry) -> bytes:

@@ -43,7 +43,6 @@ _pack: Final = struct.Struct("<II").pack
 # By the number of padding bytes: the high half of the length word, and the padding itself.
 _HIGH: Final = [0] + [(0x80 | pad) << 24 for pad in range(1, 8)]
 _PAD: Final = [bytes(pad) for pad in range(8)]
-_KINDS: Final = [bytes((0x08, kind, 0x10)) for kind in range(SNAPSHOT + 1)]
 
 
 class WalSnapshot:
@@ -133,8 +132,9 @@ class Framer:
 
 def _fields(kind: int, crc: int, size: int) -> bytes:
     """Return the bytes that precede a record's data. A negative size means that it has none."""
-    head = _KINDS[kind] + varint(crc)
-    return head if size < 0 else head + b"\x1a" + varint(size)
+    if size < 0:
+        return b"\x08%b\x10%b" % (varint(kind), varint(crc))
+    return b"\x08%b\x10%b\x1a%b" % (varint(kind), varint(crc), varint(size))
 
 
 def wal_name(number: int, index: int) -> str:
