@@ -19,7 +19,7 @@ from quorate.mvcc.store import StoreOptions  # noqa: E402
 from quorate.peer import stream  # noqa: E402
 from quorate.proto import TIMES_OF_MAX  # noqa: E402
 from quorate.runtime.listeners import RESERVED_DESCRIPTORS  # noqa: E402
-from quorate.runtime.mapping import RESERVED_BYTES
+from quorate.runtime.mapping import RESERVED_BYTES  # noqa: E402
 from quorate.sched import limits  # noqa: E402
 from quorate.sched.budget import Budgets  # noqa: E402
 from quorate.server.consensus.snapshots import HELD_LOGS  # noqa: E402
