@@ -5,8 +5,8 @@ first. Each later change is then counted against the record that it replaced. `s
 short steps while the write rate is low, so the result is usually almost ready when it is requested.
 
 A pin keeps unread history from being compacted, and a waiting compaction makes the scan run without pauses. If the
-write rate is high or the compaction would wait long, the statistics are discarded instead. They are rebuilt when the
-load drops, or for the next query.
+write rate is high or the compaction would wait long, the statistics are discarded instead, unless only a short burst of
+writes is missing. They are rebuilt when the load drops, or for the next query.
 
     /registry/pods/a/web-0      b""  <-  /  <-  /registry/  <-  /registry/pods/  <-  /registry/pods/a/
 
@@ -36,9 +36,11 @@ from quorate.storage.schema import KEY
 LEVELS_MAX: Final = 20_000
 DEPTH_MAX: Final = 32
 FOLLOWED_MAX: Final = 100_000  # if the scan lags by more revisions than this, it starts over instead of catching up
+REBUILD_RATIO: Final = 4  # with so many keys per uncounted revision, catching up takes half the time of a rebuild
 RESULT_LEVELS_MAX: Final = 10_000
 RESULT_BYTES_MAX: Final = 2 << 20  # of the names of the levels in one result
 STEP: Final = 100
+EVICT_BYTES: Final = 8 << 20  # after reading this much, release the mapped pages, or the whole file would stay resident
 PAUSE_NS: Final = 10_000_000  # between background steps
 POLL_INTERVAL_NS: Final = 1 * SECOND  # between checks for background work
 BUSY: Final = 500  # puts per poll interval above which the background refresh stops
@@ -127,6 +129,7 @@ class PrefixUsage:
         self._poll_puts = store.counts.puts  # and the put counter at that time
         self._busy = False
         self._failed = False
+        self._read_bytes = 0  # since the mapped pages were last released
 
     def ask(self) -> None:
         """Start a query. If the statistics lag too far, they are discarded and rebuilt."""
@@ -158,6 +161,9 @@ class PrefixUsage:
         cursor = store.backend.cursor(KEY, self._next, end, limit)
         rest = self._add(cursor) if building else self._follow(cursor)
         self._next = rest or end
+        if self._read_bytes > EVICT_BYTES:
+            self._read_bytes = 0
+            store.backend.evict_map()
         pin.rev = max(main_of(self._next) - 1, self._base)
         return main_of(self._next) <= now
 
@@ -240,7 +246,8 @@ class PrefixUsage:
         if self._catching_up:
             return
         alone = self._store.loop.monotonic_ns() - self._asked_ns > QUERY_IDLE_NS
-        if (alone and self._busy) or self._lag() > self._followed_max:
+        near = not self._building() and self._lag() * REBUILD_RATIO < self._index.live.count(b"", b"")
+        if (alone and self._busy and not near) or self._lag() > self._followed_max:
             self.let_go()
         else:
             self._catching_up = True
@@ -291,6 +298,7 @@ class PrefixUsage:
         while cursor.next():
             revision = cursor.key()
             key, value = key_and_value_length_in(cursor.data, cursor.value_at, cursor.end_at)
+            self._read_bytes += cursor.end_at - cursor.key_at
             if not is_tombstone(revision):
                 main, sub = index.at(key, base)
                 if main == main_of(revision) and sub == sub_of(revision):
@@ -316,6 +324,7 @@ class PrefixUsage:
                 old = key_and_value_length(self._store.stored(main, sub))[1]
                 history += len(key) + old
                 left -= old
+            self._read_bytes += cursor.end_at - cursor.key_at + history
             self._change(key, old, _ABSENT if is_tombstone(revision) else value, history)
         return cursor.rest
 

@@ -55,7 +55,7 @@ class Backend(BatchedDb):
         self.read_view(_HashRun(self._loop, self.hash_seconds, done).start)
 
     def evict_map(self) -> None:
-        """After a scan of the whole file, release the resident memory of its mapping, in the background."""
+        """After a long scan, release the resident memory of its mapping, in the background."""
         self._loop.work(self._db.evict_map, _ignore)
 
     # -- defragmentation

@@ -8,7 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from quorate.errors import RpcError
-from quorate.mvcc.prefix_usage import BUSY, POLL_INTERVAL_NS, QUERY_IDLE_NS, Level, PrefixUsage
+from quorate.mvcc.prefix_usage import BUSY, EVICT_BYTES, POLL_INTERVAL_NS, QUERY_IDLE_NS, Level, PrefixUsage
 from quorate.mvcc.record import key_and_value_length
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.store import StoreOptions
@@ -169,6 +169,35 @@ def test_it_keeps_count_while_little_is_written() -> None:
     assert len(store.pins) == 0  # so much is not looked at for nobody
     turns(loop.now_ns + 3 * POLL_INTERVAL_NS)
     assert by_name(usage.levels(b"", 9)) == scanned(member, b"")
+
+
+def test_a_short_burst_before_a_compaction_is_counted_without_a_rebuild() -> None:
+    member = Member()
+    store, loop = member.store, member.loop
+    for number in range(10 * BUSY):
+        store.put(b"a/%d" % number, b"x", 0, False)
+    usage = asked(PrefixUsage(store), 1000)
+    loop.now_ns += 2 * QUERY_IDLE_NS
+    usage._poll()
+    for number in range(2 * BUSY):
+        store.put(b"a/%d" % number, b"xx", 0, False)
+    usage._poll()
+    assert usage._busy
+    store.compact(store.current_rev, None)
+    while store.compactor.busy():
+        loop.turn()
+        assert len(store.pins) == 1
+    assert by_name(usage.levels(b"", 9)) == scanned(member, b"")
+
+
+def test_a_long_scan_releases_the_mapped_pages(monkeypatch) -> None:
+    member = Member()
+    evictions = []
+    monkeypatch.setattr(type(member.store.backend), "evict_map", lambda _: evictions.append(1))
+    for number in range(20):
+        member.store.put(b"a/%d" % number, bytes(EVICT_BYTES // 8), 0, False)
+    asked(PrefixUsage(member.store), 1)
+    assert len(evictions) == 2
 
 
 def test_the_deepest_levels_are_given_up_when_there_are_many() -> None:
