@@ -101,7 +101,8 @@ class Plan:
             pre_vote=self.pre_vote,
             snapshot_count=self.snapshot_count,
             snapshot_catchup_entries=self.catchup_entries,
-            log_trim_entries=max(40, self.snapshot_count // 20),
+            # The observer reads applied entries from the log after each event, so a trim must leave it a whole batch.
+            log_trim_entries=10 if self.catchup_entries >= 50 else 1 << 30,
             purge_interval_ns=self.purge_interval_ns,
             max_learners=MAX_LEARNERS,
             strict_reconfig_check=self.strict_reconfig,
