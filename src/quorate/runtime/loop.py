@@ -271,6 +271,8 @@ def log_fatal(log: ZapLog, error: BaseException) -> None:
     elif isinstance(error, OSError):
         if error.errno in _DISK_FULL:
             what = "the disk is full; stopping the member. Free some disk space, then restart the member"
+        elif error.errno == errno.ENOMEM:
+            what = "out of memory or address space; stopping the member. Raise its memory limit or ulimit -v"
         else:
             what = "a file operation failed; stopping the member. Check the disk and the file's permissions"
         fields = {"error": reason_of(error)}

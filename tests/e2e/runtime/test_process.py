@@ -269,14 +269,16 @@ def test_the_last_line_names_file_and_offset(tmp_path: Path) -> None:
         loop.fatal(OSError(errno.ENOSPC, "No space left on device", "/d/member/snap/db"))
         loop.fatal(OSError(errno.EIO, "Input/output error"))
         loop.fatal(KeyError("x"))
+        loop.fatal(OSError(errno.ENOMEM, "Cannot allocate memory"))
     finally:
         loop.close()
-    assert codes == [2, 1, 1, 2]
+    assert codes == [2, 1, 1, 2, 1]
     found = [json.loads(line) for line in path.read_text().splitlines()]
     assert {line["level"] for line in found} == {"fatal"}
     assert (found[0]["path"], found[0]["offset"]) == ("/d/member/wal/0.wal", 512)
     assert found[1]["msg"] == "the disk is full; stopping the member. Free some disk space, then restart the member"
     assert found[1]["path"] == "/d/member/snap/db"
+    assert found[4]["msg"].startswith("out of memory or address space; stopping the member")
     assert found[2]["msg"] == "a file operation failed; stopping the member. Check the disk and the file's permissions"
     assert "KeyError" in found[3]["stacktrace"]
 
