@@ -375,7 +375,8 @@ def test_a_client_that_never_reads_is_not_served_further_and_costs_little():
                     plain.sendall(headers(stream, b"/test.Echo/Big") + data(stream, b"100000"))
             world.until(lambda: world.listener.group.sockets)
             sock = next(iter(world.listener.group.sockets))
-            world.until(lambda: sock.write_paused and len(sock.endpoint.streams) > 1_000, 30)  # the requests wait
+            # The requests wait as streams, or unread if a time slice ended before they were parsed.
+            world.until(lambda: sock.write_paused and (sock.read_paused or len(sock.endpoint.streams) > 1_000), 30)
             assert world.do(sock.endpoint.backlog) < 8 << 20
             assert world.router.methods[b"/test.Echo/Big"].sent < 500
             # Once it reads, all is served.
