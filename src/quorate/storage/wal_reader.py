@@ -336,6 +336,8 @@ class _Replay:
             place = snapshot.index - start.index - 1
             if place >= len(self.entries) or self.entries[place].term != snapshot.term:
                 self._replaced = snapshot.index
+                if place < len(self.entries):
+                    self._reach(self.state.commit)  # no snapshot can contradict a committed entry
         elif snapshot.index == start.index and snapshot.term == start.term:
             self.found = True
             if self._start_term not in (0, start.term):
