@@ -29,13 +29,13 @@ _CACHED_RECORD_MAX: Final = 1 << 10
 
 
 class StoreOptions:
-    """Sizes and intervals. The defaults are etcd's, for the settings that etcd has."""
+    """Sizes and intervals. The defaults are etcd's, for the settings that etcd has, unless noted."""
 
     def __init__(
         self,
         cache_bytes: int = 16 << 20,
         compaction_batch_limit: int = 1000,
-        compaction_sleep_ns: int = 10_000_000,
+        compaction_sleep_ns: int = 5_000_000,  # half of etcd's, because a batch here holds no lock that writes need
         hash_batch: int = 2000,
         bulk_keys: int = 100,
         page_bytes: int = 256 << 10,
