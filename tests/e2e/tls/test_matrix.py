@@ -184,7 +184,7 @@ def dial_as_client(context: ssl.SSLContext, host: str, peer: Peer) -> None:
 def dial_as_member(context: ClientContext, host: str, peer: Peer) -> None:
     session = context.engine().session(host)
     while not session.handshake():
-        session.feed(peer.answer(session.output()))
+        session.records.feed(peer.answer(session.records.output()))
     context.verify(session, host)
 
 

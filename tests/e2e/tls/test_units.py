@@ -109,7 +109,7 @@ def test_without_a_cipher_of_tls_1_2_only_tls_1_3_is_left(tmp_path: Path) -> Non
     client = Engine(TlsInfo(max_version="TLS1.2"), False, None, ("", "")).session()
     client.handshake()
     server = ServerContext(info, NullLog()).engine().session()
-    server.feed(client.output())
+    server.records.feed(client.records.output())
     with pytest.raises(TlsError, match="client offered only unsupported versions"):
         server.handshake()
 

@@ -120,19 +120,19 @@ def test_the_peer_can_read_a_rejection(suite: str, rejecting: str, authority: Au
     engines[0].context.set_tls13_ciphersuites(suite.encode())
     client, server = (engine.session() for engine in engines)
     client.handshake()
-    server.feed(client.output())
+    server.records.feed(client.records.output())
     server.handshake()
-    client.feed(server.output())
+    client.records.feed(server.records.output())
     assert client.handshake()
     if rejecting == "client":
-        server.feed(client.rejection(42))
+        server.records.feed(client.rejection(42))
     else:
-        server.feed(client.output())
+        server.records.feed(client.records.output())
         assert server.handshake()
-        assert server.output() == b"", "no session tickets in TLS 1.3"
-        client.feed(server.rejection(42))
+        assert server.records.output() == b"", "no session tickets in TLS 1.3"
+        client.records.feed(server.rejection(42))
     with pytest.raises(TlsError, match="remote error: tls: bad certificate"):
-        (server.handshake if rejecting == "client" else client.read)()
+        (server.handshake if rejecting == "client" else client.records.read)()
 
 
 def test_the_key_exchange_is_the_one_that_go_prefers(authority: Authority, tmp_path: Path) -> None:

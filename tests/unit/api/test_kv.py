@@ -4,6 +4,7 @@ import pytest
 
 from quorate import errors
 from quorate.proto import rpc_pb2 as pb
+from quorate.server.shared.config import ServerConfig
 from tests.unit.api.fakes import Bench, text_of
 
 RANGE, PUT, DELETE = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Put", "/etcdserverpb.KV/DeleteRange"
@@ -83,3 +84,17 @@ def test_an_empty_range_end_is_none():
     assert pb.RangeResponse.FromString(bench.call(RANGE, b"\x0a\x01b\x12\x01c\x12\x00").messages[0]).count == 1
     assert pb.RangeResponse.FromString(bench.call(RANGE, b"\x0a\x02\x12\x00").messages[0]).count == 0
     assert pb.DeleteRangeResponse.FromString(bench.call(DELETE, b"\x0a\x01b\x12\x00").messages[0]).deleted == 1
+
+
+def test_the_service_applies_its_limits_to_scanned_requests():
+    def guarded(then):
+        compare = pb.Compare(key=b"k", target=pb.Compare.MOD, mod_revision=0)
+        get = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
+        return pb.TxnRequest(compare=[compare], success=[then], failure=[get])
+
+    assert Bench(ServerConfig(max_txn_ops=0)).call(TXN, guarded(put_op())).error is errors.TOO_MANY_OPS
+    bench = Bench()
+    bench.server.room = False
+    assert bench.call(TXN, guarded(put_op())).error is errors.NO_SPACE
+    delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k"))
+    assert bench.call(TXN, guarded(delete)).error is None

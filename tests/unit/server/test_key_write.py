@@ -21,7 +21,6 @@ from quorate.server.kv.key_write import EntryScanner, KeyWrite, scan_put, scan_t
 from quorate.server.shared.alarm import CORRUPT, NOSPACE
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import PUT, TXN, RequestIds, entry_data, parse_entry
-from tests.unit.api.fakes import Bench
 from tests.unit.audit.world import Audited, Call
 from tests.unit.server.test_slow import Lines
 
@@ -147,16 +146,6 @@ def test_scanned_entries_equal_parsed_entries() -> None:
                 assert scanner.origin == parsed.header.quorate_origin
                 assert scanner.unix_ms == parsed.header.quorate_unix_ms
     assert 2000 < accepted < 15_000
-
-
-def test_the_service_applies_its_limits_to_scanned_requests() -> None:
-    request = guarded(b"a", 2, 0, _PUT_A, True)
-    assert Bench(ServerConfig(max_txn_ops=0)).call("/etcdserverpb.KV/Txn", request).error is errors.TOO_MANY_OPS
-    bench = Bench()
-    bench.server.room = False
-    assert bench.call("/etcdserverpb.KV/Txn", request).error is errors.NO_SPACE
-    delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"a"))
-    assert bench.call("/etcdserverpb.KV/Txn", guarded(b"a", 2, 0, delete, True)).error is None
 
 
 class Events(WatchSink):
