@@ -123,8 +123,9 @@ class WatchLine:
         self.reader.join(5)
 
     def ids(self) -> set[int]:
-        """Return the ids of the watchers that there are."""
-        last = {r.watch_id: r.canceled for r in list(self.responses) if r.created or r.canceled}
+        """Return the IDs of the watchers whose cancel request gets a response. That includes compacted ones."""
+        controls = [r for r in list(self.responses) if r.created or r.canceled]
+        last = {r.watch_id: r.canceled and not r.compact_revision for r in controls}
         return {watch_id for watch_id, canceled in last.items() if not canceled}
 
     def sentinels(self, watch_id: int) -> set[int]:
