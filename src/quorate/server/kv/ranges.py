@@ -8,7 +8,6 @@ Source: etcd server/etcdserver/txn/txn.go, executeRange.
 
 from __future__ import annotations
 
-from quorate.base.protowire import varint
 from quorate.mvcc.select import Selection
 from quorate.mvcc.store import Store, WriteTxn
 from quorate.proto.rpc_pb2 import RangeRequest
@@ -49,9 +48,7 @@ def run_get(store: Store, headers: Headers, request: RangeRequest, key: bytes) -
         answer = run_range(store, request)
         return headers.header(answer.rev) + answer.fields
     store.counts.ranges += 1
-    header = headers.header(store.current_rev)
-    record = store.current_record(key)
-    return header if record is None else b"".join([header, b"\x12", varint(len(record)), record, b"\x20\x01"])
+    return headers.get_response(store.current_rev, store.current_record(key))
 
 
 def is_filtered(request: RangeRequest) -> bool:
