@@ -10,6 +10,7 @@ differences:
     the error when two operations of a transaction fail      3.5.1 checks puts before ranges; 3.6 checks in order
     a colon in the error for a malformed stream message      added by the gRPC library of 3.6
     a field with the wrong wire type in Range                Quorate treats it as unknown, as 3.7 does
+    the lease in a keys_only response                        3.7.4 returns 0; see docs/compatibility.md
     order of keys that sort equal, and of a lease's keys     unspecified
     the batching of watch events                             depends on timing
     responses to progress requests                           3.5.1 responds at once; 3.6 when all watchers are synced
@@ -524,6 +525,9 @@ SORT_FIELD = {1: "version", 2: "create_revision", 3: "mod_revision", 4: "value"}
 
 def _same_range(request: pb.RangeRequest, a: pb.RangeResponse, b: pb.RangeResponse) -> bool:
     """Compare; where keys tie in an unspecified order, compare what is specified."""
+    if request.keys_only and request.sort_target != pb.RangeRequest.VALUE and not any(kv.lease for kv in a.kvs):
+        for kv in b.kvs:
+            kv.lease = 0
     if request.sort_target == 0:
         return a == b
     field = SORT_FIELD[request.sort_target]
