@@ -32,7 +32,7 @@ from quorate.mvcc.hash import HASHES_KEPT, RevisionHash, RevisionHasher
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.pins import Pins, ScannedRevision
 from quorate.mvcc.record import key_and_value_length_in, key_of
-from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_key, sub_of
+from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_in, revision_key, sub_of
 from quorate.sched.limits import ITERATION_NS
 from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.backend import Backend
@@ -184,13 +184,14 @@ class Compactor:
             hasher = RevisionHasher(job.index, job.rev, job.before, job.any_key)
             job.hasher = hasher
             self._pins.deleted_rev = job.rev
-        rows = self._read(job, hasher)
-        self.owed -= min(self.owed, len(rows))
+        rows: list[ScannedRevision] = []
+        count = self._read(job, hasher, rows)
+        self.owed -= min(self.owed, count)
         index_begin_ns = self._loop.monotonic_ns()
         self._delete_superseded(job, rows)
         job.index_ns += self._loop.monotonic_ns() - index_begin_ns
         if job.next:
-            job.since_pause += len(rows)
+            job.since_pause += count
             if job.since_pause < self._batch_limit:
                 self._arm(0)
             else:
@@ -200,16 +201,21 @@ class Compactor:
             self._finish(job, hasher)
         self.pause_ms.observe((self._loop.monotonic_ns() - begin_ns) // MILLISECOND)  # whole milliseconds, as in etcd
 
-    def _read(self, job: _Job, hasher: RevisionHasher) -> list[ScannedRevision]:
-        """Hash the next entries, and return what is needed to delete them."""
+    def _read(self, job: _Job, hasher: RevisionHasher, rows: list[ScannedRevision]) -> int:
+        """Hash the next entries and return their number. Add those that may have to be deleted to `rows`."""
         cursor = job.backend.cursor(KEY, job.next, job.end, self._batch_limit - job.since_pause)
-        rows: list[ScannedRevision] = []
+        count = 0
         while cursor.next():
-            row = _scanned(cursor)
-            hasher.add(cursor, row.revision, row.key)
-            rows.append(row)
+            count += 1
+            main = revision_in(cursor.data, cursor.key_at, cursor.value_at)[0]
+            if job.index.superseded.may_contain(main):
+                row = _scanned(cursor)
+                hasher.add(cursor, row.revision, row.key)
+                rows.append(row)
+            else:
+                hasher.add_kept(cursor, main)
         job.next = cursor.rest
-        return rows
+        return count
 
     def _delete_superseded(self, job: _Job, rows: list[ScannedRevision]) -> None:
         index = job.index
@@ -217,6 +223,7 @@ class Compactor:
         for row in rows:
             if not index.keeps(row.key, main_of(row.revision), sub_of(row.revision), job.rev):
                 index.compact(row.key, job.rev)
+                index.superseded.remove(main_of(row.revision))
                 job.backend.delete(KEY, row.revision)
                 deleted.append(row)
                 self.bytes_deleted += row.record_length

@@ -70,6 +70,11 @@ class RevisionHasher:
                 return
             if main == self._compact_rev and is_tombstone(revision):
                 return
+        self.add_kept(entry, main)
+
+    def add_kept(self, entry: Cursor, main: int) -> None:
+        """Like `add`, for an entry that is known to be hashed, such as the current put of a key."""
+        if main <= self._compact_rev:
             self.any_older = True
         if entry.data is not self._data or entry.key_at != self._end:
             self._flush()

@@ -34,6 +34,7 @@ from quorate.mvcc.key_count_log import KeyCountLog
 from quorate.mvcc.key_map import KeyMap
 from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.mvcc.sorted_keys import SortedKeys
+from quorate.mvcc.superseded import Superseded
 from quorate.mvcc.untracked import untracked
 
 _WALK_STEP_MAX: Final = 1024
@@ -176,6 +177,7 @@ class KeyIndex:
         self.entries: KeyMap[int | History] = KeyMap()
         self.live = SortedKeys()
         self.dead = SortedKeys()
+        self.superseded = Superseded()  # the compaction removes each revision that it deletes
         self.looked = 0  # keys examined by reads at older revisions
         self.key_count_log = KeyCountLog(log_blocks, log_block_size)
         self._runs: list[list[bytes]] = []  # while loading: the keys in the order of their first revisions
@@ -203,7 +205,7 @@ class KeyIndex:
                 self._note_create(key, main)
             else:
                 history.version += 1
-        history.push(main, sub, False)
+        self._push(history, main, sub, False)
         return history.create, history.version
 
     def tombstone(self, key: bytes, main: int, sub: int) -> None:
@@ -228,8 +230,15 @@ class KeyIndex:
         else:
             history = entry
             assert not history.dead, key
-        history.push(main, sub, True)
+        self._push(history, main, sub, True)
         self.key_count_log.add(key, main * 2)
+
+    def _push(self, history: History, main: int, sub: int, dead: bool) -> None:
+        if not history.dead:
+            self.superseded.add(history.main)
+        if dead:
+            self.superseded.add(main)
+        history.push(main, sub, dead)
 
     def compact(self, key: bytes, rev: int) -> None:
         """Drop the key's revisions that no read at `rev` or later needs.
@@ -412,6 +421,8 @@ class KeyIndex:
                 shard[key] = main
             else:
                 shard[key] = History(create, version, main, sub, dead)
+            if dead:
+                self.superseded.add(main)
             if not self._runs or len(self._runs[-1]) == RUN_KEYS:
                 self._runs.append(untracked([]))
             self._runs[-1].append(key)
@@ -426,7 +437,7 @@ class KeyIndex:
             follows = first
         else:
             follows = dead or (create == history.create and version == history.version + 1)
-        history.push(main, sub, dead)
+        self._push(history, main, sub, dead)
         history.create = create
         history.version = version
         return follows

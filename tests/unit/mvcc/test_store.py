@@ -130,6 +130,9 @@ class Twins:
         assert indexed == on_disk
         assert on_disk == [(e.main, e.sub, e.key, e.fields is None) for e in self.model.kept()]
         live = [key for key in index.entries if index.current(key)[0]]
+        superseded = [m for m, s, key, _ in on_disk if index.current(key) != (m, s)]
+        assert len(index.superseded) == len(superseded)
+        assert all(map(index.superseded.may_contain, superseded))
         assert index.live.page(b"", b"", 0) == sorted(live)
         assert index.dead.page(b"", b"", 0) == sorted(set(index.entries) - set(live))
 

@@ -1,0 +1,27 @@
+"""The bitmap of superseded revisions agrees with a list of them."""
+
+from __future__ import annotations
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from quorate.mvcc.superseded import BLOCK_REVISIONS, Superseded
+
+MAINS = st.builds(
+    lambda block, offset: block * BLOCK_REVISIONS + offset, st.sampled_from([1, 2, 3, 1 << 52]), st.integers(-9, 9)
+)
+
+
+@settings(derandomize=True, deadline=None)
+@given(st.lists(MAINS, max_size=40), MAINS, st.randoms(use_true_random=False))
+def test_contains_what_remains_and_nothing_that_was_never_added(added, other, dice):
+    bitmap = Superseded()
+    for main in added:
+        bitmap.add(main)
+    assert bitmap.may_contain(other) == (other in added)
+    left = dice.sample(added, len(added))
+    while left:
+        assert len(bitmap) == len(left)
+        assert all(map(bitmap.may_contain, left))
+        bitmap.remove(left.pop())
+    assert not any(map(bitmap.may_contain, added))
