@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import posixpath
-from html import escape
 from urllib.parse import quote as url_quote
 
 from quorate.wire.web import Field, HttpReply, HttpRequest
@@ -27,6 +26,8 @@ def redirect(request: HttpRequest, reply: HttpReply, extra: list[Field], path: s
     headers = [*extra, (b"Location", target.encode("latin-1"))]
     body = b""
     if request.method in (b"GET", b"HEAD"):
+        from html import escape  # its table of entities takes 0.4 MB
+
         headers.append((b"Content-Type", b"text/html; charset=utf-8"))
         body = f'<a href="{escape(target)}">Temporary Redirect</a>.\n\n'.encode()
     reply.respond(307, headers, body if request.method == b"GET" else b"")

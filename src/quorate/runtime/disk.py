@@ -16,7 +16,6 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-import shutil
 import struct
 import sys
 import time
@@ -300,6 +299,8 @@ class OsDisk(Disk):
 
     @_storage
     def remove_tree(self, path: str) -> None:
+        import shutil  # with its compression libraries, 0.4 MB that a member rarely needs
+
         try:
             shutil.rmtree(path)
         except FileNotFoundError:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
 import socket
 import ssl
 import time
@@ -21,6 +20,8 @@ from quorate.server.boot.url_compare import Resolve, ResolveError
 from quorate.tls import TlsError
 
 if TYPE_CHECKING:
+    import http.client
+
     from quorate.runtime.tls.contexts import ClientContext
 
 MAX_RESPONSE_BYTES: Final = 16 << 20
@@ -69,6 +70,8 @@ class RemotePeers(PeerProbe):
             return list(pool.map(lambda url: self._get(url, limit_ns / SECOND, headers or {}, body), urls))
 
     def _get(self, text: str, limit_s: float, sent: dict[str, str], request_body: bytes) -> Answer | None:
+        import http.client  # 0.5 MB that only a joining member needs
+
         base, _, path = text.partition("://")[2].partition("/")
         try:
             url = parse_url(f"{text.partition('://')[0]}://{base}")

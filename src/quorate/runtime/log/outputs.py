@@ -11,11 +11,9 @@ from __future__ import annotations
 
 import calendar
 import errno
-import gzip
 import json
 import os
 import re
-import shutil
 import socket
 import stat
 import sys
@@ -220,6 +218,9 @@ class RotatingOutput(FileOutput):
 
 
 def _compress(path: str) -> None:
+    import gzip
+    import shutil
+
     with open(path, "rb") as source, gzip.open(f"{path}.gz.part", "wb") as target:
         shutil.copyfileobj(source, target)
     shutil.copymode(path, f"{path}.gz.part")
