@@ -611,6 +611,19 @@ def test_a_transaction_larger_than_a_batch_is_not_split() -> None:
     assert [len(call[2]) for call in sink.calls] == [2500, 1, 2500]
 
 
+def test_reading_a_large_revision_releases_the_mapped_pages(monkeypatch) -> None:
+    member = Member()
+    evictions = []
+    monkeypatch.setattr(type(member.store.backend), "evict_map", lambda _: evictions.append(1))
+    for n in range(40):
+        member.store.put(b"%05d" % n, bytes(1 << 20), 0, False)
+    delete(member, b"0", b"1")
+    sink, stream = start(member)
+    watch(stream, b"0", b"\x00", rev=member.store.current_rev, prev_kv=True)
+    member.loop.run()
+    assert (len(sink.seen(0)), len(evictions)) == (40, 2)
+
+
 def test_a_large_transaction_is_read_in_several_turns() -> None:
     member = Member()
     member.loop.one_step_per_turn()

@@ -31,6 +31,7 @@ _KEY_COST: Final = 2  # of a lookup in the index
 _RECORD_COST: Final = 10  # of reading a record and encoding its event
 _BYTES_PER_COST: Final = 256
 _ROWS: Final = 50  # are fetched at once, or fewer if steps are small
+_EVICT_BYTES: Final = 16 << 20  # of a large batch; its mapped pages would otherwise double its resident memory
 _ENTRY_BYTES: Final = 1024  # what a cached batch takes besides its events
 
 # Of a batch: key, end, first revision, prev_kv, the two filters, and whether its first previous values are compacted.
@@ -136,7 +137,7 @@ class Batch:
     def read(self) -> int:
         """Do one step and return its cost. A batch that turns out to be large starts again, empty."""
         changes = self._changes
-        start, was_large = changes.cost, self.large
+        start, was_large, size = changes.cost, self.large, self.parts.size
         while not self.next and changes.cost - start < self._step_cost and self.large == was_large:
             if self._rows:
                 revision, key, record = self._rows.pop()
@@ -147,6 +148,8 @@ class Batch:
                 self._finish(changes.last + 1, changes.cut)
             else:
                 self._rows = rows[::-1]
+        if self.parts.size // _EVICT_BYTES > size // _EVICT_BYTES:
+            self._history.backend.evict_map()
         return changes.cost - start
 
     def _add(self, main: int, key: bytes, record: bytes | None) -> None:
