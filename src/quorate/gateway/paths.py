@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import posixpath
+from typing import Final
 from urllib.parse import quote as url_quote
 
 from quorate.wire.web import Field, HttpReply, HttpRequest
+
+_HTML_ESCAPES: Final = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&#34;", "'": "&#39;"})  # as in Go
 
 
 def path_of(request: HttpRequest) -> str:
@@ -26,8 +29,6 @@ def redirect(request: HttpRequest, reply: HttpReply, extra: list[Field], path: s
     headers = [*extra, (b"Location", target.encode("latin-1"))]
     body = b""
     if request.method in (b"GET", b"HEAD"):
-        from html import escape  # its table of entities takes 0.4 MB
-
         headers.append((b"Content-Type", b"text/html; charset=utf-8"))
-        body = f'<a href="{escape(target)}">Temporary Redirect</a>.\n\n'.encode()
+        body = f'<a href="{target.translate(_HTML_ESCAPES)}">Temporary Redirect</a>.\n\n'.encode()
     reply.respond(307, headers, body if request.method == b"GET" else b"")

@@ -67,6 +67,11 @@ def test_slashes_too_many_are_redirected() -> None:
         assert (answer.status, dict(answer.headers)["Location"]) == (307, clean)
 
 
+def test_the_link_in_a_redirect_is_escaped_as_in_go() -> None:
+    body = ask_front([], [], "GET", "//hello?<a>&\"'").body
+    assert body == b'<a href="/hello?&lt;a&gt;&amp;&#34;&#39;">Temporary Redirect</a>.\n\n'
+
+
 def test_a_handler_that_fails_is_a_500_and_nothing_worse() -> None:
     assert ask(make().answer, "GET", "/broken").status == 500
 
