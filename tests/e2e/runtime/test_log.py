@@ -157,6 +157,20 @@ def test_a_rotation_that_fails_goes_on_in_the_same_file(tmp_path: Path, monkeypa
     assert path.read_bytes() == b"the first line\nthe second line\n3\n"
 
 
+@pytest.mark.parametrize("existing", [None, 0o640])
+def test_rotated_files_are_private_or_keep_the_mode_of_an_existing_log(tmp_path: Path, existing) -> None:
+    path = tmp_path / "etcd.log"
+    if existing:
+        path.touch()
+        path.chmod(existing)
+    output = RotatingOutput(str(path), Rotation(1, compress=True))
+    output.write(b"x" * 700_000)
+    output.write(b"x" * 700_000)
+    output.tidy(time.time())
+    modes = {each.suffix: each.stat().st_mode & 0o777 for each in tmp_path.iterdir()}
+    assert modes == dict.fromkeys((".log", ".gz"), existing or 0o600)
+
+
 def test_a_rotation_needs_no_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(_thread: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")

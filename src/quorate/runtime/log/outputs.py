@@ -74,6 +74,8 @@ class Output:
 class FileOutput(Output):
     """Appends to a file or FIFO, and opens the path again when it has been removed or replaced."""
 
+    MODE = 0o644  # of a new file
+
     def __init__(self, path: str) -> None:
         """Open the path. Raises OSError, but not for a FIFO whose reader has yet to start."""
         super().__init__(-1)
@@ -101,7 +103,7 @@ class FileOutput(Output):
     def _open(self, path: str) -> None:
         # A regular file must not take the place of a FIFO that its reader is about to create again.
         create = 0 if self._fifo else os.O_CREAT
-        fresh = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | create, 0o644)
+        fresh = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | create, self.MODE)
         os.set_blocking(fresh, True)
         self.close()
         self.descriptor = fresh
@@ -136,6 +138,8 @@ class RotatingOutput(FileOutput):
     A separate thread compresses and removes the rotated files, so that logging does not wait for it.
     """
 
+    MODE = 0o600  # as in etcd's lumberjack; later files inherit the mode and owner of the previous one
+
     def __init__(self, path: str, rotation: Rotation) -> None:
         self.size = 0
         super().__init__(path)
@@ -165,7 +169,7 @@ class RotatingOutput(FileOutput):
         aside = f"{root}-{stamp}{extension}"
         os.rename(self.path, aside)
         try:
-            fresh = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+            fresh = _create_like(self.path, self.descriptor, os.O_APPEND)
         except OSError:
             os.rename(aside, self.path)
             raise
@@ -217,13 +221,27 @@ class RotatingOutput(FileOutput):
         return found
 
 
+def _create_like(path: str, original: int, flags: int) -> int:
+    """Create a file for writing, with the mode and, if permitted, the owner of the open file `original`."""
+    status = os.fstat(original)
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | flags, 0o600)
+    with suppress(OSError):
+        os.fchown(descriptor, status.st_uid, status.st_gid)
+    with suppress(OSError):
+        os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
+    return descriptor
+
+
 def _compress(path: str) -> None:
     import gzip
     import shutil
 
-    with open(path, "rb") as source, gzip.open(f"{path}.gz.part", "wb") as target:
+    with (
+        open(path, "rb") as source,
+        open(_create_like(f"{path}.gz.part", source.fileno(), os.O_TRUNC), "wb") as file,
+        gzip.open(file, "wb") as target,
+    ):
         shutil.copyfileobj(source, target)
-    shutil.copymode(path, f"{path}.gz.part")
     os.replace(f"{path}.gz.part", f"{path}.gz")
     os.remove(path)
 
