@@ -161,7 +161,7 @@ class PrefixUsage:
         cursor = store.backend.cursor(KEY, self._next, end, limit)
         rest = self._add(cursor) if building else self._follow(cursor)
         self._next = rest or end
-        if self._read_bytes > EVICT_BYTES:
+        if self._read_bytes > EVICT_BYTES and not self._catching_up:  # the compaction reads them next, and then evicts
             self._read_bytes = 0
             store.backend.evict_map()
         pin.rev = max(main_of(self._next) - 1, self._base)
