@@ -264,3 +264,28 @@ def test_a_real_member_goes_on_with_our_file(real_data: tuple[Path, dict[bytes, 
     assert_clean(db)
     assert set(live_keys(db)) == set(real_data[1]) | {b"/more/%d" % n for n in range(50)}
     db.close()
+
+
+def test_leaves_with_one_large_value_are_accepted_by_upstream_and_waste_little_space(tmp_path: Path) -> None:
+    """Quorate leaves some pages with one entry, which bbolt would have merged."""
+
+    def overwrite_and_compact(kind: str, data: Path, seed: int) -> tuple[dict[bytes, bytes], int]:
+        chance = random.Random(seed)
+        with running(kind, str(data), ["--unsafe-no-fsync"]) as member:
+            for _ in range(3):
+                for key in chance.sample(range(300), 150):
+                    value = chance.randbytes(chance.randrange(1024, 6000))
+                    put = call(member, "kv/put", key=b"%d" % key, value=value)
+                call(member, "kv/compaction", revision=put["header"]["revision"], physical=True)
+            member.stop()
+        db = Db.open(OsDisk(), db_path(data), NullLog())
+        assert_clean(db)
+        found = live_keys(db), db.size_in_use
+        db.close()
+        return found
+
+    ours, real = tmp_path / "ours", tmp_path / "real"
+    (our_keys, our_size), (real_keys, real_size) = (overwrite_and_compact(path.name, path, 1) for path in (ours, real))
+    assert our_keys == real_keys
+    assert our_size < 1.1 * real_size
+    assert overwrite_and_compact("real", ours, 2)[0] == overwrite_and_compact("real", real, 2)[0]

@@ -14,7 +14,8 @@ The shape of the tree follows bbolt (node.go: splitTwo, rebalance):
 - A node is split only if it has more than four entries and does not fit in a page. Each page gets at least two entries.
 - A page that is larger than the page size uses overflow pages.
 - A node is merged with its left sibling (the first node with its right sibling) if deletes left it a quarter full (half
-  the fill percentage), or with one entry (leaf) or two (branch).
+  the fill percentage), or with one entry (leaf) or two (branch). Unlike in bbolt, a leaf whose one entry fills most of
+  its pages is not merged. That would save little space, and would triple what a compaction of large values writes.
 - A root branch with one child is replaced by that child.
 
 Long operations are generators that yield after every few pages, so that the event loop can do other work. `complete`
@@ -50,6 +51,7 @@ MAX_FILL: Final = 1.0
 DEFAULT_FILL: Final = 0.5
 
 _MIN_ENTRIES: Final = 2  # per page after a split
+_SINGLE_FILL: Final = 0.6  # a leaf with one entry is merged if its pages are less full
 _APPEND_STEP: Final = 4096  # entries
 _STEP_PAGES: Final = 4  # read or written between yields, each of which passes through every level of the tree
 _LINEAR_SEARCH: Final = 16  # changes
@@ -516,8 +518,10 @@ class _Change:
         return len(nodes) < before
 
     def _is_small(self, node: Node) -> bool:
-        fewest = 1 if node.leaf else 2
-        return len(node.keys) <= fewest or not node.is_larger(self.small)
+        if node.leaf and len(node.keys) == 1:
+            size, page_size = _size_of(node, 0, 1), self.editor.page_size
+            return size < _SINGLE_FILL * (size + -size % page_size)
+        return (not node.leaf and len(node.keys) <= 2) or not node.is_larger(self.small)
 
     def _node_at(self, children: list[int], nodes: list[Node | None], index: int) -> Node:
         """Return a child as a node, reading it if it is still a page."""

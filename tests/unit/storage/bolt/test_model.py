@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -231,6 +232,20 @@ def shape(db: Db, name: bytes) -> tuple[int, int]:
             leaves += 1
     read.close()
     return depth, leaves
+
+
+@pytest.mark.parametrize(("size", "merged"), [(2100, True), (3000, False), (4200, True), (7000, False)])
+def test_a_leaf_with_one_entry_is_merged_unless_that_fills_most_of_its_pages(size, merged) -> None:
+    _, db = new_db(4096)
+    tx = db.begin_write()
+    tx.create_bucket(b"key").append([b"%02d" % n for n in range(20)], [bytes(size)] * 20)
+    commit(db, tx)
+    before = shape(db, b"key")[1]
+    tx = db.begin_write()
+    tx.bucket(b"key").delete(b"06")
+    commit(db, tx)
+    assert_clean(db)
+    assert shape(db, b"key")[1] == before - merged
 
 
 def test_appends_fill_pages_and_deletes_merge_them() -> None:
