@@ -47,7 +47,7 @@ type store struct {
 }
 
 func newStore(secure *tls.Config, pods int, size sizes) *store {
-	random := make([]byte, 1<<20+max(size.podMax, size.put))
+	random := make([]byte, 1<<20+max(size.podMax, size.put, eventSize))
 	cryptorand.Read(random)
 	return &store{
 		secure: secure, size: size, random: string(random),
