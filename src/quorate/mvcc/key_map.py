@@ -1,8 +1,8 @@
 """A mapping and a set of keys that are split into shards, so that they grow without long pauses.
 
 A dictionary copies all its entries when it is full, which takes 355 ms at 2.8 million keys. Here each key belongs to
-one of 251 shards, and only that shard is copied. Python's hash of bytes is salted, so a client cannot choose keys that
-all fall into one shard. For the same reason, the order of iteration differs between processes.
+one of 1,021 shards, and only that shard is copied. Python's hash of bytes is salted, so a client cannot choose keys
+that all fall into one shard. For the same reason, the order of iteration differs between processes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from quorate.mvcc.untracked import untracked
 
 V = TypeVar("V")
 
-SHARDS: Final = 251  # a prime, because each dictionary uses the low bits of the same hash
+SHARDS: Final = 1021  # a prime, because each dictionary uses the low bits of the same hash
 SPLIT_KEYS: Final = 1 << 14
 
 

@@ -35,7 +35,9 @@ class SortedKeys:
         self.length = 0
         self._chunks: list[list[bytes]] = [[]]  # all but one are hidden from the garbage collector
         self._firsts: list[bytes] = [b""]
-        self._sizes: list[int] = [0, 0]
+        # Emptied when the chunks change, and built for the next rank. Building it for each split took up to 20 ms per
+        # transaction at 4 million keys.
+        self._sizes: list[int] = []
 
     def load(self, keys: list[bytes]) -> None:
         """Replace the content by sorted, distinct keys: O(n), without comparisons."""
@@ -47,7 +49,7 @@ class SortedKeys:
         self._chunks = [untracked(chunk) for chunk in chunks] or [[]]
         self._firsts = [chunk[0] for chunk in chunks[1:]]
         self._firsts.insert(0, b"")
-        self._rebuild_sizes()
+        self._sizes = []
 
     def shrink(self, limit: int) -> bool:
         """Free about `limit` keys of a discarded set. Return False when none are left."""
@@ -81,7 +83,7 @@ class SortedKeys:
             del self._chunks[at]
             del self._firsts[at]
             self._firsts[0] = b""
-            self._rebuild_sizes()
+            self._sizes = []
         else:
             self._resize(at, -1)
 
@@ -99,7 +101,7 @@ class SortedKeys:
             self._firsts[at + 1 : at + 1] = [part[0] for part in parts[1:]]
             place = end
         self.length += len(keys)
-        self._rebuild_sizes()
+        self._sizes = []
 
     def remove_all(self, keys: list[bytes]) -> None:
         """Remove many ascending keys that are in the set: O(n) for those and the chunks that they are in."""
@@ -118,7 +120,7 @@ class SortedKeys:
         self._chunks = [self._chunks[at] for at in kept] or [[]]
         self._firsts[0] = b""
         self.length -= len(keys)
-        self._rebuild_sizes()
+        self._sizes = []
 
     def _share(self, keys: list[bytes], place: int) -> tuple[int, int]:
         """Return the chunk for `keys[place]`, and the end of the run of keys that belong to the same chunk."""
@@ -131,7 +133,7 @@ class SortedKeys:
         """Return how many keys are smaller than `key`."""
         at = bisect_right(self._firsts, key) - 1
         result = bisect_left(self._chunks[at], key)
-        sizes = self._sizes
+        sizes = self._sizes or self._build_sizes()
         while at > 0:
             result += sizes[at]
             at &= at - 1
@@ -177,7 +179,7 @@ class SortedKeys:
         del chunk[half:]
         self._chunks.insert(at + 1, upper)
         self._firsts.insert(at + 1, upper[0])
-        self._rebuild_sizes()
+        self._sizes = []
 
     def _resize(self, at: int, delta: int) -> None:
         sizes = self._sizes
@@ -186,7 +188,7 @@ class SortedKeys:
             sizes[at] += delta
             at += at & -at
 
-    def _rebuild_sizes(self) -> None:
+    def _build_sizes(self) -> list[int]:
         sizes = [0]
         sizes += [len(chunk) for chunk in self._chunks]
         for at in range(1, len(sizes)):
@@ -194,3 +196,4 @@ class SortedKeys:
             if parent < len(sizes):
                 sizes[parent] += sizes[at]
         self._sizes = sizes
+        return sizes
