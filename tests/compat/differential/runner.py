@@ -388,16 +388,20 @@ class Runner:
         )
         request = pb.WatchRequest(create_request=create)
         self.trace.append(("Watch", request))
-        shapes = []
-        for side in (self.real, self.ours):
+
+        def shape(side: Side) -> list[tuple[bool, int, int, int]]:
             line = WatchLine(side.channel)
             line.outbox.put(request)
-            _wait(lambda line=line: sum(len(r.events) for r in line.responses) >= values, line)
-            shapes.append([(r.fragment, r.watch_id, r.header.revision, len(r.events)) for r in line.responses])
+            _wait(lambda: sum(len(r.events) for r in line.responses) >= values, line)
             line.close()
+            return [(r.fragment, r.watch_id, r.header.revision, len(r.events)) for r in line.responses]
+
+        # Upstream does not fragment events that overtake the `created` response (sendLoop in v3rpc/watch.go).
+        # Its usual result is the one with the most responses.
+        real, ours = max((shape(self.real) for _ in range(3)), key=len), shape(self.ours)
         self.operations += 1
-        if shapes[0] != shapes[1]:
-            self.differ(shapes[0], shapes[1])
+        if real != ours:
+            self.differ(real, ours)
         # Give the space back.
         self.call(KV + "Put", pb.PutRequest(key=b"start", value=b"1"))
         self.call(KV + "Compact", pb.CompactionRequest(revision=self.state.revision, physical=True))

@@ -9,6 +9,7 @@ import random
 from collections.abc import Callable
 from typing import TypeVar
 
+import grpc
 import pytest
 
 from tests.compat.differential.watch_clients import (
@@ -38,7 +39,13 @@ def on_both(scenario: Callable[[Member, Connection], Result]) -> tuple[Result, R
         with running(kind) as member, Connection(member.endpoint) as writer:
             return scenario(member, writer)
 
-    return run("real"), run("ours")
+    try:
+        upstream = run("real")
+    except grpc.RpcError as error:
+        if error.code() != grpc.StatusCode.RESOURCE_EXHAUSTED:
+            raise
+        upstream = run("real")  # in rare cases its events overtake `created`, and are then not fragmented
+    return upstream, run("ours")
 
 
 def put_values(writer: Connection, count: int, size: int) -> list[int]:
