@@ -19,11 +19,13 @@ WRITERS = 6
 KEYS_PER_WRITER = 40
 ANSWER_S = 2.0
 PASSING = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
+# Clients also reach a learner, which refuses most requests until it has applied its promotion.
+PASSING_TEXTS = ("raft: stopped", "etcdserver: rpc not supported for learner")
 
 
 def passing(error: grpc.RpcError) -> bool:
     """Tell what members say, or gRPC for them, while they come and go; any other refusal is a fault."""
-    return error.code() in PASSING or error.details() == "raft: stopped"
+    return error.code() in PASSING or error.details() in PASSING_TEXTS
 
 
 class Client(rpc.Client):
