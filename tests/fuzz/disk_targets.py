@@ -7,6 +7,7 @@ import json
 import os
 import random
 import tempfile
+from collections.abc import Sequence
 from functools import lru_cache
 
 import yaml
@@ -64,7 +65,7 @@ def _check_contents(contents: WalContents) -> None:
     assert terms == sorted(terms)
 
 
-def _open_wal(image: bytes) -> WalContents | None:
+def _open_wal(image: bytes, snapshots: Sequence[WalSnapshot] = ()) -> WalContents | None:
     disk = SimDisk()
     disk.make_dirs(DIRECTORY)
     file = disk.open(f"{DIRECTORY}/{NAME}", create=True)
@@ -79,7 +80,9 @@ def _open_wal(image: bytes) -> WalContents | None:
         return None
     # It can be written to, and what is written then is read next time.
     term = max([1, contents.hard_state.term, *[entry.term for entry in contents.entries]])
-    index = len(contents.entries) + 1
+    # A snapshot is committed, so a leader overwrites an entry that contradicts one and never appends after it.
+    contradicted = [e.index for e in contents.entries for s in snapshots if s.index == e.index and s.term != e.term]
+    index = min(contradicted, default=len(contents.entries) + 1)
     if term < 2**63:
         wal.save(None, [Entry(0, term, index, b"more")])
         wal.sync()
@@ -87,7 +90,7 @@ def _open_wal(image: bytes) -> WalContents | None:
         wal, again = Wal.open(disk, DIRECTORY, START, LOG, options)
         assert [entry.index for entry in again.entries] == list(range(1, index + 1))
         assert again.entries[-1].data == b"more"
-        for old, new in zip(contents.entries, again.entries, strict=False):
+        for old, new in zip(contents.entries, again.entries[:-1], strict=False):
             assert (old.term, old.type, old.data) == (new.term, new.type, new.data)
     wal.close()
     return contents
@@ -136,9 +139,14 @@ def wal_records(data: bytes) -> None:
     cutter = Cutter(data)
     framer = wal_record.Framer(0)
     framer.add_crc()
+    snapshots = []
     while cutter:
-        framer.add(cutter.byte() % 7, cutter.piece())
-    contents = _open_wal(framer.take() + bytes(64))
+        kind, body = cutter.byte() % 7, cutter.piece()
+        framer.add(kind, body)
+        if kind == wal_record.SNAPSHOT:
+            with contextlib.suppress(ValueError):
+                snapshots.append(wal_record.decode_wal_snapshot(body))
+    contents = _open_wal(framer.take() + bytes(64), snapshots)
     if contents is not None:
         _check_contents(contents)
 
