@@ -243,6 +243,9 @@ class PrefixUsage:
 
     def on_compaction_waiting(self) -> None:
         """Catch up quickly because a compaction is waiting, or discard the statistics."""
+        if self._store.index is not self._index:  # a snapshot has replaced the store, and the old index is being freed
+            self.let_go()
+            return
         if self._catching_up:
             return
         alone = self._store.loop.monotonic_ns() - self._asked_ns > QUERY_IDLE_NS

@@ -190,6 +190,21 @@ def test_a_short_burst_before_a_compaction_is_counted_without_a_rebuild() -> Non
     assert by_name(usage.levels(b"", 9)) == scanned(member, b"")
 
 
+def test_a_compaction_after_a_received_snapshot_does_not_use_the_old_index() -> None:
+    member = Member()
+    store = member.store
+    store.put(b"a/1", b"x", 0, False)
+    usage = asked(PrefixUsage(store), 1000)
+    store.put(b"a/1", b"xx", 0, False)
+    old = store.index
+    member.receive(store.backend.copy())
+    while old.shrink(10):
+        pass
+    store.compact(store.current_rev, None)
+    member.loop.run()
+    assert by_name(asked(usage, 1000).levels(b"", 9)) == scanned(member, b"")
+
+
 def test_a_long_scan_releases_the_mapped_pages(monkeypatch) -> None:
     member = Member()
     evictions = []
