@@ -38,10 +38,11 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 ELECTION_S = 1.0
 LOADED_S = 3.0  # the machine runs other tests and five members on few cores; tests/sim/test_failover.py is strict
+PREFIX = "load"
 PUT = ("KV/Put", PutRequest, PutResponse)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def five() -> Iterator[CuttableCluster]:
     made = CuttableCluster(["ours"] * 5)
     try:
@@ -62,10 +63,9 @@ def unary(channel: grpc.Channel, method: tuple[str, type, type]) -> Callable[...
 class Writer(threading.Thread):
     """A client of one member: puts one key after the other, and goes on whatever becomes of them."""
 
-    def __init__(self, member: Member, prefix: str) -> None:
+    def __init__(self, member: Member) -> None:
         super().__init__(daemon=True)
         self.member = member
-        self.prefix = prefix
         self.acknowledged: list[tuple[float, float, str]] = []  # (asked, acknowledged, key)
         self.ended = threading.Event()
 
@@ -75,7 +75,7 @@ class Writer(threading.Thread):
             put = unary(channel, PUT)
             number = 0
             while not self.ended.wait(0.02):
-                key = f"{self.prefix}/{self.member.name}/{number}"
+                key = f"{PREFIX}/{self.member.name}/{number}"
                 asked = time.monotonic()
                 number += 1
                 try:
@@ -88,50 +88,57 @@ class Writer(threading.Thread):
 class Load:
     """Clients of all members."""
 
-    def __init__(self, made: Cluster, prefix: str) -> None:
+    def __init__(self, made: Cluster) -> None:
         self.made = made
-        self.prefix = prefix
-        self.writers = [Writer(member, prefix) for member in made.members]
+        self.writers = [Writer(member) for member in made.members]
         for writer in self.writers:
             writer.start()
-        until(lambda: all(writer.acknowledged for writer in self.writers))
 
     def resumed(self, since: float, timeout: float = 15) -> float:
         """Wait for a put that was asked for after `since`; return when the first of these was acknowledged."""
         deadline = since + timeout
         while True:
-            done = [
-                acknowledged
-                for writer in self.writers
-                for asked, acknowledged, _ in writer.acknowledged[-5:]
-                if asked > since
-            ]
+            done = [at for writer in self.writers for asked, at, _ in writer.acknowledged if asked > since]
             if done:
                 return min(done)
             assert time.monotonic() < deadline, "no writes: " + self.made.members[0].log_tail()
             time.sleep(0.02)
 
-    def finish(self) -> None:
-        """Wait until all clients write again; then all members must agree, and have all that was acknowledged."""
-        now = time.monotonic()
-        until(lambda: all(writer.acknowledged[-1][0] > now for writer in self.writers))
+    def stop(self) -> None:
         for writer in self.writers:
             writer.ended.set()
         for writer in self.writers:
             writer.join(10)
             assert not writer.is_alive()
+
+    def finish(self) -> None:
+        """Wait until all clients write again; then all members must agree, and have all that was acknowledged."""
+        now = time.monotonic()
+        until(lambda: all(writer.acknowledged[-1][0] > now for writer in self.writers))
+        self.stop()
         self.made.agree()
         acknowledged = {key for writer in self.writers for _, _, key in writer.acknowledged}
         for member in self.made.members:
             with grpc.insecure_channel(member.endpoint) as channel:
-                prefix = self.prefix.encode()
+                prefix = PREFIX.encode()
                 request = RangeRequest(key=prefix, range_end=prefix + b"\xff", keys_only=True, serializable=True)
                 found = unary(channel, ("KV/Range", RangeRequest, RangeResponse))(request, timeout=10)
             assert isinstance(found, RangeResponse)
             assert acknowledged <= {kv.key.decode() for kv in found.kvs}
 
 
-def lose(made: CuttableCluster, member: Member, fault: str) -> None:
+@pytest.fixture
+def load(five: CuttableCluster) -> Iterator[Load]:
+    made = Load(five)
+    try:
+        until(lambda: all(writer.acknowledged for writer in made.writers))
+        yield made
+    finally:
+        made.stop()
+
+
+def lose(made: CuttableCluster, member: Member, fault: str) -> float:
+    """Inject a fault, and return a time at which it is in effect. Puts sent before that prove nothing."""
     if fault == "kill":
         member.kill()
     elif fault == "stop":
@@ -139,6 +146,7 @@ def lose(made: CuttableCluster, member: Member, fault: str) -> None:
         member.process.send_signal(signal.SIGSTOP)
     else:
         made.network.cut_off([member])
+    return time.monotonic()
 
 
 def regain(made: CuttableCluster, member: Member, fault: str) -> None:
@@ -152,35 +160,30 @@ def regain(made: CuttableCluster, member: Member, fault: str) -> None:
 
 
 @pytest.mark.parametrize("fault", ["kill", "stop", "cut"])
-def test_writes_go_on_when_members_are_lost(five: CuttableCluster, fault: str) -> None:
+def test_writes_go_on_when_members_are_lost(five: CuttableCluster, load: Load, fault: str) -> None:
     leader = five.leader()
     follower = next(member for member in five.members if member is not leader)
-    load = Load(five, fault)
-    lost_at = time.monotonic()
-    lose(five, follower, fault)
+    lost_at = lose(five, follower, fault)
     assert load.resumed(lost_at) - lost_at < ELECTION_S
     regain(five, follower, fault)
     until(lambda: load.writers[five.members.index(follower)].acknowledged[-1][0] > lost_at)
     old = five.status(leader)
-    lost_at = time.monotonic()
-    lose(five, leader, fault)
-    try:
-        assert load.resumed(lost_at) - lost_at < 2 * ELECTION_S + LOADED_S
-        successor = five.status(follower)
-        assert successor["leader"] not in (0, old["leader"])
-        assert successor["raftTerm"] > old["raftTerm"]
-        if fault == "cut":
-            refuses_what_needs_a_quorum(five, leader)
-    finally:
-        regain(five, leader, fault)
+    lost_at = lose(five, leader, fault)
+    assert load.resumed(lost_at) - lost_at < 2 * ELECTION_S + LOADED_S
+    successor = five.status(follower)
+    assert successor["leader"] not in (0, old["leader"])
+    assert successor["raftTerm"] > old["raftTerm"]
+    if fault == "cut":
+        refuses_what_needs_a_quorum(five, leader)
+    regain(five, leader, fault)
     load.finish()
 
 
 def refuses_what_needs_a_quorum(made: Cluster, member: Member) -> None:
     """Check a member that others have left behind: it must not show its old state as the present one."""
     with pytest.raises(CommandError, match=r"deadline exceeded|timed out|leader changed"):
-        made.ctl(member, "--command-timeout=1s", "get", "cut", "--prefix", "--limit=1")
-    assert made.ctl(member, "get", "cut", "--prefix", "--limit=1", "--keys-only", "--consistency=s").strip()
+        made.ctl(member, "--command-timeout=1s", "get", PREFIX, "--prefix", "--limit=1")
+    assert made.ctl(member, "get", PREFIX, "--prefix", "--limit=1", "--keys-only", "--consistency=s").strip()
 
 
 # -- A minority
@@ -277,8 +280,7 @@ def test_a_minority_answers_as_etcd_does(five: CuttableCluster) -> None:
     five.agree()
 
 
-def test_five_come_back_after_all_have_died_under_load(five: CuttableCluster) -> None:
-    load = Load(five, "died")
+def test_five_come_back_after_all_have_died_under_load(five: CuttableCluster, load: Load) -> None:
     for member in five.members:
         member.kill()
     for member in five.members:
