@@ -249,7 +249,7 @@ mutation planted: build .venv/.dev
 
 # Feed random inputs to every parser: make fuzz MINUTES=10 [TARGETS="wal_file raft_message"].
 fuzz: build .venv/.dev
-	PYTHONPATH=src $(BIN)/python -m tests.fuzz --minutes $(or $(MINUTES),5) $(TARGETS)
+	$(BIN)/python -m tests.fuzz --minutes $(or $(MINUTES),5) $(TARGETS)
 
 clean:
 	rm -rf .venv build

@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import hashlib
 import importlib.util
+import os
 import random
 import re
 import subprocess
@@ -23,6 +24,7 @@ from tests.fuzz.mutate import MAX_BYTES, mutate
 from tests.fuzz.target import Target
 
 WORK = Path(".fuzz")
+SOURCE = Path(__file__).resolve().parents[2] / "src"
 
 
 def run_plain(target: Target, seconds: float, seed: int) -> tuple[int, str]:
@@ -46,7 +48,7 @@ def run_plain(target: Target, seconds: float, seed: int) -> tuple[int, str]:
 
 
 def run_atheris(target: Target, seconds: float, seed: int) -> tuple[int, str]:
-    """Run libFuzzer in a process of its own."""
+    """Run libFuzzer in a process of its own, on the source, because atheris cannot instrument compiled modules."""
     folder = WORK / target.name
     folder.mkdir(parents=True, exist_ok=True)
     for data in corpus_of(target):
@@ -54,7 +56,8 @@ def run_atheris(target: Target, seconds: float, seed: int) -> tuple[int, str]:
     options = [f"-max_total_time={int(seconds) or 1}", f"-seed={seed}", f"-max_len={MAX_BYTES // 8}", "-timeout=20"]
     options += [f"-artifact_prefix={folder}/", "-rss_limit_mb=1500", "-print_final_stats=1", "-verbosity=0"]
     command = [sys.executable, "-m", "tests.fuzz.guided", target.name, *options, str(folder)]
-    done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
+    environment = {**os.environ, "PYTHONPATH": str(SOURCE)}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, errors="replace", check=False)
     found = re.search(r"number_of_executed_units: (\d+)", done.stderr)
     count = int(found[1]) if found else 0
     if done.returncode == 0:
