@@ -14,7 +14,7 @@ CLUSTER: Final = (
     Fault(
         "replaced-means-removed",
         "A member leaves when its message reaches the successor of another one at the same URL.",
-        Seeds(11, "--faults members,left-behind"),
+        Suite("tests/unit/peer/test_network.py -k explicit_removal"),
         (
             Edit("peer/inbox.py", "if refusal == FROM_REMOVED:", "if refusal:"),
             Edit("peer/versions.py", "return status == 403 and FROM_REMOVED.encode() in body", "return status == 403"),
