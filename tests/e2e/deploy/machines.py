@@ -9,6 +9,7 @@ This needs root, Linux, systemd, util-linux and iproute2. `missing()` reports wh
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -145,8 +146,9 @@ class Machine:
         while time.monotonic() < end_s:
             assert self._launcher.poll() is None, Path(f"{self.folder}.log").read_text()
             for child in children.read_text().split():
-                if Path(f"/proc/{child}/comm").read_text() == "systemd\n":
-                    return int(child)
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a command of _IN_GROUP has exited
+                    if Path(f"/proc/{child}/comm").read_text() == "systemd\n":
+                        return int(child)
             time.sleep(0.05)
         raise AssertionError(Path(f"{self.folder}.log").read_text())
 
