@@ -154,7 +154,7 @@ def test_the_api_server_reads_what_there_is_as_a_stream(plane: Plane, members: T
     context = client_context(members.authority, members.client)
     for member in members.running():
         found = Metrics(https_get(member.client_port, "/metrics", context)[1].decode())
-        begun += found.value("grpc_server_started_total", 'grpc_method="RangeStream"')
+        begun += found.parts("grpc_server_started_total", "grpc_method").get("RangeStream", 0)
     assert begun
 
 
