@@ -149,10 +149,10 @@ bench: build .venv/.dev
 bench-kubernetes: build .venv/.dev $(RELEASES)/etcd-3.7.4
 	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m bench.kubernetes $(ARGS)
 
-# The backup agent's memory, lag and effect on latency, and the time of a restore. KIND=real backs up upstream etcd.
+# The backup agent's memory, lag and effect on latency, and the time of a restore. KIND=upstream backs up upstream etcd.
 .PHONY: bench-backup
 bench-backup: build .venv/.dev
-	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m bench.backup --kind $(or $(KIND),ours)
+	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m bench.backup --kind $(or $(KIND),quorate)
 
 # Autopilot under sustained overwrites, after NOSPACE, and its effect on latency. RUNS selects among them.
 .PHONY: bench-autopilot
@@ -214,7 +214,7 @@ attacks: build .venv/.dev
 
 # How long writes stop when the leader is killed, in election timeouts, for Quorate and upstream: make failover ROUNDS=n
 failover: build .venv/.dev
-	for kind in ours real; do for members in 3 5; do \
+	for kind in quorate upstream; do for members in 3 5; do \
 	QUORATE_ETCD=$(CURDIR)/$(BIN)/etcd PYTHONPATH=src:. $(BIN)/python -m tests.e2e.cluster.failover \
 	  --kind $$kind --members $$members --kills $(or $(ROUNDS),20) || exit 1; done; done
 
@@ -227,7 +227,7 @@ CLIENTS ?= .venv/clients
 client-faults: build .venv/.dev
 	for name in etcd3 aetcd etcd3gw etcd3aio etcd_client_py; do test -d $(CLIENTS)/$$name || \
 	  $(BIN)/pip install -q --target $(CLIENTS)/$$name $$name $$(test $$name != etcd3 || echo 'protobuf<3.21'); done || true
-	CLIENTS=$(CLIENTS) PYTHONPATH=src:. $(BIN)/python -m tests.e2e.client.faults $(or $(KIND),real)
+	CLIENTS=$(CLIENTS) PYTHONPATH=src:. $(BIN)/python -m tests.e2e.client.faults $(or $(KIND),upstream)
 
 # Start members on corrupt files of every kind; CASES=n, SEED=n.
 CASES ?= 5000

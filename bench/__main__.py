@@ -475,9 +475,9 @@ def measure_three(name: str, kind: str, scale: float) -> float:
 
 def measure(name: str, rounds: int, scale: float) -> tuple[float, float]:
     """Return the medians of real and ours for a row."""
-    figures: dict[str, list[float]] = {"real": [], "ours": []}
+    figures: dict[str, list[float]] = {"upstream": [], "quorate": []}
     for turn in range(rounds):
-        for kind in ("real", "ours") if turn % 2 == 0 else ("ours", "real"):
+        for kind in ("upstream", "quorate") if turn % 2 == 0 else ("quorate", "upstream"):
             if name in ROWS:
                 with running(kind) as member:
                     figures[kind].append(ROWS[name][2](member, scale))
@@ -485,7 +485,7 @@ def measure(name: str, rounds: int, scale: float) -> tuple[float, float]:
                 figures[kind].append(measure_tls(name, kind, scale))
             else:
                 figures[kind].append(measure_three(name, kind, scale))
-    return statistics.median(figures["real"]), statistics.median(figures["ours"])
+    return statistics.median(figures["upstream"]), statistics.median(figures["quorate"])
 
 
 def main() -> int:
@@ -497,9 +497,9 @@ def main() -> int:
     print(f"{'row':<52} {'ratio':>12} {'etcd':>12} {'Quorate':>12}")
     for name in options.rows or [*ROWS, *TLS_ROWS, *CLUSTER_ROWS]:
         title, more, _ = {**ROWS, **TLS_ROWS}[name] if name not in CLUSTER_ROWS else CLUSTER_ROWS[name]
-        real, ours = measure(name, options.rounds, options.scale)
-        ratio = ours / real if more else real / ours
-        print(f"{title:<52} {ratio:>11.2f}x {show(real):>12} {show(ours):>12}", flush=True)
+        upstream, quorate = measure(name, options.rounds, options.scale)
+        ratio = quorate / upstream if more else upstream / quorate
+        print(f"{title:<52} {ratio:>11.2f}x {show(upstream):>12} {show(quorate):>12}", flush=True)
     return 0
 
 

@@ -53,7 +53,7 @@ def main() -> int:
     put = pb.PutRequest(key=KEY, value=b"v" * 8).SerializeToString()
     get = pb.RangeRequest(key=b"k").SerializeToString()
     rows = {"put": (PUT, put, ["put"]), "range": (RANGE, get, ["range", "k"])}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with running(kind) as member:
             unary(member, PUT, pb.PutRequest(key=b"k", value=b"v" * 8), pb.PutResponse)
             for name, (path, request, words) in rows.items():

@@ -38,7 +38,7 @@ Rows = dict[str, str]
 @asynccontextmanager
 async def three_members(quota_bytes: int) -> AsyncIterator[list[Client]]:
     """Yield a client for each member, the leader's first."""
-    with cluster(["ours"] * 3, ["--autopilot", f"--quota-backend-bytes={quota_bytes}"]) as made:
+    with cluster(["quorate"] * 3, ["--autopilot", f"--quota-backend-bytes={quota_bytes}"]) as made:
         members = [made.leader(), *made.followers()]
         async with AsyncExitStack() as stack:
             yield [await stack.enter_async_context(Client(each.endpoint, timeout_s=30)) for each in members]

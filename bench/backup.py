@@ -39,7 +39,7 @@ from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import open_store
 from quorate.proto import rpc_pb2 as pb
-from tests.support.oracle import KIND_NAMES, Member, real_binary, running
+from tests.support.oracle import KIND_NAMES, Member, running, upstream_binary
 from tests.support.waiting import until
 
 QUORATE = str(Path(sys.executable).with_name("quorate"))
@@ -149,7 +149,7 @@ def measure(kind: str, scale: float, folder: Path) -> dict[str, str]:
         restore_s, restore_peak = timed(*source, "--data-dir", folder / "data")
         timed(*source, "--output", folder / "out.db")
         upstream_s, _ = timed(
-            real_binary("etcdutl"), "snapshot", "restore", folder / "out.db", "--data-dir", folder / "up"
+            upstream_binary("etcdutl"), "snapshot", "restore", folder / "out.db", "--data-dir", folder / "up"
         )
         for name in ("data", "up"):
             shutil.rmtree(folder / name)
@@ -195,7 +195,7 @@ def show(title: str, rows: dict[str, str]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kind", choices=KIND_NAMES, default="ours")
+    parser.add_argument("--kind", choices=KIND_NAMES, default="quorate")
     parser.add_argument("--scales", type=float, nargs="*", default=[0.1, 1])
     parser.add_argument("--latency-dirs", nargs="*", default=[tempfile.gettempdir(), "/dev/shm"])
     args = parser.parse_args()

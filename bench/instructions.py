@@ -51,7 +51,7 @@ def count(etcd: str, row: str, scale: float, audit: bool = False) -> int:
         wrapper.write_text(WRAPPER.format(speed=1 / SLOWER, folder=folder, python=python, etcd=etcd))
         wrapper.chmod(0o755)
         os.environ["QUORATE_ETCD"] = str(wrapper)
-        with running("ours", flags=[f"--audit-log={folder}/audit.log"] if audit else []) as member:
+        with running("quorate", flags=[f"--audit-log={folder}/audit.log"] if audit else []) as member:
             rows.put_h2load(10, 20, 200)(member, 1)  # what is done once is done
             control(member, "-i", "on")
             rows.ROWS[row][2](member, scale)

@@ -37,7 +37,7 @@ settings.register_profile("repeatable", settings.get_profile("patient"), derando
 settings.load_profile("repeatable" if os.environ.get("QUORATE_REPEATABLE") == "1" else "patient")
 
 
-@pytest.fixture(scope="module", params=["ours", pytest.param("real", marks=pytest.mark.oracle)])
+@pytest.fixture(scope="module", params=["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
     """A member for one module, whose tests run once with Quorate and once with upstream etcd."""
     with running(request.param) as member:

@@ -98,15 +98,15 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=2 * (os.cpu_count() or 1))
     chosen = parser.parse_args()
     apart = subprocess.run([*APART, "true"], capture_output=True, check=False).returncode == 0
-    real, ours = Run(REAL, SUITES / "real", apart), Run(chosen.bin.resolve(), SUITES / "ours", apart)
-    for run in (real, ours):
+    upstream, quorate = Run(REAL, SUITES / "upstream", apart), Run(chosen.bin.resolve(), SUITES / "quorate", apart)
+    for run in (upstream, quorate):
         run.kept.mkdir(exist_ok=True)
     tests = [test for test in listed() if re.search(chosen.run, test)]
-    ours.all(tests, chosen.jobs)
-    doubtful = [test for test in tests if ours.outcome(test) != "PASS"]
-    real.all([test for test in doubtful if not real.output(test).exists()], chosen.jobs)
-    failed = [test for test in doubtful if real.outcome(test) == "PASS"]
-    report(failed, real, ours)
+    quorate.all(tests, chosen.jobs)
+    doubtful = [test for test in tests if quorate.outcome(test) != "PASS"]
+    upstream.all([test for test in doubtful if not upstream.output(test).exists()], chosen.jobs)
+    failed = [test for test in doubtful if upstream.outcome(test) == "PASS"]
+    report(failed, upstream, quorate)
     print(f"\n{len(tests) - len(doubtful)} of {len(tests)} tests pass, {len(failed)} pass only on upstream etcd")
     return min(len(failed), 1)
 
@@ -120,12 +120,12 @@ def listed() -> list[str]:
     return tests
 
 
-def report(failed: list[str], real: Run, ours: Run) -> None:
+def report(failed: list[str], upstream: Run, quorate: Run) -> None:
     """Print the tests, and their parts, that pass on real etcd and not on ours."""
     for test in failed:
-        print(f"\nfails only on Quorate: {test}, see {ours.output(test)}")
-        there = real.outcomes(test)
-        for part, outcome in ours.outcomes(test).items():
+        print(f"\nfails only on Quorate: {test}, see {quorate.output(test)}")
+        there = upstream.outcomes(test)
+        for part, outcome in quorate.outcomes(test).items():
             if "/" in part and outcome == "FAIL" and there.get(part) == "PASS":
                 print(f"  {part}")
 

@@ -42,7 +42,7 @@ from bench.kubernetes import rows
 from bench.kubernetes.processes import BenchmarkError, Testbed, workspace
 from bench.kubernetes.results import Results
 from bench.kubernetes.tables import Terminal
-from tests.support.oracle import old_real, our_command
+from tests.support.oracle import old_real, quorate_command
 
 
 def positive(text: str) -> int:
@@ -105,7 +105,7 @@ def run(args: argparse.Namespace, testbed: Testbed) -> bool:
         "date": time.strftime("%FT%TZ", time.gmtime()),
         "platform": platform.platform(),
         "cores": len(os.sched_getaffinity(0)),
-        "quorate": " ".join(our_command()),
+        "quorate": " ".join(quorate_command()),
         "options": {name: value for name, value in vars(args).items() if name != "json"},
     }
     results, terminal, succeeded = Results(about), Terminal(), True

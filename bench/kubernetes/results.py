@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 Sample = dict[str, Any]
 """One server's figures in one round, by metric. A pause also lists Quorate's longest "steps"."""
 
-SERVERS = {"ours": "Quorate", "real": "etcd"}
+SERVERS = {"quorate": "Quorate", "upstream": "etcd"}
 LABELS = {
     "rate": "per second",
     "cpu_us": "CPU µs per operation",
@@ -80,8 +80,10 @@ class Row:
         """
         if metric == "noise_ms":  # a property of the machine
             return None
-        pairs = zip(self.values("ours", metric), self.values("real", metric), strict=False)
-        return Spread.of([ours / real if metric == "rate" else real / ours for ours, real in pairs])
+        pairs = zip(self.values("quorate", metric), self.values("upstream", metric), strict=False)
+        return Spread.of(
+            [quorate / upstream if metric == "rate" else upstream / quorate for quorate, upstream in pairs]
+        )
 
 
 @dataclass

@@ -616,16 +616,16 @@ def converse(kind: str) -> dict[str, Lines]:
 def conversations(request):
     """What real etcd of 3.5.1 or 3.7.4 and ours have said, and where they may differ."""
     with ThreadPoolExecutor(2) as pool:
-        real, ours = pool.submit(converse, request.param), pool.submit(converse, "ours")
-        return real.result(), ours.result(), DIFFERENCES if request.param == "3.5" else DIFFERENCES_3_7
+        upstream, quorate = pool.submit(converse, request.param), pool.submit(converse, "quorate")
+        return upstream.result(), quorate.result(), DIFFERENCES if request.param == "3.5" else DIFFERENCES_3_7
 
 
 @pytest.mark.parametrize("subject", [subject.__name__ for subject in SUBJECTS])
 def test_conversation(conversations, subject):
-    real, ours = (conversation[subject] for conversation in conversations[:2])
-    assert [name for name, _ in real] == [name for name, _ in ours]
+    upstream, quorate = (conversation[subject] for conversation in conversations[:2])
+    assert [name for name, _ in upstream] == [name for name, _ in quorate]
     wrong = {}
-    for (name, said), (_, answered) in zip(real, ours, strict=True):
+    for (name, said), (_, answered) in zip(upstream, quorate, strict=True):
         if (said == answered) == (f"{subject}: {name}" in conversations[2]):
-            wrong[name] = {"etcd": said, "ours": answered}
+            wrong[name] = {"etcd": said, "quorate": answered}
     assert wrong == {}

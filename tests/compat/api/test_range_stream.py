@@ -18,15 +18,15 @@ from tests.support.oracle import Member, running
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 KV, AUTH, LEASE, CLUSTER = [f"/etcdserverpb.{name}/" for name in ("KV", "Auth", "Lease", "Cluster")]
-KINDS = ["3.7", "ours"]
+KINDS = ["3.7", "quorate"]
 REQUEST_BYTES = 20_000  # what requests may have decides how long messages become
 
 
 @contextmanager
 def clients(*flags: str) -> Iterator[list[tuple[Member, Client]]]:
     """Run real etcd and ours, each with a client."""
-    with running("3.7", flags=list(flags)) as real, running("ours", flags=list(flags)) as ours:
-        pairs = [(member, Client(member.endpoint)) for member in (real, ours)]
+    with running("3.7", flags=list(flags)) as upstream, running("quorate", flags=list(flags)) as quorate:
+        pairs = [(member, Client(member.endpoint)) for member in (upstream, quorate)]
         yield pairs
         for _, client in pairs:
             client.close()
@@ -132,9 +132,9 @@ def test_requests_are_answered_as_real_etcd_does() -> None:
             lines = {name: stream(client, **{**fields, **request}) for name, request in REQUESTS.items()}
             lines["a past api version"] = stream(client, (("client-api-version", "3.5"),), **fields, limit=1)
             said.append(lines)
-    real, ours = said
-    for name, line in real.items():
-        assert ours[name] == line, name
+    upstream, quorate = said
+    for name, line in upstream.items():
+        assert quorate[name] == line, name
 
 
 def test_messages_are_as_long_as_real_etcd_s() -> None:

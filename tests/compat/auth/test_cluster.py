@@ -18,7 +18,9 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 FLAGS = ["--bcrypt-cost=4"]
 
 
-@pytest.mark.parametrize("kinds", [["ours"] * 3, ["ours", "real", "ours"], ["real", "ours", "real"]], ids="+".join)
+@pytest.mark.parametrize(
+    "kinds", [["quorate"] * 3, ["quorate", "upstream", "quorate"], ["upstream", "quorate", "upstream"]], ids="+".join
+)
 def test_every_member_enforces(kinds: list[str]) -> None:
     with cluster(kinds, FLAGS) as made:
         clients = [Client(member) for member in made.running()]
@@ -27,12 +29,15 @@ def test_every_member_enforces(kinds: list[str]) -> None:
             issuer, *others = clients[number % 3 :] + clients[: number % 3]
             issuer.log_in("alice", "alice")
             for other in others:
-                if old_real() and [kinds[clients.index(client)] for client in (issuer, other)] == ["ours", "real"]:
+                if old_real() and [kinds[clients.index(client)] for client in (issuer, other)] == [
+                    "quorate",
+                    "upstream",
+                ]:
                     continue  # our tokens are named as etcd does it from 3.5.4 on
                 # The entries that enabled authentication and made the token may not have been applied there yet.
                 other.token = issuer.token
                 answer = other.put(b"a%d" % number)
-                for _ in range(100 if "real" in kinds else 0):
+                for _ in range(100 if "upstream" in kinds else 0):
                     if answer not in ("etcdserver: invalid auth token", "etcdserver: user name is empty"):
                         break
                     time.sleep(0.1)
@@ -58,11 +63,13 @@ def test_every_member_enforces(kinds: list[str]) -> None:
         made.agree()
 
 
-@pytest.mark.parametrize("kinds", [["ours", "ours", "real"], ["ours", "real", "ours"]], ids="+".join)
+@pytest.mark.parametrize(
+    "kinds", [["quorate", "quorate", "upstream"], ["quorate", "upstream", "quorate"]], ids="+".join
+)
 def test_a_snapshot_carries_users_to_a_member_that_was_away(kinds: list[str]) -> None:
     made = Cluster(kinds, [*FLAGS, "--snapshot-count=30"])
     for member in made.members:
-        if member.kind == "ours":
+        if member.kind == "quorate":
             member.flags = [*member.flags, "--snapshot-catchup-entries=5"]
     try:
         made.start()
@@ -76,7 +83,7 @@ def test_a_snapshot_carries_users_to_a_member_that_was_away(kinds: list[str]) ->
             expected = view(client)
         away.start()
         until(lambda: "applied snapshot" in away.log_tail(1 << 20))
-        if away.kind == "real" and old_real():
+        if away.kind == "upstream" and old_real():
             # It enforces what a snapshot says and then forgets every token that it makes, until it is started anew.
             away.stop()
             away.start()
@@ -89,7 +96,7 @@ def test_a_snapshot_carries_users_to_a_member_that_was_away(kinds: list[str]) ->
 
 
 def test_a_name_that_no_database_can_hold_never_reaches_the_log() -> None:
-    with running("ours") as member:
+    with running("quorate") as member:
         for kind in ("user", "role"):
             words = [kind, "add", "a" * 33_000, *(["--no-password"] if kind == "user" else [])]
             assert "name is longer than 32768 bytes" in member.etcdctl(*words).stderr

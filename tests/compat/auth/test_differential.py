@@ -55,8 +55,8 @@ Identity = tuple[str, str] | None
 class Pair:
     """Both servers, asked the same."""
 
-    def __init__(self, real: Member, ours: Member) -> None:
-        self.channels = [grpc.insecure_channel(member.endpoint) for member in (real, ours)]
+    def __init__(self, upstream: Member, quorate: Member) -> None:
+        self.channels = [grpc.insecure_channel(member.endpoint) for member in (upstream, quorate)]
         self.count = 0
         self.refused = 0
         self.trace: list[object] = []
@@ -78,10 +78,10 @@ class Pair:
     def compare(self, outcomes: list[object]) -> None:
         self.count += 1
         self.refused += isinstance(outcomes[0], tuple)
-        real, ours = (plain(one) for one in outcomes)
-        if real != ours:
+        upstream, quorate = (plain(one) for one in outcomes)
+        if upstream != quorate:
             steps = "\n".join(str(step) for step in self.trace[-80:])
-            raise AssertionError(f"{steps}\nreal: {real}\nours: {ours}")
+            raise AssertionError(f"{steps}\nreal: {upstream}\nours: {quorate}")
 
     def log_in(self, name: str, password: str) -> Identity:
         """Authenticate; both tokens, None when both refuse."""
@@ -369,8 +369,8 @@ class Walk:
 @pytest.fixture(scope="module")
 def pair() -> Iterator[Pair]:
     flags = ["--bcrypt-cost=4"]
-    with running("real", flags=flags) as real, running("ours", flags=flags) as ours:
-        found = Pair(real, ours)
+    with running("upstream", flags=flags) as upstream, running("quorate", flags=flags) as quorate:
+        found = Pair(upstream, quorate)
         yield found
         for channel in found.channels:
             channel.close()

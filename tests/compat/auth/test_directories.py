@@ -22,7 +22,7 @@ DENIED = "etcdserver: permission denied"
 
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
-    found = Member("ours", str(tmp_path / "data"))
+    found = Member("quorate", str(tmp_path / "data"))
     yield found
     found.close()
 
@@ -110,7 +110,7 @@ def view(client: Client) -> list[object]:
 
 @pytest.mark.parametrize("flags", [[], ["--snapshot-count=20"]], ids=["from the WAL alone", "with snapshots"])
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
-@pytest.mark.parametrize("first", ["ours", "3.7"])
+@pytest.mark.parametrize("first", ["quorate", "3.7"])
 def test_a_directory_changes_hands(member: Member, first: str, how: int, flags: list[str]) -> None:
     member.kind, member.flags = first, ["--bcrypt-cost=4", *flags]
     member.start()
@@ -121,7 +121,7 @@ def test_a_directory_changes_hands(member: Member, first: str, how: int, flags: 
             work(client, number)
             before = view(client)
         member.stop(how)
-        member.kind = "3.7" if member.kind == "ours" else "ours"
+        member.kind = "3.7" if member.kind == "quorate" else "quorate"
         member.start()
         with Client(member) as client:
             assert view(client) == before

@@ -93,10 +93,10 @@ def plain(text: str, member: Member) -> str:
 
 def test_the_script() -> None:
     flags = ["--bcrypt-cost=4"]
-    with running("real", flags=flags) as real:
-        expected = play(real)
-    with running("ours", flags=flags) as ours:
-        found = play(ours)
+    with running("upstream", flags=flags) as upstream:
+        expected = play(upstream)
+    with running("quorate", flags=flags) as quorate:
+        found = play(quorate)
     for one, other in zip(expected, found, strict=True):
         assert other == one
     codes = [code for _, code, _, _ in expected]

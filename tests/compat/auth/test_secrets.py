@@ -118,7 +118,7 @@ def test_nothing_secret_is_logged(tmp_path, tokens):
     flags = ["--log-level=debug", "--bcrypt-cost=4", *SLOW]
     if tokens == "jwt":
         flags.append(f"--auth-token=jwt,pub-key={public},priv-key={private},sign-method=RS256,ttl=10m")
-    with running("ours", flags=flags) as member:
+    with running("quorate", flags=flags) as member:
         secrets = use(member)
         # What is read back at the next start is not told either.
         member.stop()
@@ -150,7 +150,7 @@ def modes(folder: str) -> dict[str, str]:
 def test_permissions_of_directories_and_files(mask):
     """As real etcd makes them, whatever the umask; and its warning when a directory is open to others."""
     seen = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         old = os.umask(mask)
         try:
             member = Member(kind, flags=["--snapshot-count=5"])
@@ -173,8 +173,8 @@ def test_permissions_of_directories_and_files(mask):
             seen[kind, "warnings"] = re.findall(pattern, Path(member.log_path).read_text())
         finally:
             member.close()
-    assert seen["ours"] == seen["real"]
-    assert seen["ours"]["/member"] == "drwx------"
-    assert seen["ours"]["/member/snap/db"] == "-rw-------"
-    assert len(seen["ours", "warnings"]) >= 2
-    assert set(seen["ours", "warnings"]) == set(seen["real", "warnings"])
+    assert seen["quorate"] == seen["upstream"]
+    assert seen["quorate"]["/member"] == "drwx------"
+    assert seen["quorate"]["/member/snap/db"] == "-rw-------"
+    assert len(seen["quorate", "warnings"]) >= 2
+    assert set(seen["quorate", "warnings"]) == set(seen["upstream", "warnings"])

@@ -32,7 +32,7 @@ def test_tokens_of_either_kind(tmp_path: Path, method: str) -> None:
     tokens = JwtTokens(loop, method, *keys_of(method), 1 << 62)
     flags = ["--bcrypt-cost=4", option(tmp_path, method)]
     issued = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with running(kind, flags=flags) as member, Client(member) as client:
             set_up(client)
             client.log_in("alice", "alice")
@@ -43,7 +43,7 @@ def test_tokens_of_either_kind(tmp_path: Path, method: str) -> None:
             assert client.put(b"a") == "etcdserver: invalid auth token"
             client.token = tokens.sign("alice", 1)
             # 3.5.1 does not give this error its public form.
-            assert client.put(b"a") == ("auth: revision in header is old" if old_real() and kind == "real" else OLD)
+            assert client.put(b"a") == ("auth: revision in header is old" if old_real() and kind == "upstream" else OLD)
             client.token = tokens.sign("root", 1)
             status = client.call("Auth/AuthStatus", pb.AuthStatusRequest())
             assert isinstance(status, pb.AuthStatusResponse), status
@@ -61,7 +61,7 @@ def test_tokens_of_either_kind(tmp_path: Path, method: str) -> None:
 )
 def test_bad_options(text: str) -> None:
     reasons = []
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         member = Member(kind, flags=[f"--auth-token={text}"])
         try:
             member.start(wait=False)

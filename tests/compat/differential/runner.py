@@ -184,9 +184,9 @@ class Side:
 class Runner:
     """Both sides and what is known about them."""
 
-    def __init__(self, real: Member, ours: Member) -> None:
-        self.real = Side(real)
-        self.ours = Side(ours)
+    def __init__(self, upstream: Member, quorate: Member) -> None:
+        self.upstream = Side(upstream)
+        self.quorate = Side(quorate)
         self.state = State()
         self.operations = 0
         self.watches: tuple[WatchLine, WatchLine] | None = None
@@ -199,8 +199,8 @@ class Runner:
     def close(self) -> None:
         """Close both sides."""
         self.end_watches()
-        self.real.close()
-        self.ours.close()
+        self.upstream.close()
+        self.quorate.close()
 
     def call(self, path: str, request: object, to_ours: object = None) -> tuple[object, object]:
         """Make one call on both and compare; return both outcomes (a message, or a (code, text) pair).
@@ -211,24 +211,24 @@ class Runner:
             self.settle()  # whether a watcher that still catches up is cancelled by it depends on timing
         self.trace.append((path, request))
         requests = (request, request if to_ours is None else to_ours)
-        sides = (self.real, self.ours)
+        sides = (self.upstream, self.quorate)
         futures = [side.calls[path].future(r, timeout=15) for side, r in zip(sides, requests, strict=True)]
-        real, ours = (_outcome(future) for future in futures)
+        upstream, quorate = (_outcome(future) for future in futures)
         self.operations += 1
-        if isinstance(ours, pb.LeaseTimeToLiveResponse) and to_ours is not None:
-            assert ours.ID == requests[1].ID
-            ours.ID = request.ID
-        if not same(path, request, real, ours):
+        if isinstance(quorate, pb.LeaseTimeToLiveResponse) and to_ours is not None:
+            assert quorate.ID == requests[1].ID
+            quorate.ID = request.ID
+        if not same(path, request, upstream, quorate):
             if path == MAINTENANCE + "HashKV":
                 self.take_snapshot()  # says more about it
-            self.differ(real, ours)
-        self.learn(path, request, real)
-        return real, ours
+            self.differ(upstream, quorate)
+        self.learn(path, request, upstream)
+        return upstream, quorate
 
-    def differ(self, real: object, ours: object) -> NoReturn:
+    def differ(self, upstream: object, quorate: object) -> NoReturn:
         """Raise, with what was sent in this example."""
         steps = "\n".join(f"{path} {_short(request)}" for path, request in self.trace[-60:])
-        self.difference = f"{steps}\nreal: {_short(real, 1500)}\nours: {_short(ours, 1500)}"
+        self.difference = f"{steps}\nreal: {_short(upstream, 1500)}\nours: {_short(quorate, 1500)}"
         raise DifferenceError(self.difference)
 
     def learn(self, path: str, request: object, outcome: object) -> None:
@@ -259,7 +259,7 @@ class Runner:
             self.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(TTL=100_000, ID=lease))
         self.state.base = self.state.revision
         self.watched = self.new_watcher = False
-        self.watches = (WatchLine(self.real.channel), WatchLine(self.ours.channel))
+        self.watches = (WatchLine(self.upstream.channel), WatchLine(self.quorate.channel))
         request = pb.WatchCreateRequest(key=SENTINEL, watch_id=SENTINEL_ID)
         for line in self.watches:
             line.outbox.put(pb.WatchRequest(create_request=request))
@@ -290,7 +290,7 @@ class Runner:
         """
         if self.watches is None or not self.watched or self.corrupt:
             return
-        real, ours = self.watches
+        upstream, quorate = self.watches
         if self.new_watcher:
             self.new_watcher = False
             self.call(KV + "Put", pb.PutRequest(key=SENTINEL))
@@ -302,8 +302,8 @@ class Runner:
         self.call(KV + "Put", pb.PutRequest(key=SENTINEL))
         for line in self.watches:
             _wait(lambda line=line: self.state.revision in line.sentinels(SENTINEL_ID), line)
-        if real.summary() != ours.summary():
-            self.differ(*_unequal(real.summary(), ours.summary()))
+        if upstream.summary() != quorate.summary():
+            self.differ(*_unequal(upstream.summary(), quorate.summary()))
 
     def end_watches(self) -> None:
         """Close the streams."""
@@ -315,7 +315,7 @@ class Runner:
         """Let each side pick the id of a new lease."""
         request = pb.LeaseGrantRequest(TTL=ttl)
         self.trace.append((LEASE + "LeaseGrant", request))
-        answers = [side.calls[LEASE + "LeaseGrant"](request, timeout=15) for side in (self.real, self.ours)]
+        answers = [side.calls[LEASE + "LeaseGrant"](request, timeout=15) for side in (self.upstream, self.quorate)]
         self.operations += 1
         if not all(a.ID > 0 and ttl == a.TTL and a.header.revision == self.state.revision for a in answers):
             self.differ(*answers)
@@ -328,7 +328,7 @@ class Runner:
             requests.append(behind)
         self.trace.append(("LeaseKeepAlive", (ids, behind)))
         answers = []
-        for side in (self.real, self.ours):
+        for side in (self.upstream, self.quorate):
             found: list[object] = []
             try:
                 for r in side.keepalive(iter(requests), timeout=15):
@@ -345,7 +345,7 @@ class Runner:
         """Stream a snapshot from ours and from real: equal in shape, whole, and with the same content."""
         self.trace.append(("Snapshot", ""))
         contents = []
-        for side in (self.real, self.ours):
+        for side in (self.upstream, self.quorate):
             parts = list(side.snapshot(pb.SnapshotRequest(), timeout=30))
             blob = b"".join(p.blob for p in parts[:-1])
             left = len(blob)
@@ -358,16 +358,16 @@ class Runner:
             contents.append(_content(blob))
         self.operations += 1
         for bucket in COMPARED_BUCKETS:
-            real, ours = (content[bucket] for content in contents)
-            if real != ours:
-                both = set(real) & set(ours)
-                self.differ((bucket, sorted(set(real) - both)[:5]), (bucket, sorted(set(ours) - both)[:5]))
+            upstream, quorate = (content[bucket] for content in contents)
+            if upstream != quorate:
+                both = set(upstream) & set(quorate)
+                self.differ((bucket, sorted(set(upstream) - both)[:5]), (bucket, sorted(set(quorate) - both)[:5]))
 
     def end_stream(self, path: str, garbage: bytes) -> None:
         """Send bytes that are no request on a new stream and compare how it ends."""
         self.trace.append((path, garbage))
         ends = []
-        for side in (self.real, self.ours):
+        for side in (self.upstream, self.quorate):
             call = side.channel.stream_stream(path)
             try:
                 answers: object = list(call(iter([garbage]), timeout=5))
@@ -398,19 +398,19 @@ class Runner:
 
         # Upstream does not fragment events that overtake the `created` response (sendLoop in v3rpc/watch.go).
         # Its usual result is the one with the most responses.
-        real, ours = max((shape(self.real) for _ in range(3)), key=len), shape(self.ours)
+        upstream, quorate = max((shape(self.upstream) for _ in range(3)), key=len), shape(self.quorate)
         self.operations += 1
-        if real != ours:
-            self.differ(real, ours)
+        if upstream != quorate:
+            self.differ(upstream, quorate)
         # Give the space back.
         self.call(KV + "Put", pb.PutRequest(key=b"start", value=b"1"))
         self.call(KV + "Compact", pb.CompactionRequest(revision=self.state.revision, physical=True))
 
 
-def _unequal(real: dict[int, list[object]], ours: dict[int, list[object]]) -> tuple[object, object]:
+def _unequal(upstream: dict[int, list[object]], quorate: dict[int, list[object]]) -> tuple[object, object]:
     """Return, of the first watcher that differs, what each side saw from the first difference on."""
-    for key in sorted(set(real) | set(ours)):
-        a, b = real.get(key, []), ours.get(key, [])
+    for key in sorted(set(upstream) | set(quorate)):
+        a, b = upstream.get(key, []), quorate.get(key, [])
         if a != b:
             same_until = next((i for i, (x, y) in enumerate(zip(a, b, strict=False)) if x != y), min(len(a), len(b)))
             return (key, same_until, a[same_until:]), (key, same_until, b[same_until:])
@@ -468,15 +468,18 @@ def _status(error: grpc.RpcError) -> tuple[str, str]:
     return error.code().name, text
 
 
-def same(path: str, request: object, real: object, ours: object) -> bool:
+def same(path: str, request: object, upstream: object, quorate: object) -> bool:
     """Tell whether two outcomes of one request are the same for a client."""
-    if isinstance(real, tuple) or isinstance(ours, tuple):
+    if isinstance(upstream, tuple) or isinstance(quorate, tuple):
         if path == KV + "Range" and isinstance(request, bytes) and (text := decode_error(pb.RangeRequest, request)):
-            return real == ("INTERNAL", "grpc: error unmarshalling request: " + text)
-        if path == KV + "Txn" and {real, ours} <= CHECK_ERRORS:
-            return real == ours or _count_ops(_parsed(pb.TxnRequest, request)) > 1
-        return real == ours
-    a, b = type(real).FromString(real.SerializeToString()), type(ours).FromString(ours.SerializeToString())
+            return upstream == ("INTERNAL", "grpc: error unmarshalling request: " + text)
+        if path == KV + "Txn" and {upstream, quorate} <= CHECK_ERRORS:
+            return upstream == quorate or _count_ops(_parsed(pb.TxnRequest, request)) > 1
+        return upstream == quorate
+    a, b = (
+        type(upstream).FromString(upstream.SerializeToString()),
+        type(quorate).FromString(quorate.SerializeToString()),
+    )
     for message in (a, b):
         _clear_identity(message)
     if path == KV + "Range":

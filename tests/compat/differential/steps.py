@@ -130,7 +130,7 @@ def bad_members(run: Runner) -> None:
         call("MemberRemove", pb.MemberRemoveRequest(ID=ident))
         call("MemberPromote", pb.MemberPromoteRequest(ID=ident))
         call("MemberUpdate", pb.MemberUpdateRequest(ID=ident, peerURLs=["http://127.0.0.1:1"]))
-    own = [side.identity() for side in (run.real, run.ours)]
+    own = [side.identity() for side in (run.upstream, run.quorate)]
     call("MemberRemove", *(pb.MemberRemoveRequest(ID=ident) for ident, _ in own))
     call("MemberPromote", *(pb.MemberPromoteRequest(ID=ident) for ident, _ in own))
     call("MemberUpdate", *(pb.MemberUpdateRequest(ID=ident, peerURLs=urls) for ident, urls in own))

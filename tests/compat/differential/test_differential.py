@@ -25,8 +25,8 @@ LONGEST = 60 if EXAMPLES < 500 else 250
 
 @pytest.fixture(scope="module")
 def runner() -> Iterator[Runner]:
-    with running("real") as real, running("ours") as ours:
-        run = Runner(real, ours)
+    with running("upstream") as upstream, running("quorate") as quorate:
+        run = Runner(upstream, quorate)
         yield run
         run.close()
         print(f"\n{run.operations} operations compared")

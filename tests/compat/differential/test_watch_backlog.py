@@ -40,12 +40,12 @@ def on_both(scenario: Callable[[Member, Connection], Result]) -> tuple[Result, R
             return scenario(member, writer)
 
     try:
-        upstream = run("real")
+        upstream = run("upstream")
     except grpc.RpcError as error:
         if error.code() != grpc.StatusCode.RESOURCE_EXHAUSTED:
             raise
-        upstream = run("real")  # in rare cases its events overtake `created`, and are then not fragmented
-    return upstream, run("ours")
+        upstream = run("upstream")  # in rare cases its events overtake `created`, and are then not fragmented
+    return upstream, run("quorate")
 
 
 def put_values(writer: Connection, count: int, size: int) -> list[int]:
@@ -90,7 +90,7 @@ def test_past_revisions_are_not_merged_above_the_default_message_limit() -> None
 
     def scenario(member: Member, writer: Connection) -> Received:
         revisions = [revision for size in (1_400_000, 1_300_000, 100_000) for revision in put_values(writer, 6, size)]
-        with Connection(member.endpoint, DEFAULT_MESSAGE_LIMIT if member.kind == "ours" else -1) as connection:
+        with Connection(member.endpoint, DEFAULT_MESSAGE_LIMIT if member.kind == "quorate" else -1) as connection:
             return connection.watch(PREFIX, start_revision=revisions[0], prev_kv=True).read_through(revisions[-1])
 
     upstream, quorate = on_both(scenario)

@@ -174,7 +174,7 @@ class Watcher:
 
 def run_workload(kind: str, writes: list[list[pb.RequestOp]], plans: list[Plan]) -> dict[Plan, Received]:
     # etcd 3.5.1 answers a progress request at once, ahead of the events, and has another name for the flag.
-    old = kind == "real" and real_version() == "3.5"
+    old = kind == "upstream" and real_version() == "3.5"
     flags = [f"--{'experimental-' if old else ''}watch-progress-notify-interval=100ms"]
     writes_done = threading.Event()
     with running(kind, flags=flags) as member, ThreadPoolExecutor(len(plans)) as pool, ExitStack() as stack:
@@ -185,7 +185,7 @@ def run_workload(kind: str, writes: list[list[pb.RequestOp]], plans: list[Plan])
             assert writer.write(operations) == revision
             for plan in plans:
                 if plan.joins_after == revision:
-                    limit = DEFAULT_MESSAGE_LIMIT if kind == "ours" and plan.uses_default_limit else -1
+                    limit = DEFAULT_MESSAGE_LIMIT if kind == "quorate" and plan.uses_default_limit else -1
                     watcher = Watcher(plan, stack.enter_context(Connection(member.endpoint, limit)), not old)
                     results[plan] = pool.submit(watcher.run, writes_done)
         writes_done.set()
@@ -196,8 +196,8 @@ def run_workload(kind: str, writes: list[list[pb.RequestOp]], plans: list[Plan])
 def test_imperfect_clients_receive_the_same_events_as_from_upstream(seed: int) -> None:
     rng = random.Random(seed)
     writes, plans = random_writes(rng), random_plans(rng)
-    upstream = run_workload("real", writes, plans)
-    quorate = run_workload("ours", writes, plans)
+    upstream = run_workload("upstream", writes, plans)
+    quorate = run_workload("quorate", writes, plans)
     for plan in plans:
         assert upstream[plan].last_revision == LAST_REVISION, plan
         quorate[plan].check(upstream[plan].events, plan)

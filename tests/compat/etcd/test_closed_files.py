@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.oracle import free_port, our_command, our_path
+from tests.support.oracle import free_port, quorate_command, quorate_path
 
 DENIED = "permission denied"
 ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
@@ -41,7 +41,7 @@ def folder(tmp_path: Path) -> Iterator[Path]:
 
 def last_words(command: list[str], words: list[str], folder: Path) -> str:
     """Run a command that must fail, and return the error of its last line."""
-    env = {"PATH": os.environ["PATH"], "PYTHONPATH": our_path() or str(Path(__file__).parents[3] / "src")}
+    env = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path() or str(Path(__file__).parents[3] / "src")}
     done = subprocess.run(
         [*AS_ANYBODY, *command, *words], capture_output=True, text=True, env=env, cwd=folder, timeout=30, check=False
     )
@@ -63,7 +63,7 @@ def last_words(command: list[str], words: list[str], folder: Path) -> str:
 def test_etcd(folder: Path, words: list[str], said: str) -> None:
     client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     urls = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}"]
-    found = last_words([*our_command(), *urls], [word.format(folder) for word in words], folder)
+    found = last_words([*quorate_command(), *urls], [word.format(folder) for word in words], folder)
     assert found == said.replace("{}", str(folder))
 
 
@@ -94,7 +94,7 @@ def test_the_tools(folder: Path, command: list[str], words: list[str], said: str
 def test_what_nobody_reads_ends_the_command(command: list[str]) -> None:
     unread, pipe = os.pipe()
     os.close(unread)
-    env = {"PATH": os.environ["PATH"], "PYTHONPATH": our_path() or str(Path(__file__).parents[3] / "src")}
+    env = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path() or str(Path(__file__).parents[3] / "src")}
     done = subprocess.run([*command, "help"], stdout=pipe, stderr=subprocess.PIPE, env=env, timeout=30, check=False)
     os.close(pipe)
     assert (done.returncode, done.stderr) == (-signal.SIGPIPE, b"")

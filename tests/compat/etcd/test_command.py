@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.oracle import ROOT, our_command, our_path, real_binary
+from tests.support.oracle import ROOT, quorate_command, quorate_path, upstream_binary
 
 URLS = ["--listen-peer-urls=http://127.0.0.1:1", "--listen-client-urls=http://127.0.0.1:1"]
 ADVERTISED = ["--advertise-client-urls=http://127.0.0.1:1", "--initial-advertise-peer-urls=http://127.0.0.1:1"]
@@ -19,7 +19,7 @@ ADVERTISED = ["--advertise-client-urls=http://127.0.0.1:1", "--initial-advertise
 def run(
     command: list[str], words: list[str], folder: Path, env: dict[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
-    base = {"PATH": os.environ["PATH"], "PYTHONPATH": our_path()}
+    base = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path()}
     return subprocess.run(
         [*command, *words],
         capture_output=True,
@@ -84,9 +84,9 @@ REFUSED = [
 @pytest.mark.oracle
 @pytest.mark.parametrize("words", REFUSED, ids=" ".join)
 def test_refusals_are_real_etcd_s(words: list[str], tmp_path: Path) -> None:
-    ours = failure(run(our_command(), words, tmp_path))
-    assert ours[0] in (1, 2)
-    assert ours == failure(run([real_binary("etcd")], words, tmp_path))
+    quorate = failure(run(quorate_command(), words, tmp_path))
+    assert quorate[0] in (1, 2)
+    assert quorate == failure(run([upstream_binary("etcd")], words, tmp_path))
 
 
 ENVIRONMENTS = [
@@ -102,8 +102,8 @@ ENVIRONMENTS = [
 @pytest.mark.oracle
 @pytest.mark.parametrize(("env", "words"), ENVIRONMENTS)
 def test_refused_variables_are_real_etcd_s(env: dict[str, str], words: list[str], tmp_path: Path) -> None:
-    ours = failure(run(our_command(), words, tmp_path, env))
-    assert ours == failure(run([real_binary("etcd")], words, tmp_path, env))
+    quorate = failure(run(quorate_command(), words, tmp_path, env))
+    assert quorate == failure(run([upstream_binary("etcd")], words, tmp_path, env))
 
 
 def test_what_3_6_says_otherwise(tmp_path: Path) -> None:
@@ -121,7 +121,7 @@ def test_what_3_6_says_otherwise(tmp_path: Path) -> None:
         (["--compact-hash-check-time=0"], "--compact-hash-check-time must be >0 (set to 0s)"),
     ]  # fmt: skip
     for words, text in cases:
-        done = run(our_command(), words, tmp_path)
+        done = run(quorate_command(), words, tmp_path)
         assert failure(done) == (1, [("warn", "failed to verify flags", text)]), words
 
 
@@ -132,7 +132,7 @@ def test_what_3_6_says_otherwise(tmp_path: Path) -> None:
     ],
 )
 def test_what_would_be_unsafe_to_ignore_is_refused(words: list[str], tmp_path: Path) -> None:
-    status, found = failure(run(our_command(), words, tmp_path))
+    status, found = failure(run(quorate_command(), words, tmp_path))
     assert status == 1
     assert len(found) == 1
     assert found[0][:2] == ("warn", "failed to verify flags")  # type: ignore[index]
@@ -154,7 +154,7 @@ def test_what_changes_nothing_is_accepted_with_a_warning(tmp_path: Path) -> None
         "ETCD_METRICS": "basic",
         "ETCD_ELECTION_TIMEOUT": "1",
     }
-    done = run(our_command(), [], tmp_path, env)
+    done = run(quorate_command(), [], tmp_path, env)
     texts = [line["msg"] for line in lines(done.stderr) if line["level"] == "warn"]
     assert "--enable-v2 has no effect: the v2 API is not served" in texts
     assert "--proxy-failure-wait has no effect: the v2 proxy is not supported" in texts
@@ -166,35 +166,37 @@ def test_what_changes_nothing_is_accepted_with_a_warning(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("words", [["--discovery-password=hunter2"], ["--discovery-password", "hunter2"]])
 def test_a_password_on_the_command_line_is_not_logged(words: list[str], tmp_path: Path) -> None:
-    done = run(our_command(), [*words, "--election-timeout=1"], tmp_path)
+    done = run(quorate_command(), [*words, "--election-timeout=1"], tmp_path)
     (args,) = [line["args"] for line in lines(done.stderr) if "args" in line]
     assert args[1:] == [*(word.replace("hunter2", "[redacted]") for word in words), "--election-timeout=1"]
     assert "hunter2" not in done.stderr
 
 
 def test_version_is_in_etcd_s_form(tmp_path: Path) -> None:
-    done = run(our_command(), ["--version"], tmp_path)
+    done = run(quorate_command(), ["--version"], tmp_path)
     assert done.returncode == 0
     assert done.stdout.splitlines()[0] == "etcd Version: 3.7.4"
     assert done.stdout.splitlines()[1].startswith("Quorate Version: ")
 
 
 def test_help_goes_to_both_streams(tmp_path: Path) -> None:
-    done = run(our_command(), ["--help"], tmp_path)
+    done = run(quorate_command(), ["--help"], tmp_path)
     assert done.returncode == 0
     assert done.stderr.startswith("Usage:\n\n  etcd [flags]\n")
     assert "\nMember:\n  --name 'default'\n" in done.stdout
 
 
 def test_help_names_what_real_etcd_s_names(tmp_path: Path) -> None:
-    ours, real = (run(command, ["--help"], tmp_path).stderr for command in (our_command(), [real_binary("etcd")]))
-    commands = [line for line in real.splitlines() if line.startswith("  etcd ")]
+    quorate, upstream = (
+        run(command, ["--help"], tmp_path).stderr for command in (quorate_command(), [upstream_binary("etcd")])
+    )
+    commands = [line for line in upstream.splitlines() if line.startswith("  etcd ")]
     assert "  etcd grpc-proxy" in commands
-    assert [line for line in ours.splitlines() if line.startswith("  etcd ")] == commands
+    assert [line for line in quorate.splitlines() if line.startswith("  etcd ")] == commands
 
 
 def test_an_unknown_flag_brings_the_usage(tmp_path: Path) -> None:
-    done = run(our_command(), ["--nosuch"], tmp_path)
+    done = run(quorate_command(), ["--nosuch"], tmp_path)
     assert done.returncode == 2
     assert done.stdout == ""
     assert done.stderr.startswith("flag provided but not defined: -nosuch\nUsage:\n")
@@ -202,7 +204,10 @@ def test_an_unknown_flag_brings_the_usage(tmp_path: Path) -> None:
 
 def test_every_line_is_json_even_without_a_locale(tmp_path: Path) -> None:
     done = run(
-        our_command(), [*URLS, *ADVERTISED, "--name=ü", "--election-timeout=1"], tmp_path, {"LANG": "", "ETCD_X": "ü"}
+        quorate_command(),
+        [*URLS, *ADVERTISED, "--name=ü", "--election-timeout=1"],
+        tmp_path,
+        {"LANG": "", "ETCD_X": "ü"},
     )
     found = [json.loads(line) for line in done.stderr.splitlines()]
     assert list(found[0])[:4] == ["level", "ts", "caller", "msg"]
@@ -212,7 +217,9 @@ def test_every_line_is_json_even_without_a_locale(tmp_path: Path) -> None:
 
 
 def test_used_variables_are_named(tmp_path: Path) -> None:
-    done = run(our_command(), [], tmp_path, {"ETCD_NAME": "x", "ETCD_ELECTION_TIMEOUT": "1", "ETCD_VERSION": "3.5.1"})
+    done = run(
+        quorate_command(), [], tmp_path, {"ETCD_NAME": "x", "ETCD_ELECTION_TIMEOUT": "1", "ETCD_VERSION": "3.5.1"}
+    )
     found = lines(done.stderr)
     assert found[0]["msg"] == "cannot set special environment variable"
     used = {line["variable-name"]: line["variable-value"] for line in found if "variable-name" in line}

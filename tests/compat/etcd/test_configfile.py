@@ -16,7 +16,7 @@ from quorate.cli.etcd.values import SettingError, Values, effective_gates
 from quorate.cli.framework.program import ExitError
 from quorate.interfaces import NullLog
 from tests.compat.etcd.test_command import failure, run
-from tests.support.oracle import old_real, our_command, real_binary
+from tests.support.oracle import old_real, quorate_command, upstream_binary
 
 
 def write(folder: Path, text: str) -> str:
@@ -132,8 +132,10 @@ def test_what_is_no_mapping(tmp_path: Path) -> None:
 )
 def test_refusals_are_real_etcd_s(text: str, tmp_path: Path) -> None:
     words = [f"--config-file={write(tmp_path, text)}"]
-    ours, real = (failure(run(command, words, tmp_path)) for command in (our_command(), [real_binary("etcd")]))
-    assert ours[0] == 1
+    quorate, upstream = (
+        failure(run(command, words, tmp_path)) for command in (quorate_command(), [upstream_binary("etcd")])
+    )
+    assert quorate[0] == 1
     if old_real():  # it does not name the part of the struct
-        ours = ast.literal_eval(re.sub(r"configYAML\.\w+\.", "configYAML.", repr(ours)))
-    assert ours == real
+        quorate = ast.literal_eval(re.sub(r"configYAML\.\w+\.", "configYAML.", repr(quorate)))
+    assert quorate == upstream

@@ -18,7 +18,7 @@ from quorate.cli.framework.flags import GoFlagSet, variable_of
 from quorate.interfaces import NullLog
 from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
-from tests.support.oracle import ROOT, old_real, real_binary, real_release
+from tests.support.oracle import ROOT, old_real, upstream_binary, upstream_release
 
 # Defaults that --help gives in another notation, or not at all, or as what stands for them.
 LOOSE = {
@@ -46,7 +46,7 @@ CHANGED = {
 
 @pytest.mark.oracle
 def test_every_flag_of_real_etcd_is_known_with_its_default() -> None:
-    text = subprocess.run([real_binary("etcd"), "--help"], capture_output=True, text=True, check=True).stdout
+    text = subprocess.run([upstream_binary("etcd"), "--help"], capture_output=True, text=True, check=True).stdout
     entries = list(re.finditer(r"^  --([a-z0-9-]+)(?: +'?([^'\n]*)'?)?$", text, re.M))
     assert len(entries) > 80
     known = CHANGED if old_real() else LOOSE
@@ -105,9 +105,9 @@ def test_help_is_etcd_s_and_names_what_is_our_own() -> None:
         assert name in FLAGS or name in OLD_NAMES or name in IGNORED, name
     own, _, etcds = (text.strip() for text in reversed(etcd_help.FLAGS.partition("Quorate only:")))
     assert {name for name in FLAGS if f"--{name} '" in own} == {flag.name for flag in dict(SECTIONS)[OWN]} != set()
-    real = subprocess.run([real_release("3.7", "etcd"), "--help"], capture_output=True, text=True, check=True)
-    assert etcds == real.stdout.strip()
-    assert etcd_help.USAGE.strip() == real.stderr.strip()
+    upstream = subprocess.run([upstream_release("3.7", "etcd"), "--help"], capture_output=True, text=True, check=True)
+    assert etcds == upstream.stdout.strip()
+    assert etcd_help.USAGE.strip() == upstream.stderr.strip()
 
 
 def test_flags_that_etcd_3_7_has_no_more_name_their_successors() -> None:

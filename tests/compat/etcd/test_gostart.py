@@ -52,7 +52,7 @@ def test_no_file_gets_the_number_of_a_closed_stream() -> None:
 
 @pytest.mark.process
 def test_a_member_outlives_signals_that_say_nothing_to_it() -> None:
-    member = Member("ours")
+    member = Member("quorate")
     try:
         process = member.start().process
         assert process is not None

@@ -16,7 +16,7 @@ from quorate.cli.etcd.settings import resolve
 from quorate.cli.etcd.values import SettingError, Values, effective_gates
 from quorate.interfaces import NullLog
 from tests.compat.etcd.test_command import lines, run
-from tests.support.oracle import real_release
+from tests.support.oracle import upstream_release
 
 SCALARS = r"""
     0 -0 +0 7 +7 -7 007 010 08 09.5 0o17 0O17 0o8 0x1F 0X1f -0x1F 0x 0xG 0b101 0B11 -0b11 0b2 0x_1F 1_000 1__0 1_ _1
@@ -62,7 +62,7 @@ DOCUMENTS = [
 def upstream_error(folder: Path, content: str | bytes) -> str:
     path = folder / "etcd.yaml"
     path.write_bytes(content.encode() if isinstance(content, str) else content)
-    done = run([real_release("3.7", "etcd")], [f"--config-file={path}"], folder)
+    done = run([upstream_release("3.7", "etcd")], [f"--config-file={path}"], folder)
     (error,) = [str(line["error"]) for line in lines(done.stderr) if line["msg"] == "failed to verify flags"]
     return "invalid YAML" if error.startswith("error converting YAML to JSON: yaml:") else error
 

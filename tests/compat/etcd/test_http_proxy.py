@@ -23,17 +23,17 @@ from quorate.client.target import parse_target
 from quorate.ops.probe.scrape import scrape
 from tests.support.fakes.http_proxy import ProxyServer, Seen, proxy_server
 from tests.support.oracle import (
-    OUR_ETCDCTL,
-    PATIENCE,
+    LONG_TIMEOUT_FLAGS,
+    QUORATE_ETCDCTL,
     Member,
     environment,
     free_port,
-    our_command,
-    our_path,
-    real_binary,
+    quorate_command,
+    quorate_path,
     run,
     running,
     today_only,
+    upstream_binary,
 )
 
 
@@ -45,7 +45,7 @@ def no_inherited_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Member]:
-    with running("ours") as member:
+    with running("quorate") as member:
         yield member
 
 
@@ -107,9 +107,11 @@ def test_etcdctl_takes_the_same_route_as_upstream(
 ) -> None:
     env = environment({name: value.format(proxy=proxy.address) for name, value in variables.items()})
     flag = "--endpoints=" + endpoints.format(port=server.client_port, closed=free_port())
-    for command in ([real_binary("etcdctl")], OUR_ETCDCTL):
+    for command in ([upstream_binary("etcdctl")], QUORATE_ETCDCTL):
         proxy.seen.clear()
-        done = subprocess.run([*command, flag, *PATIENCE, "put", "k", "v"], env=env, capture_output=True, check=False)
+        done = subprocess.run(
+            [*command, flag, *LONG_TIMEOUT_FLAGS, "put", "k", "v"], env=env, capture_output=True, check=False
+        )
         assert done.stdout == b"OK\n", done.stderr
         assert set(proxy.seen) == ({Seen("CONNECT", f"0.0.0.0:{server.client_port}", "me:p@ss")} if proxied else set())
 
@@ -170,14 +172,14 @@ def test_bytes_that_arrive_with_the_connect_response_are_kept() -> None:
 def test_mixed_cluster_whose_peers_are_reachable_only_through_the_proxy(
     scheme: str, proxy_scheme: str, methods: set[str]
 ) -> None:
-    members = [Member("real", name="real"), Member("ours", name="ours")]
+    members = [Member("upstream", name="upstream"), Member("quorate", name="quorate")]
     ports = {free_port(): member.peer_port for member in members}  # nothing listens on the advertised ports
     urls = [f"{scheme}://0.0.0.0:{port}" for port in ports]
     with ExitStack() as stack:
         proxies = [stack.enter_context(proxy_server(ports)) for _ in members]
         for member, url, proxy in zip(members, urls, proxies, strict=True):
             stack.callback(member.close)
-            member.initial_cluster = f"real={urls[0]},ours={urls[1]}"
+            member.initial_cluster = f"upstream={urls[0]},quorate={urls[1]}"
             member.env = {f"{scheme.upper()}_PROXY": f"{proxy_scheme}://me:pw@{proxy.address}"}
             member.flags = [
                 f"--listen-peer-urls={scheme}://127.0.0.1:{member.peer_port}",
@@ -200,7 +202,7 @@ def test_mixed_cluster_whose_peers_are_reachable_only_through_the_proxy(
 
 
 def test_tls_runs_through_the_tunnel(monkeypatch: pytest.MonkeyPatch) -> None:
-    member, port = Member("ours"), free_port()
+    member, port = Member("quorate"), free_port()
     member.flags = ["--auto-tls", f"--listen-client-urls={member.url},https://127.0.0.1:{port}"]
     endpoint, tls = f"https://member.test:{port}", TlsOptions(skip_verify=True)
 
@@ -213,18 +215,20 @@ def test_tls_runs_through_the_tunnel(monkeypatch: pytest.MonkeyPatch) -> None:
         member.start()
         monkeypatch.setenv("HTTPS_PROXY", proxy.address)
         asyncio.run(use())
-        done = run(*OUR_ETCDCTL, f"--endpoints={endpoint}", *PATIENCE, "--insecure-skip-tls-verify", "get", "k")
+        done = run(
+            *QUORATE_ETCDCTL, f"--endpoints={endpoint}", *LONG_TIMEOUT_FLAGS, "--insecure-skip-tls-verify", "get", "k"
+        )
         assert done.stdout == "k\nv\n", done.stderr
         assert set(proxy.seen) == {Seen("CONNECT", f"member.test:{port}", "")}
 
 
 def test_grpc_proxy_uses_the_proxy_for_calls_but_not_for_metrics(server: Member, proxy: ProxyServer) -> None:
     endpoint, port = f"0.0.0.0:{server.client_port}", free_port()
-    command = [*our_command(), "grpc-proxy", "start", f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}"]
-    env = environment({"PYTHONPATH": our_path(), "HTTP_PROXY": proxy.address, "HTTPS_PROXY": proxy.address})
+    command = [*quorate_command(), "grpc-proxy", "start", f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}"]
+    env = environment({"PYTHONPATH": quorate_path(), "HTTP_PROXY": proxy.address, "HTTPS_PROXY": proxy.address})
     with subprocess.Popen(command, env=env, stderr=subprocess.DEVNULL) as process:
         try:
-            assert run(*OUR_ETCDCTL, f"--endpoints=:{port}", *PATIENCE, "put", "k", "v").stdout == "OK\n"
+            assert run(*QUORATE_ETCDCTL, f"--endpoints=:{port}", *LONG_TIMEOUT_FLAGS, "put", "k", "v").stdout == "OK\n"
             for path, metric in (("/metrics", b"etcd_server_has_leader"), ("/proxy/metrics", b"etcd_grpc_proxy_")):
                 request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers={"Accept-Encoding": "gzip"})
                 with urllib.request.urlopen(request, timeout=30) as response:

@@ -16,11 +16,11 @@ from tests.support.oracle import (
     Member,
     environment,
     old_real,
-    our_command,
-    real_binary,
-    real_release,
+    quorate_command,
     running,
     today_only,
+    upstream_binary,
+    upstream_release,
 )
 from tests.support.rpc import Client
 from tests.support.waiting import until
@@ -34,7 +34,7 @@ def lines_of(member: Member, message: str) -> list[dict[str, Any]]:
     """The lines with this message, without what differs from run to run; every line must be an object of JSON."""
     found = []
     for text in Path(member.log_path).read_text().splitlines():
-        if member.kind != "ours" and not text.startswith("{"):
+        if member.kind != "quorate" and not text.startswith("{"):
             continue  # real etcd's gRPC library writes lines of its own
         line = json.loads(text)
         assert {"level", "ts", "caller", "msg"} <= set(line), text
@@ -60,21 +60,21 @@ ANOTHER_FORM = "3.5.1 writes requests in another form"
 @today_only(ANOTHER_FORM)
 def test_requests_at_level_debug_are_said_as_real_etcd_says_them() -> None:
     said = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with running(kind, flags=["--log-level=debug"]) as member:
             work(member)
             said[kind] = [line for line in lines_of(member, "request stats") if "KV" in line["response type"]]
             assert "secret" not in "".join(json.dumps(line) for line in said[kind])
-    for line in said["real"] + said["ours"]:
+    for line in said["upstream"] + said["quorate"]:
         # The response's header has ids of random length, and protobuf no zeros.
         assert isinstance(line.pop("response size"), int)
-    health = [line for line in said["ours"] if line["response type"] == "/etcdserverpb.KV/Compact"]
+    health = [line for line in said["quorate"] if line["response type"] == "/etcdserverpb.KV/Compact"]
     assert len(health) == 1
-    assert said["ours"] == said["real"]
+    assert said["quorate"] == said["upstream"]
 
 
 def test_a_slow_request_is_said_without_its_values() -> None:
-    with running("ours", flags=["--warning-unary-request-duration=1ns"]) as member:
+    with running("quorate", flags=["--warning-unary-request-duration=1ns"]) as member:
         work(member)
         said = lines_of(member, "request stats")
         assert {line["level"] for line in said} == {"warn"}
@@ -83,7 +83,10 @@ def test_a_slow_request_is_said_without_its_values() -> None:
 
 
 def test_request_stats_have_the_size_of_a_response_that_is_sent_in_parts() -> None:
-    with running("ours", flags=["--warning-unary-request-duration=1ns"]) as member, Client(member.endpoint) as client:
+    with (
+        running("quorate", flags=["--warning-unary-request-duration=1ns"]) as member,
+        Client(member.endpoint) as client,
+    ):
         for number in range(4):
             client.call("KV/Put", pb.PutRequest(key=b"big/%d" % number, value=bytes(600_000)))
         size = client.call("KV/Range", pb.RangeRequest(key=b"big/", range_end=b"big0")).ByteSize()
@@ -115,7 +118,7 @@ def test_requests_of_all_kinds_are_written_as_real_etcd_writes_them() -> None:
         "Auth/UserChangePassword": pb.AuthUserChangePasswordRequest(name="u", password="hidden"),
     }
     said = []
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with running(kind, flags=["--warning-apply-duration=1ns"]) as member:
             with Client(member.endpoint) as client:
                 for method, request in requests.items():
@@ -131,14 +134,14 @@ def test_requests_of_all_kinds_are_written_as_real_etcd_writes_them() -> None:
 @today_only(ANOTHER_FORM)
 def test_a_refused_entry_is_said_as_real_etcd_says_it() -> None:
     said = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with running(kind) as member:
             work(member)
             said[kind] = lines_of(member, "failed to apply request")
-    for line in said["real"] + said["ours"]:
+    for line in said["upstream"] + said["quorate"]:
         line["request"] = re.sub(r"ID:\d+", "ID:N", line["request"])
-    assert said["ours"] == said["real"]
-    assert len(said["ours"]) == 2
+    assert said["quorate"] == said["upstream"]
+    assert len(said["quorate"]) == 2
 
 
 @pytest.mark.parametrize(
@@ -157,7 +160,7 @@ def test_a_refused_entry_is_said_as_real_etcd_says_it() -> None:
 )
 def test_outputs_that_cannot_be(flags: list[str], tmp_path: Path) -> None:
     said = []
-    for command in ([real_binary("etcd")], our_command()):
+    for command in ([upstream_binary("etcd")], quorate_command()):
         done = subprocess.run(
             [*command, *flags], capture_output=True, text=True, timeout=60, check=False, cwd=tmp_path, env=environment()
         )
@@ -184,7 +187,7 @@ def test_a_missing_journal(tmp_path: Path) -> None:
 )
 def test_lines_of_tools_have_local_time(tool: str, module: str, words: list[str], tmp_path: Path) -> None:
     zones = []
-    for command in ([real_release("3.7", tool)], [sys.executable, "-m", f"quorate.cli.{module}"]):
+    for command in ([upstream_release("3.7", tool)], [sys.executable, "-m", f"quorate.cli.{module}"]):
         env = environment({"TZ": "Asia/Kolkata"})
         done = subprocess.run([*command, *words], capture_output=True, text=True, check=False, cwd=tmp_path, env=env)
         zones += re.findall(r"T[\d:.]+([+Z-][\d:]*)", done.stderr)

@@ -17,7 +17,7 @@ from quorate.interfaces import NullLog
 from quorate.runtime.settings import MemberSettings
 from tests.compat.etcd.test_command import failure, run
 from tests.compat.etcd.test_configfile import write
-from tests.support.oracle import our_command, real_release
+from tests.support.oracle import quorate_command, upstream_release
 
 
 class Start(NullLog):
@@ -172,7 +172,7 @@ def test_no_value_of_a_removed_variable_or_key_is_refused(start: Start, text: st
 @pytest.mark.oracle
 def test_removed_settings_are_those_that_upstream_lacks(tmp_path: Path) -> None:
     env = {variable_of(flag.name): "0" for flag in definitions() if flag.name not in ("config-file", "version")}
-    log = run([real_release("3.7", "etcd")], [], tmp_path, env).stderr  # fails: 0 is not a URL
+    log = run([upstream_release("3.7", "etcd")], [], tmp_path, env).stderr  # fails: 0 is not a URL
     unknown = {variable for variable in env if f'"{variable}=' in log}
     own = {variable_of(flag.name) for flag in dict(SECTIONS)[OWN]}
     assert unknown - own == {variable_of(name) for name in REMOVED}
@@ -193,7 +193,7 @@ def test_secrets_in_variables_are_not_logged(tmp_path: Path) -> None:
         "ETCD_DISCOVERY_USER": "root:tulip",
         "ETCD_DISCOVERY_PROXY": "http://root:tulip@127.0.0.1:1",
     }  # fmt: skip
-    done = run(our_command(), ["--heartbeat-interval=0"], tmp_path, env)
+    done = run(quorate_command(), ["--heartbeat-interval=0"], tmp_path, env)
     assert failure(done)[0] == 1
     assert all(name in done.stderr for name in env)
     assert "tulip" not in done.stderr + done.stdout

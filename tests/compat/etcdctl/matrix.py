@@ -14,7 +14,7 @@ import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tests.support.oracle import old_real, real_binary
+from tests.support.oracle import old_real, upstream_binary
 
 BEFORE = (
     *[f"put k/1 version{number}" for number in range(2, 7)], "compaction 2",
@@ -223,7 +223,9 @@ else:
 
 
 def real_help(*path: str) -> str:
-    done = subprocess.run([real_binary("etcdctl"), *path, "--help"], capture_output=True, text=True, check=True, env={})
+    done = subprocess.run(
+        [upstream_binary("etcdctl"), *path, "--help"], capture_output=True, text=True, check=True, env={}
+    )
     return done.stdout
 
 
@@ -253,7 +255,7 @@ def global_flags() -> list[str]:
     """Return those that all commands of the real tool have."""
     if old_real():
         return flags_in(section(real_help(), "OPTIONS"))
-    command = [real_binary("etcdctl"), "options"]
+    command = [upstream_binary("etcdctl"), "options"]
     return flags_in(subprocess.run(command, capture_output=True, text=True, check=True, env={}).stdout)
 
 

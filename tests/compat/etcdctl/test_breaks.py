@@ -54,7 +54,7 @@ def test_a_waiting_lock_outlives_a_restart() -> None:
     forks = ForkServer()
     jobs = []
     try:
-        with running("real") as member, BlockingClient(member.endpoint) as client:
+        with running("upstream") as member, BlockingClient(member.endpoint) as client:
             tool = Tool(member, forks)
             for place in (1, 2):
                 jobs.append(Job(tool, ("lock", "l", "--ttl=60"), False, None))
@@ -77,7 +77,7 @@ def test_a_waiting_lock_outlives_a_restart() -> None:
 def test_watches_go_on_together() -> None:
     """Behind a restart they share one new connection and a new token, instead of closing each other's."""
     with (
-        guarded("real") as member,
+        guarded("upstream") as member,
         session_of(member) as session,
         BlockingClient(member.endpoint, user="root", password="toor") as client,
     ):
@@ -101,7 +101,7 @@ def test_renewals_log_in_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """One that is refused for its token alone loses no lease."""
     ahead_s = 0
     monkeypatch.setattr(lease, "clock_s", lambda: clock_s() + ahead_s)
-    with guarded("ours") as member, session_of(member) as session:
+    with guarded("quorate") as member, session_of(member) as session:
         granted = session.call(LEASE_GRANT, pb.LeaseGrantRequest(TTL=3600))
         renewal = lease.Renewal(session, granted.ID, granted.TTL, clock_s())
         for _ in range(2):
@@ -115,7 +115,7 @@ def test_renewals_log_in_again(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_watch_logs_in_again() -> None:
     """Its token may have ended before it began."""
-    with guarded("ours") as member, session_of(member) as session:
+    with guarded("quorate") as member, session_of(member) as session:
         void_tokens(member)
         watch = Watch(session, pb.WatchCreateRequest(key=b"k", start_revision=1))
         session.call(PUT, pb.PutRequest(key=b"k"))

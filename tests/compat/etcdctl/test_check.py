@@ -32,7 +32,7 @@ def test_check(twins: Twins, name: str) -> None:
         out = done.stdout.replace("\r", "\n")
         steps = [match[0] for match in STEP.finditer(out)]
         assert steps[0].endswith("  0.00%")
-        assert tool is twins.real or "100.00%" in steps[-1]
+        assert tool is twins.upstream or "100.00%" in steps[-1]
         rest = [tool.side.normal(line) for line in STEP.sub("\n", out).splitlines() if line]
         shown.append([re.sub(r"\d+(\.\d+)?", "#", line) for line in rest])
     assert shown[1] == shown[0]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.etcdctl.twins import Twins
-from tests.support.oracle import real_binary, today_only
+from tests.support.oracle import today_only, upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 MODES = ("simple", "json", "fields", "table")
@@ -131,10 +131,12 @@ def test_endpoint_health_and_hash(twins: Twins) -> None:
     twins.run("endpoint", "health", "--endpoints=127.0.0.1:1", "--command-timeout=300ms", endpoint=False)
     twins.run("put", "k", "v")
     for tool in twins.tools[1:]:  # of one server: hashes differ with the ids of leases
-        ours = tool.run(["endpoint", "hashkv"]).stdout
-        words = [real_binary("etcdctl"), "endpoint", "hashkv", f"--endpoints={tool.member.endpoint}"]
-        real = subprocess.run(words, capture_output=True, text=True, check=True).stdout
-        assert real == (re.sub(r", \d+\n", "\n", ours) if twins.old else ours)  # 3.5.1 does not tell the revision
+        quorate = tool.run(["endpoint", "hashkv"]).stdout
+        words = [upstream_binary("etcdctl"), "endpoint", "hashkv", f"--endpoints={tool.member.endpoint}"]
+        upstream = subprocess.run(words, capture_output=True, text=True, check=True).stdout
+        assert upstream == (
+            re.sub(r", \d+\n", "\n", quorate) if twins.old else quorate
+        )  # 3.5.1 does not tell the revision
     twins.run("endpoint", "hashkv", "--rev=99999", code=1)
 
 
@@ -152,15 +154,15 @@ def test_alarm_and_defrag(twins: Twins) -> None:
 def test_snapshot_save(twins: Twins) -> None:
     twins.run("put", "k", "v" * 100_000)
     twins.run("snapshot", "save", "snap.db", code=0)
-    path = Path(twins.ours.member.owned) / "snap.db"
+    path = Path(twins.quorate.member.owned) / "snap.db"
     data = path.read_bytes()
     assert hashlib.sha256(data[:-32]).digest() == data[-32:]
     assert path.stat().st_mode & 0o777 == 0o600
-    status = subprocess.run([real_binary("etcdutl"), "snapshot", "status", path], capture_output=True, check=False)
+    status = subprocess.run([upstream_binary("etcdutl"), "snapshot", "status", path], capture_output=True, check=False)
     assert status.returncode == 0
     twins.run("snapshot", "save", "none/snap.db", code=5)
     twins.run("snapshot", "save", "--endpoints=a:1,b:2", "snap.db", endpoint=False, code=5)
-    assert twins.ours.run(("snapshot", "save")).code == 128
+    assert twins.quorate.run(("snapshot", "save")).code == 128
 
 
 def test_move_leader(twins: Twins) -> None:

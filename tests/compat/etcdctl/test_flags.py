@@ -160,7 +160,7 @@ def test_discovery(twins: Twins) -> None:
 def test_a_silent_server_is_left(twins: Twins) -> None:
     """A watch on a server that hangs goes to the next endpoint when a ping is not answered in time."""
     other = twins.own
-    tool = twins.ours
+    tool = twins.quorate
     flags = ["--keepalive-time=1s", "--keepalive-timeout=1s"]
     words = ["watch", "silent", *flags]
     endpoints = f"--endpoints={tool.member.endpoint},{other.member.endpoint}"

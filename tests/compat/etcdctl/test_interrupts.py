@@ -40,7 +40,7 @@ def test_an_interrupted_lock_is_given_back(capsys: pytest.CaptureFixture[str]) -
         is_queued = client.range("moment/", prefix=True).count > 0
         signal.raise_signal(signal.SIGINT)
 
-    with running("real") as member, BlockingClient(member.endpoint) as client:
+    with running("upstream") as member, BlockingClient(member.endpoint) as client:
         assert run([f"--endpoints={member.endpoint}", "lock", "moment", "true"]) == 0  # everything is imported now
         for at in count(step=29):
             signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from tests.compat.etcdctl.twins import Twins
-from tests.support.oracle import our_path
+from tests.support.oracle import quorate_path
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 MODES = ("simple", "json", "fields", "protobuf", "table", "nonsense")
@@ -34,8 +34,8 @@ def test_put_get_del(twins: Twins, mode: str) -> None:
         ["del", "k"],
     ):
         if raw:
-            real, *ours = twins.all(*args, out)
-            assert [(each.code, bool(each.stdout)) for each in ours] == 2 * [(real.code, bool(real.stdout))]
+            upstream, *quorate = twins.all(*args, out)
+            assert [(each.code, bool(each.stdout)) for each in quorate] == 2 * [(upstream.code, bool(upstream.stdout))]
         else:
             twins.run(*args, out)
 
@@ -104,15 +104,15 @@ def test_get_forms(twins: Twins) -> None:
 
 def test_3_6_revision_filters(twins: Twins) -> None:
     fill(twins)
-    real, *_ = twins.run("get", "a", "-w", "fields")
-    created = real.stdout.split('"CreateRevision" : ')[1].split()[0]
-    found = twins.ours.run(("get", "", "--prefix", f"--max-create-rev={created}", "--keys-only"))
+    upstream, *_ = twins.run("get", "a", "-w", "fields")
+    created = upstream.stdout.split('"CreateRevision" : ')[1].split()[0]
+    found = twins.quorate.run(("get", "", "--prefix", f"--max-create-rev={created}", "--keys-only"))
     assert "a" in found.stdout.split()
     assert "b/1" not in found.stdout.split()
     twins.run("put", "a", "changed")
-    changed = twins.ours.run(("get", "", "--prefix", f"--min-mod-rev={twins.revision()}", "--keys-only"))
+    changed = twins.quorate.run(("get", "", "--prefix", f"--min-mod-rev={twins.revision()}", "--keys-only"))
     assert changed.stdout.split() == ["a"]
-    bad = twins.ours.run(("get", "a", "--min-mod-rev=9", "--max-mod-rev=1"))
+    bad = twins.quorate.run(("get", "a", "--min-mod-rev=9", "--max-mod-rev=1"))
     assert (bad.code, bad.stderr) == (4, "Error: getMinModRev(=9) > getMaxModRev(=1)\n")
 
 
@@ -193,7 +193,7 @@ print(*sorted(set(heavy.split()) & set(sys.modules)))
 @pytest.mark.parametrize("args", [["put", "a", "b"], ["get", "a"], ["del", "a"]])
 def test_short_commands_load_nothing_heavy(twins: Twins, args: list[str]) -> None:
     """Scripts call them by the hundred, and what they load takes longer than what they do."""
-    env = {**os.environ, "PYTHONPATH": our_path()}
+    env = {**os.environ, "PYTHONPATH": quorate_path()}
     for tool in twins.tools:
         command = [sys.executable, "-c", SHORT, f"--endpoints={tool.member.endpoint}", *args]
         done = subprocess.run(command, capture_output=True, text=True, check=True, env=env)

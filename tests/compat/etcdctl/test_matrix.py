@@ -79,15 +79,15 @@ def test_the_named_tests_exist() -> None:
 
 def test_what_ours_has_more_is_named() -> None:
     """What help hides is ours alone; what it shows beyond real etcd's is a newer etcd's."""
-    ours = {path: flags for path, flags, _ in walk(ROOT)}
+    quorate = {path: flags for path, flags, _ in walk(ROOT)}
     hidden = {path for path, _, own in walk(ROOT) if own}
-    real = {command: set(matrix.real_flags(command)) for command in matrix.real_commands()}
-    assert set(real) <= set(ours)
-    more = {command: ours[command] - flags for command, flags in real.items() if ours[command] != flags}
-    assert all(flags <= ours[command] for command, flags in real.items())
+    upstream = {command: set(matrix.real_flags(command)) for command in matrix.real_commands()}
+    assert set(upstream) <= set(quorate)
+    more = {command: quorate[command] - flags for command, flags in upstream.items() if quorate[command] != flags}
+    assert all(flags <= quorate[command] for command, flags in upstream.items())
     own_globals = {flag.name for flag in GLOBAL_FLAGS} - set(matrix.real_flags(""))
     if old_real():
-        assert set(ours) - set(real) - hidden == set(matrix.NEWER) - set(RUNS)
+        assert set(quorate) - set(upstream) - hidden == set(matrix.NEWER) - set(RUNS)
         assert more == {
             "del": {"range"},
             "get": {"min-create-rev", "max-create-rev", "min-mod-rev", "max-mod-rev", "stream"},
@@ -97,7 +97,7 @@ def test_what_ours_has_more_is_named() -> None:
         }
         assert own_globals == set(matrix.NEWER_GLOBALS)
     else:
-        assert set(ours) - set(real) - hidden == set()
+        assert set(quorate) - set(upstream) - hidden == set()
         assert more == {"defrag": {"data-dir"}}  # until 3.5
         assert own_globals == set()
 

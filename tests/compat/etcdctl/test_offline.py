@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.etcdctl.twins import Twins
-from tests.support.oracle import Member, real_release
+from tests.support.oracle import Member, upstream_release
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -20,8 +20,8 @@ def offline() -> Iterator[Twins]:
     """Tools whose folders hold a snapshot and the directory of a stopped member; no server runs any more."""
     made = Twins(version="3.5")
     try:
-        member = made.real.member.start()
-        words = [real_release("3.5", "etcdctl"), f"--endpoints={member.endpoint}"]
+        member = made.upstream.member.start()
+        words = [upstream_release("3.5", "etcdctl"), f"--endpoints={member.endpoint}"]
         for number in range(5):
             subprocess.run([*words, "put", f"k{number}", "v" * 1000], check=True, capture_output=True)
         subprocess.run([*words, "snapshot", "save", f"{member.owned}/snap.db"], check=True, capture_output=True)
@@ -83,7 +83,7 @@ def test_restore(offline: Twins) -> None:
 def test_a_restored_directory_starts(offline: Twins) -> None:
     """Ours, with 3.6's flags, and the restored member counts on from the raised revision."""
     tool = offline.own
-    member = Member("ours", data_dir=f"{tool.member.owned}/raised", name="r")
+    member = Member("quorate", data_dir=f"{tool.member.owned}/raised", name="r")
     done = tool.run(
         ["snapshot", "restore", "snap.db", "--data-dir=raised", "--name=r", f"--initial-cluster=r={member.peer_url}",
          f"--initial-advertise-peer-urls={member.peer_url}", "--bump-revision=1000", "--mark-compacted"],
@@ -101,9 +101,9 @@ def test_a_restored_directory_starts(offline: Twins) -> None:
 def test_defrag_of_a_directory(offline: Twins) -> None:
     # 3.5.1 then goes on to the endpoints, which nobody wants of it: let there be none.
     nobody = ["--endpoints=127.0.0.1:1", "--command-timeout=100ms"]
-    real, *ours = offline.all("defrag", "--data-dir", "data", *nobody, endpoint=False)
-    assert [each.stderr.partition("\n\n")[0] for each in ours] == 2 * [real.stderr.partition("\n\n")[0]]
-    assert [(each.stdout, each.code) for each in ours] == 2 * [(real.stdout, 0)]
+    upstream, *quorate = offline.all("defrag", "--data-dir", "data", *nobody, endpoint=False)
+    assert [each.stderr.partition("\n\n")[0] for each in quorate] == 2 * [upstream.stderr.partition("\n\n")[0]]
+    assert [(each.stdout, each.code) for each in quorate] == 2 * [(upstream.stdout, 0)]
     for tool in offline.tools:
         again = tool.run(["snapshot", "status", "data/member/snap/db"], endpoint=False)
         assert again.code == 0

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.etcdctl.twins import Twins
-from tests.support.oracle import Member, environment, free_port, real_binary
+from tests.support.oracle import Member, environment, free_port, upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 V3 = {"ETCDCTL_API": "3"}
@@ -62,7 +62,7 @@ class Terminal:
 
 
 def shown(twins: Twins, *words: str, env: dict[str, str] | None = None) -> tuple[str, int]:
-    member = twins.ours.member
+    member = twins.quorate.member
     terminal = Terminal([*OURS, f"--endpoints={member.endpoint}", *words], member.owned, env)
     text = terminal.read()
     code = terminal.process.wait(10)
@@ -72,9 +72,9 @@ def shown(twins: Twins, *words: str, env: dict[str, str] | None = None) -> tuple
 
 def test_a_terminal_gets_what_a_pipe_gets(twins: Twins) -> None:
     """Scripts run etcdctl on terminals, too: `kubectl exec -it`, `expect`."""
-    twins.ours.run(["put", "k", "v"])
+    twins.quorate.run(["put", "k", "v"])
     for words in (["member", "list"], ["get", "k"], ["user", "list"], ["lease", "list"], ["alarm", "list"]):
-        piped = twins.ours.run(words)
+        piped = twins.quorate.run(words)
         assert shown(twins, *words) == (piped.stdout, 0)
     health, _ = shown(twins, "endpoint", "health")
     assert re.fullmatch(r"127.0.0.1:\d+ is healthy: successfully committed proposal: took = [\d.]+m?s\n", health)
@@ -90,15 +90,15 @@ def test_errors_say_what_to_try(twins: Twins) -> None:
     assert "  Try: use `etcdctl endpoint health --cluster`, or set" in shown(twins, "cluster-health", env=V3)[0]
     assert "set ETCDCTL_API=2 for the v2 flags" in shown(twins, "--ca-file=x", "member", "list", env=V3)[0]
     dead = [*OURS, f"--endpoints=127.0.0.1:{free_port()}", "--command-timeout=200ms", "get", "k"]
-    terminal = Terminal(dead, twins.ours.member.owned)
+    terminal = Terminal(dead, twins.quorate.member.owned)
     assert "  Try: check that the member is running" in terminal.read()
     terminal.close()
-    piped = twins.ours.run(["lease", "revoke", "1234"])
+    piped = twins.quorate.run(["lease", "revoke", "1234"])
     assert "Try" not in piped.stderr
 
 
 def test_bars_of_snapshots(twins: Twins) -> None:
-    twins.ours.run(["put", "big", "v" * 100_000])
+    twins.quorate.run(["put", "big", "v" * 100_000])
     text, code = shown(twins, "snapshot", "save", "seen.db", env={"NO_COLOR": "1"})
     assert code == 0
     assert re.search(r"\d+ kB / \d+ kB \[=+\] +100\.00% 0s\n", text), text
@@ -106,15 +106,15 @@ def test_bars_of_snapshots(twins: Twins) -> None:
     text, code = shown(twins, "snapshot", "restore", "seen.db", "--data-dir=seen")
     assert code == 0, text
     assert re.search(r"\d+ kB / \d+ kB \[=+\] +100\.00% 0s\n", text), text
-    piped = twins.ours.run(["snapshot", "save", "piped.db"])
+    piped = twins.quorate.run(["snapshot", "save", "piped.db"])
     assert "100.00%" not in piped.stdout + piped.stderr
 
 
 def test_a_watch_says_that_it_waits_for_the_server() -> None:
-    member = Member("ours").start()
+    member = Member("quorate").start()
     terminal = Terminal([*OURS, f"--endpoints={member.endpoint}", "watch", "k", "--rev=1"], member.owned)
     try:
-        put = [real_binary("etcdctl"), f"--endpoints={member.endpoint}", "put", "k"]
+        put = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", "put", "k"]
         subprocess.run([*put, "first"], check=True, capture_output=True)
         terminal.read("first\n")
         member.stop()
@@ -148,7 +148,7 @@ def test_bash_completes(twins: Twins, tmp_path: Path, typed: str, completed: str
         words = [sys.executable, "-m", f"quorate.cli.{name}.main", "completion", "bash"]
         done = subprocess.run(words, env=environment(), check=True, capture_output=True, text=True)
         (tmp_path / name).write_text(done.stdout)
-    assert twins.ours.run(["completion", "bash"], endpoint=False).stdout == (tmp_path / "etcdctl").read_text()
+    assert twins.quorate.run(["completion", "bash"], endpoint=False).stdout == (tmp_path / "etcdctl").read_text()
     shell = Terminal(["bash", "--norc", "--noprofile", "-i"], str(tmp_path), {"PS1": "ready> ", "HOME": str(tmp_path)})
     try:
         shell.read("ready> ")
@@ -163,7 +163,7 @@ def test_bash_completes(twins: Twins, tmp_path: Path, typed: str, completed: str
 @pytest.mark.parametrize("name", ["zsh", "fish"])
 def test_other_shells_take_the_script(twins: Twins, tmp_path: Path, name: str) -> None:
     """Where the shell is installed; the words are in the script in any case."""
-    script = twins.ours.run(["completion", name], endpoint=False).stdout
+    script = twins.quorate.run(["completion", name], endpoint=False).stdout
     assert {"keep-alive", "print-value-only", "grant"} <= set(re.findall(r"[\w-]+[\w]", script.replace("--", " ")))
     found = shutil.which(name)
     if found is not None:

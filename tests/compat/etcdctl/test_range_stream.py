@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.oracle import ROOT, Member, real_release, running
+from tests.support.oracle import ROOT, Member, running, upstream_release
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 def member() -> Iterator[Member]:
     with running("3.7") as member:
         for number in range(25):
-            run(member, [real_release("3.7", "etcdctl")], "put", f"k{number:02}", f"v{number}")
+            run(member, [upstream_release("3.7", "etcdctl")], "put", f"k{number:02}", f"v{number}")
         yield member
 
 
@@ -44,6 +44,6 @@ def run(member: Member, command: list[str], *words: str) -> tuple[int, str, list
     ids=" ".join,
 )
 def test_it_prints_the_same(member: Member, words: list[str]) -> None:
-    real = run(member, [real_release("3.7", "etcdctl")], "get", "--stream", *words)
-    ours = run(member, [sys.executable, "-m", "quorate.cli.etcdctl.main"], "get", "--stream", *words)
-    assert ours == real
+    upstream = run(member, [upstream_release("3.7", "etcdctl")], "get", "--stream", *words)
+    quorate = run(member, [sys.executable, "-m", "quorate.cli.etcdctl.main"], "get", "--stream", *words)
+    assert quorate == upstream

@@ -119,13 +119,13 @@ def test_interactive_watch(twins: Twins) -> None:
 
 
 def test_watch_outlives_a_server_restart(twins: Twins) -> None:
-    job = Job(twins.ours, ("watch", "r", "--prefix"), False, None)
+    job = Job(twins.quorate, ("watch", "r", "--prefix"), False, None)
     twins.jobs.append(job)
-    wait_watchers([twins.ours], 1)
+    wait_watchers([twins.quorate], 1)
     twins.run("put", "r1", "v", code=0)
     job.wait_lines(3)
-    twins.ours.member.stop()
-    twins.ours.member.start()
+    twins.quorate.member.stop()
+    twins.quorate.member.start()
     twins.run("put", "r2", "v", code=0)
     job.wait_lines(6)
     assert job.lines[3:] == ["PUT\n", "r2\n", "v\n"]
@@ -230,7 +230,7 @@ def test_make_mirror_with_a_user(twins: Twins) -> None:
     """To a destination that wants a user: in the flag, in two flags, asked for, and a wrong one."""
     twins.run("user", "add", "root:pw", code=0)
     twins.run("put", "u/1", "v1", code=0)
-    destinations = [Member("real", flags=["--bcrypt-cost=4"]) for _ in twins.tools]
+    destinations = [Member("upstream", flags=["--bcrypt-cost=4"]) for _ in twins.tools]
     try:
         for member in destinations:
             member.start(wait=False)

@@ -102,8 +102,8 @@ def add_in_vain(both: Twins) -> None:
 
 def test_v2_members_are_v3_members(both: Twins) -> None:
     """Two members of ours: the second is added, started and removed again by the old words."""
-    second = Member("ours", name="m3")
-    plain = Member("ours", name="m1", flags=["--strict-reconfig-check=false"])
+    second = Member("quorate", name="m3")
+    plain = Member("quorate", name="m1", flags=["--strict-reconfig-check=false"])
     plain.start()
     tool = Tool(plain, both.forks)
     try:
@@ -150,9 +150,9 @@ def test_nobody_there(both: Twins) -> None:
         found = same(both, f"--endpoints={dead[0]}", *args.split(), env={"ETCDCTL_FORM": "1"}, code=code)
         assert "connection refused" in found[1].stderr
     # The real one shuffles its endpoints.
-    real, *ours = both.all(f"--endpoints={','.join(dead)}", "cluster-health", env=V2, endpoint=False)
-    wanted = re.sub(r":\d+: connect", ":PORT: connect", real.stderr)
-    assert [re.sub(r":\d+: connect", ":PORT: connect", each.stderr) for each in ours] == [wanted, wanted]
+    upstream, *quorate = both.all(f"--endpoints={','.join(dead)}", "cluster-health", env=V2, endpoint=False)
+    wanted = re.sub(r":\d+: connect", ":PORT: connect", upstream.stderr)
+    assert [re.sub(r":\d+: connect", ":PORT: connect", each.stderr) for each in quorate] == [wanted, wanted]
     found = both.all(f"--endpoints={dead[0]},http://ENDPOINT", "cluster-health", env=V2, endpoint=False)
     assert len({each.code for each in found[:2]}) == 1
 

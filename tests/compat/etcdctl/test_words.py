@@ -12,7 +12,7 @@ import pytest
 from quorate.cli.etcdctl.commands import GROUPS, ROOT
 from quorate.version import VERSION
 from tests.compat.etcdctl.twins import HELP_FOOTER, Twins
-from tests.support.oracle import environment, free_port, real_release, today_only
+from tests.support.oracle import environment, free_port, today_only, upstream_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -29,12 +29,14 @@ COMMANDS = (
 def test_help(twins: Twins, command: str) -> None:
     """Help equals 3.7's byte for byte, except for one last line in the overview."""
     args = [*command.split(), "--help"]
-    real = subprocess.run([real_release("3.7", "etcdctl"), *args], capture_output=True, text=True, check=True).stdout
-    ours = twins.ours.run(args, endpoint=False)
-    assert (ours.code, ours.stdout, ours.stderr) == (0, real if command else real + HELP_FOOTER, "")
+    upstream = subprocess.run(
+        [upstream_release("3.7", "etcdctl"), *args], capture_output=True, text=True, check=True
+    ).stdout
+    quorate = twins.quorate.run(args, endpoint=False)
+    assert (quorate.code, quorate.stdout, quorate.stderr) == (0, upstream if command else upstream + HELP_FOOTER, "")
     if command:
-        asked = twins.ours.run(["help", "--endpoints=x", "--user", "u", *command.split()], endpoint=False)
-        assert (asked.code, asked.stdout) == (0, real)
+        asked = twins.quorate.run(["help", "--endpoints=x", "--user", "u", *command.split()], endpoint=False)
+        assert (asked.code, asked.stdout) == (0, upstream)
 
 
 def test_every_command_has_its_place_in_the_help() -> None:
@@ -43,14 +45,16 @@ def test_every_command_has_its_place_in_the_help() -> None:
 
 
 def test_options(twins: Twins) -> None:
-    listed = twins.ours.run(["options"], endpoint=False).stdout
+    listed = twins.quorate.run(["options"], endpoint=False).stdout
     assert listed.startswith("The following options can be passed to any command:\n\n      --auth-jwt-token string ")
-    real = subprocess.run([real_release("3.7", "etcdctl"), "options"], capture_output=True, text=True, check=True)
-    assert listed == real.stdout
+    upstream = subprocess.run(
+        [upstream_release("3.7", "etcdctl"), "options"], capture_output=True, text=True, check=True
+    )
+    assert listed == upstream.stdout
 
 
 def test_usage_after_a_wrong_flag_is_on_stderr(twins: Twins) -> None:
-    found = twins.ours.run(["compaction", "--nope"])
+    found = twins.quorate.run(["compaction", "--nope"])
     assert (found.code, found.stdout) == (1, "")
     assert found.stderr.startswith(
         "Error: unknown flag: --nope\nUsage:\n  etcdctl compaction [options] <revision> [flags]\n"
@@ -64,18 +68,20 @@ def test_words(twins: Twins) -> None:
         "get k --prefix=maybe", "get k --command-timeout=x", "-w json get k", "--write-out json get k",
         "--debug=false get k", "get --- k", "get k -- --prefix", "ver x -w json extra --nope", "l x",
     ):  # fmt: skip
-        real, ours, _ = twins.all(*words.split())
-        errors = [line for line in real.stderr.splitlines() if line.startswith("Error")][:1]
-        assert [line for line in ours.stderr.splitlines() if line.startswith("Error")] == errors, words
-        assert ours.code == real.code, words
-        if not errors and "USAGE" not in real.stdout:
-            assert twins.ours.side.normal(ours.stdout) == twins.real.side.normal(real.stdout)
+        upstream, quorate, _ = twins.all(*words.split())
+        errors = [line for line in upstream.stderr.splitlines() if line.startswith("Error")][:1]
+        assert [line for line in quorate.stderr.splitlines() if line.startswith("Error")] == errors, words
+        assert quorate.code == upstream.code, words
+        if not errors and "USAGE" not in upstream.stdout:
+            assert twins.quorate.side.normal(quorate.stdout) == twins.upstream.side.normal(upstream.stdout)
 
 
 def test_what_may_have_been_meant(twins: Twins) -> None:
     for word in ("nope", "gett", "zzz", "pot", "dul", "tpo", "foo", "qq", "hepl", "ger"):
-        real = subprocess.run([real_release("3.7", "etcdctl"), word], capture_output=True, text=True, check=False)
-        assert twins.ours.run([word], endpoint=False).stderr == real.stderr, word
+        upstream = subprocess.run(
+            [upstream_release("3.7", "etcdctl"), word], capture_output=True, text=True, check=False
+        )
+        assert twins.quorate.run([word], endpoint=False).stderr == upstream.stderr, word
 
 
 def test_environment(twins: Twins) -> None:
@@ -85,7 +91,7 @@ def test_environment(twins: Twins) -> None:
         env = {**endpoints[id(tool)], "ETCDCTL_WRITE_OUT": "json", "ETCDCTL_API": "3"}
         found = tool.run(("get", "k"), None, env, False)
         assert json.loads(found.stdout)["count"] == 1
-        if tool is not twins.real:  # to 3.7's etcdctl ETCDCTL_API is a variable like any other
+        if tool is not twins.upstream:  # to 3.7's etcdctl ETCDCTL_API is a variable like any other
             assert found.stderr == ""
         clash = tool.run(("get", "k"), None, {"ETCDCTL_ENDPOINTS": f"http://{tool.member.endpoint}"})
         assert clash.code == 1
@@ -93,7 +99,7 @@ def test_environment(twins: Twins) -> None:
         stray = tool.run(("get", "k"), None, {"ETCDCTL_FOO": "x"})
         assert stray.code == 0
         line = json.loads(stray.stderr)
-        shown = "ETCDCTL_FOO=x" if tool is twins.real else "ETCDCTL_FOO=[redacted]"
+        shown = "ETCDCTL_FOO=x" if tool is twins.upstream else "ETCDCTL_FOO=[redacted]"
         assert (line["msg"], line["environment-variable"]) == ("unrecognized environment variable", shown)
         bad = tool.run(("get", "k"), None, {"ETCDCTL_COMMAND_TIMEOUT": "x"})
         assert bad.code == 0
@@ -120,16 +126,16 @@ def test_tls_flags(twins: Twins) -> None:
 
 
 def test_versions_and_completion(twins: Twins) -> None:
-    version = twins.ours.run(("version",))
+    version = twins.quorate.run(("version",))
     assert version.stdout == f"etcdctl version: 3.7.4\nAPI version: 3.7\nQuorate Version: {VERSION}\n"
-    script = twins.ours.run(("completion", "bash"), None, None, False).stdout
+    script = twins.quorate.run(("completion", "bash"), None, None, False).stdout
     shell = f'{script}\nCOMP_LINE="etcdctl lease gr"; COMP_POINT=16; _etcdctl; echo "${{COMPREPLY[@]}}"'
     done = subprocess.run(["bash", "-c", shell], capture_output=True, text=True, check=True)
     assert done.stdout == "grant\n"
     for shell_name in ("zsh", "fish", "powershell"):
-        assert "keep-alive" in twins.ours.run(("completion", shell_name), None, None, False).stdout
+        assert "keep-alive" in twins.quorate.run(("completion", shell_name), None, None, False).stdout
     for bad in (["completion"], ["completion", "csh"]):
-        assert twins.ours.run(bad, None, None, False).code == 1
+        assert twins.quorate.run(bad, None, None, False).code == 1
 
 
 def test_start_up_loads_nothing_heavy(twins: Twins) -> None:
@@ -138,7 +144,7 @@ def test_start_up_loads_nothing_heavy(twins: Twins) -> None:
         "import sys; import quorate.cli.etcdctl.main as m; assert m.run(sys.argv[1:]) == 0;"
         "print(sorted({n.partition('.')[0] for n in sys.modules} | {n for n in sys.modules if 'quorate' in n}))"
     )
-    words = twins.ours.words(("get", "k"))
+    words = twins.quorate.words(("get", "k"))
     done = subprocess.run(
         [sys.executable, "-c", heavy, *words], env=environment(), check=True, capture_output=True, text=True
     )

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 
 from tests.compat.etcdctl.forking import ForkServer, Run
 from tests.compat.parity.pair import Outcome, Side, level, without_widths
-from tests.support.oracle import Member, environment, old_real, real_release, real_version
+from tests.support.oracle import Member, environment, old_real, real_version, upstream_release
 from tests.support.waiting import until
 
 Change = Callable[[str], str]
@@ -32,7 +32,7 @@ class Tool:
 
     def __init__(self, member: Member, forks: ForkServer | None = None, version: str = "") -> None:
         self.forks = forks
-        self.path = "" if forks else real_release(version or real_version(), "etcdctl")
+        self.path = "" if forks else upstream_release(version or real_version(), "etcdctl")
         self.member = member
         self.side = Side(member)
         self.saved: dict[str, str] = {}
@@ -112,11 +112,11 @@ class Twins:
         make = make or (lambda kind, flags: Member(kind, flags=flags))
         self.old = version == "3.5" or old_real()
         flags = ["--bcrypt-cost=4"]
-        self.real = Tool(make(version or "real", [*flags, *real_flags]), version=version)
+        self.upstream = Tool(make(version or "upstream", [*flags, *real_flags]), version=version)
         self.forks = ForkServer()
-        self.ours = Tool(make(version or "real", [*flags, *real_flags]), self.forks)
-        self.own = Tool(make("ours", flags), self.forks)
-        self.tools = (self.real, self.ours, self.own)
+        self.quorate = Tool(make(version or "upstream", [*flags, *real_flags]), self.forks)
+        self.own = Tool(make("quorate", flags), self.forks)
+        self.tools = (self.upstream, self.quorate, self.own)
         self.jobs: list[Job] = []
 
     def start(self) -> Twins:
@@ -187,8 +187,8 @@ class Twins:
 
     def revision(self) -> int:
         """Return the present revision, the same one with all."""
-        real, *_ = self.run("get", "none", "-w", "json", code=0)
-        return int(re.findall(r'"revision":(\d+)', real.stdout)[0])
+        upstream, *_ = self.run("get", "none", "-w", "json", code=0)
+        return int(re.findall(r'"revision":(\d+)', upstream.stdout)[0])
 
     def save(self, name: str, pattern: str, outcomes: Sequence[Outcome]) -> None:
         """Keep a part of each output under a name, for `{name}` in later commands."""
@@ -220,7 +220,7 @@ class Twins:
         errors = [line for line in outcome.stderr.splitlines() if line.strip() and not line.startswith("stty: ")]
         errors = [log_line(line) if line[0] == "{" else line for line in errors]
         out, error = outcome.stdout, "\n".join(errors).partition("\ngoroutine ")[0]
-        if tool is self.real and out.startswith("A simple command line client for etcd3.\n"):
+        if tool is self.upstream and out.startswith("A simple command line client for etcd3.\n"):
             out += HELP_FOOTER
         if self.old:
             # 3.5.1 says some errors twice, and its help has another form, which an error prints on stdout.

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.compat.offline.history import UTL, saved
 from tests.compat.parity.pair import level
-from tests.support.oracle import ROOT, real_release, real_version
+from tests.support.oracle import ROOT, real_version, upstream_release
 
 TIMEOUT = (
     "      --timeout duration   time to wait to obtain a file lock on db file, 0 to block indefinitely (default 10s)\n"
@@ -62,11 +62,11 @@ def _fields(text: str) -> str:
     return json.dumps({name: "SIZE" if "size" in name else value for name, value in fields.items()})
 
 
-def ours(folder: Path, *args: str) -> Outcome:
+def quorate(folder: Path, *args: str) -> Outcome:
     return run(OURS, folder, *args)
 
 
-def real(folder: Path, *args: str) -> Outcome:
+def upstream(folder: Path, *args: str) -> Outcome:
     return run([UTL], folder, *args)
 
 
@@ -75,7 +75,7 @@ class Pair:
 
     def __init__(self, base: Path) -> None:
         self.base = base
-        self.folders = {"ours": base / "ours", "real": base / "real"}
+        self.folders = {"quorate": base / "quorate", "upstream": base / "upstream"}
         for folder in self.folders.values():
             folder.mkdir()
 
@@ -83,7 +83,7 @@ class Pair:
         for folder in self.folders.values():
             (folder / name).write_bytes(content)
 
-    def snapshot(self, name: str = "snap.db", kind: str = "real") -> bytes:
+    def snapshot(self, name: str = "snap.db", kind: str = "upstream") -> bytes:
         content = saved(kind)[0].read_bytes()
         self.put(name, content)
         return content
@@ -91,12 +91,12 @@ class Pair:
     def directory(self, name: str = "data") -> None:
         """Restore the snapshot as a directory, by the real tool."""
         self.snapshot()
-        assert real(self.folders["real"], "snapshot", "restore", "snap.db", f"--data-dir={name}").code == 0
-        shutil.copytree(self.folders["real"] / name, self.folders["ours"] / name)
+        assert upstream(self.folders["upstream"], "snapshot", "restore", "snap.db", f"--data-dir={name}").code == 0
+        shutil.copytree(self.folders["upstream"] / name, self.folders["quorate"] / name)
 
     def run(self, *args: str) -> tuple[Outcome, Outcome]:
         """Run both; return ours, real."""
-        return ours(self.folders["ours"], *args), real(self.folders["real"], *args)
+        return quorate(self.folders["quorate"], *args), upstream(self.folders["upstream"], *args)
 
     def same(self, *args: str, code: int | None = None, log: bool = True, version: str = "") -> Outcome:
         """Run both and compare stdout, stderr's lines, the exit status, and the log.
@@ -104,8 +104,8 @@ class Pair:
         `version` is the real one's, for what only an old one has.
         """
         version = version or real_version()
-        seen = ours(self.folders["ours"], *args)
-        wanted = run([real_release(version, "etcdutl")], self.folders["real"], *args)
+        seen = quorate(self.folders["quorate"], *args)
+        wanted = run([upstream_release(version, "etcdutl")], self.folders["upstream"], *args)
         found, errors = seen.stdout.decode(), seen.errors
         if version == "3.5":
             found, errors = level(found).replace(TIMEOUT, ""), errors.replace(TIMEOUT, "")

@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.etcdutl.side import OURS, Outcome, ours, run
+from tests.compat.etcdutl.side import OURS, Outcome, quorate, run
 from tests.compat.interchange.visible import Client, View
 from tests.compat.offline.history import saved
 from tests.e2e.cluster.harness import Cluster, cluster
-from tests.support.oracle import ROOT, Member, real_release
+from tests.support.oracle import ROOT, Member, upstream_release
 from tests.support.rpc import parts
 from tests.support.waiting import until
 
@@ -29,16 +29,16 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
     """A member, not started."""
-    found = Member("ours", str(tmp_path / "data"))
+    found = Member("quorate", str(tmp_path / "data"))
     yield found
     found.close()
 
 
-def restore(path: Path, member: Member, *more: str, initial_cluster: str = "", by: str = "ours") -> None:
+def restore(path: Path, member: Member, *more: str, initial_cluster: str = "", by: str = "quorate") -> None:
     peer = member.peer_url
     flags = [f"--data-dir={member.data_dir}", f"--name={member.name}", f"--initial-advertise-peer-urls={peer}"]
     flags.append(f"--initial-cluster={initial_cluster or f'{member.name}={peer}'}")
-    tool = OURS if by == "ours" else [real_release(by, "etcdutl")]
+    tool = OURS if by == "quorate" else [upstream_release(by, "etcdutl")]
     done = run(tool, Path(member.owned), "snapshot", "restore", str(path), *flags, *more)
     assert done.code == 0, done
 
@@ -58,7 +58,7 @@ def same_data(after: View, before: View) -> None:
 
 
 # Who took the snapshot, who restores it, who starts on it.
-HANDS = [hands for hands in itertools.product(("ours", "3.7"), repeat=3) if len(set(hands)) > 1]
+HANDS = [hands for hands in itertools.product(("quorate", "3.7"), repeat=3) if len(set(hands)) > 1]
 
 
 @pytest.mark.parametrize(("taken", "by", "starts"), HANDS)
@@ -73,9 +73,9 @@ def test_a_snapshot_restored_into_one_member(member: Member, taken: str, by: str
         assert client.range_all().header.revision == before.revision + 1
 
 
-@pytest.mark.parametrize("kinds", [["ours"] * 3, ["real", "ours", "real"]], ids=["ours", "mixed"])
+@pytest.mark.parametrize("kinds", [["quorate"] * 3, ["upstream", "quorate", "upstream"]], ids=["quorate", "mixed"])
 def test_a_snapshot_restored_into_three_members(kinds: list[str]) -> None:
-    path, before = saved("real")
+    path, before = saved("upstream")
     made = Cluster(kinds)
     try:
         for member in made.members:
@@ -105,9 +105,9 @@ def compacted_watch(member: Member, revision: int) -> int:
     raise AssertionError("the watch was not cancelled")
 
 
-@pytest.mark.parametrize("starts", ["ours", "real"])
+@pytest.mark.parametrize("starts", ["quorate", "upstream"])
 def test_revisions_move_forward(member: Member, starts: str) -> None:
-    path, before = saved("real")
+    path, before = saved("upstream")
     member.kind = starts
     restore(path, member, "--bump-revision=1000000", "--mark-compacted")
     moved = before.revision + 1_000_000
@@ -127,12 +127,12 @@ def test_revisions_move_forward(member: Member, starts: str) -> None:
         assert client.range_all().header.revision == moved + 1
     assert compacted_watch(member, before.revision) == moved
     member.stop()
-    checked = ours(Path(member.owned), "verify", f"--data-dir={member.data_dir}")
+    checked = quorate(Path(member.owned), "verify", f"--data-dir={member.data_dir}")
     assert checked.code == 0, checked
 
 
 def test_two_of_three_members_are_lost_for_ever(tmp_path: Path) -> None:
-    with cluster(["ours", "real", "ours"]) as old:
+    with cluster(["quorate", "upstream", "quorate"]) as old:
         leader = old.leader()
         old.puts(leader, [f"k{number}" for number in range(50)])
         lease = old.ctl(leader, "lease", "grant", "5000").split()[1]
@@ -149,7 +149,7 @@ def test_two_of_three_members_are_lost_for_ever(tmp_path: Path) -> None:
         survivor.stop()
 
         # The way back for one who has the survivor's disk: nothing is lost.
-        alone = Member("ours", str(tmp_path / "copy"), flags=["--force-new-cluster"], name=survivor.name)
+        alone = Member("quorate", str(tmp_path / "copy"), flags=["--force-new-cluster"], name=survivor.name)
         shutil.copytree(survivor.data_dir, alone.data_dir)
         try:
             alone.start()
@@ -160,7 +160,7 @@ def test_two_of_three_members_are_lost_for_ever(tmp_path: Path) -> None:
             alone.close()
 
     # And from the backup: a new cluster of three, which clients of the old one notice.
-    new = Cluster(["ours"] * 3)
+    new = Cluster(["quorate"] * 3)
     try:
         bump = ["--bump-revision=1000", "--mark-compacted", "--initial-cluster-token=new"]
         for member in new.members:
@@ -179,7 +179,7 @@ def test_two_of_three_members_are_lost_for_ever(tmp_path: Path) -> None:
         new.close()
 
 
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_a_copied_directory_of_a_running_member_starts(member: Member, tmp_path: Path, kind: str) -> None:
     """A volume snapshot shows all files at one moment; here the member is held while they are copied."""
     member.kind, member.flags = kind, ["--snapshot-count=200"]
@@ -205,9 +205,9 @@ def test_a_copied_directory_of_a_running_member_starts(member: Member, tmp_path:
             os.kill(member.process.pid, signal.SIGSTOP)
             shutil.copytree(member.data_dir, target)
             os.kill(member.process.pid, signal.SIGCONT)
-            copy = Member("ours" if number % 2 else "3.7", str(target), name=member.name)
+            copy = Member("quorate" if number % 2 else "3.7", str(target), name=member.name)
             copy.initial_cluster, copy.peer_port = f"{member.name}={member.peer_url}", member.peer_port
-            copy.peer_listen_port = Member("ours").peer_port
+            copy.peer_listen_port = Member("quorate").peer_port
             try:
                 copy.start()
                 with Client(copy) as client:
@@ -215,7 +215,7 @@ def test_a_copied_directory_of_a_running_member_starts(member: Member, tmp_path:
                     assert len(found.kvs) == 100
                     assert max(int(kv.value) for kv in found.kvs) >= before - 1
                 copy.stop()
-                checked = ours(tmp_path, "verify", f"--data-dir={target}")
+                checked = quorate(tmp_path, "verify", f"--data-dir={target}")
                 assert checked.code == 0, checked
             finally:
                 copy.close()
@@ -224,7 +224,7 @@ def test_a_copied_directory_of_a_running_member_starts(member: Member, tmp_path:
         writer.join()
 
 
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_a_copy_whose_log_is_older_than_its_database_loses_nothing(member: Member, tmp_path: Path, kind: str) -> None:
     """As `cp -r` leaves it. Real etcd starts on it too, and then passes over as many new writes as are missing."""
     member.kind = kind
@@ -240,8 +240,8 @@ def test_a_copy_whose_log_is_older_than_its_database_loses_nothing(member: Membe
         before = client.view()
     member.stop()
     shutil.copytree(Path(member.data_dir, "member/snap"), target / "member/snap")
-    assert b"acknowledged entries are lost" in ours(tmp_path, "verify", f"--data-dir={target}").stdout
-    member.kind, member.data_dir = "ours", str(target)
+    assert b"acknowledged entries are lost" in quorate(tmp_path, "verify", f"--data-dir={target}").stdout
+    member.kind, member.data_dir = "quorate", str(target)
     member.start()
     with Client(member) as client:
         same_data(client.view(), before)
@@ -254,15 +254,15 @@ def test_a_copy_whose_log_is_older_than_its_database_loses_nothing(member: Membe
     with Client(member) as client:
         assert client.view() == after
     member.stop()
-    assert ours(tmp_path, "verify", f"--data-dir={target}").code == 0
+    assert quorate(tmp_path, "verify", f"--data-dir={target}").code == 0
 
 
 def test_a_database_in_use_is_waited_for(member: Member) -> None:
     member.start()
-    checked = ours(Path(member.owned), "verify", f"--data-dir={member.data_dir}")
+    checked = quorate(Path(member.owned), "verify", f"--data-dir={member.data_dir}")
     assert checked.code == 2
     assert b"stop the member first" in checked.stdout
-    refused = ours(Path(member.owned), "--timeout=200ms", "defrag", f"--data-dir={member.data_dir}")
+    refused = quorate(Path(member.owned), "--timeout=200ms", "defrag", f"--data-dir={member.data_dir}")
     assert refused.code == 1
     assert refused.errors.endswith("the file is locked by another process)")
     process = subprocess.Popen(
@@ -278,21 +278,21 @@ def test_a_database_in_use_is_waited_for(member: Member) -> None:
 
 
 def real_3_5(folder: Path, *args: str) -> Outcome:
-    return run([real_release("3.5", "etcdutl")], folder, *args)
+    return run([upstream_release("3.5", "etcdutl")], folder, *args)
 
 
 @pytest.mark.parametrize(
     ("by", "starts", "more"),
     [
-        ("ours", "ours", []),
-        ("ours", "3.5", []),
-        ("3.5", "ours", []),
-        ("ours", "ours", ["--with-v3=false"]),
-        ("ours", "3.5", ["--with-v3=false"]),
+        ("quorate", "quorate", []),
+        ("quorate", "3.5", []),
+        ("3.5", "quorate", []),
+        ("quorate", "quorate", ["--with-v3=false"]),
+        ("quorate", "3.5", ["--with-v3=false"]),
     ],
 )
 def test_a_backup_of_the_old_kind(member: Member, tmp_path: Path, by: str, starts: str, more: list[str]) -> None:
-    member.kind = "3.5" if "3.5" in (by, starts) else "ours"  # a directory of 3.7 is not for 3.5
+    member.kind = "3.5" if "3.5" in (by, starts) else "quorate"  # a directory of 3.7 is not for 3.5
     member.flags = ["--snapshot-count=20"]
     member.start()
     with Client(member) as client:
@@ -300,7 +300,7 @@ def test_a_backup_of_the_old_kind(member: Member, tmp_path: Path, by: str, start
         client.alarm(2, client.range_all().header.member_id)
         before = client.view()
     member.stop()
-    tool, target = (ours if by == "ours" else real_3_5), tmp_path / "backup"
+    tool, target = (quorate if by == "quorate" else real_3_5), tmp_path / "backup"
     done = tool(tmp_path, "backup", f"--data-dir={member.data_dir}", f"--backup-dir={target}", *more)
     assert done.code == 0, done
     copy = Member(starts, str(target), flags=["--force-new-cluster"], name="default")
@@ -323,20 +323,20 @@ def test_a_directory_of_3_6_and_back(member: Member, tmp_path: Path) -> None:
     folder = Path(member.owned)
 
     def migrate(target: str, *more: str) -> tuple[int, str, list[str]]:
-        done = ours(folder, "migrate", f"--data-dir={member.data_dir}", f"--target-version={target}", *more)
+        done = quorate(folder, "migrate", f"--data-dir={member.data_dir}", f"--target-version={target}", *more)
         return done.code, done.errors, [message for _, message, _ in done.log]
 
     database = f"{member.data_dir}/member/snap/db"
     assert migrate("3.5") == (0, "", ["storage version up-to-date"])
     assert migrate("3.7") == (0, "", ["updated storage version"] * 2)
     assert migrate("3.6") == (0, "", ["updated storage version"])
-    status = ours(folder, "snapshot", "status", database)
+    status = quorate(folder, "snapshot", "status", database)
     assert status.stdout.endswith(b" kB, 3.6.0\n")
     assert status.stdout.split(b", ")[2] == b"%d" % len(before.kvs)
-    assert ours(folder, "snapshot", "status", database, "-wfields").stdout.endswith(b'"Version" : 3.6.0\n')
-    assert b'"version":"3.6.0"}' in ours(folder, "snapshot", "status", database, "-wjson").stdout
+    assert quorate(folder, "snapshot", "status", database, "-wfields").stdout.endswith(b'"Version" : 3.6.0\n')
+    assert b'"version":"3.6.0"}' in quorate(folder, "snapshot", "status", database, "-wjson").stdout
     # 3.5 does not look at it.
-    hashes = [tool(folder, "snapshot", "status", database).stdout.split(b", ")[0] for tool in (ours, real_3_5)]
+    hashes = [tool(folder, "snapshot", "status", database).stdout.split(b", ")[0] for tool in (quorate, real_3_5)]
     assert hashes[0] == hashes[1]
     wrong = 'Error: cannot create migration plan: version "3.8.0" is not supported'
     assert migrate("3.8")[:2] == (1, wrong)
@@ -352,21 +352,21 @@ def test_a_directory_of_3_6_and_back(member: Member, tmp_path: Path) -> None:
 
 
 def test_hashkv_of_a_file_is_what_a_member_says(member: Member) -> None:
-    path, before = saved("real")
+    path, before = saved("upstream")
     folder = Path(member.owned)
-    done = ours(folder, "hashkv", str(path))
+    done = quorate(folder, "hashkv", str(path))
     assert done.stdout.decode() == f"{before.hash}, {before.revision}, {before.compact_revision}\n"
     restore(path, member)
     member.start()
     with Client(member) as client:
         for revision in (before.compact_revision, before.compact_revision + 3, before.revision):
             answer = client.call("Maintenance/HashKV", pb.HashKVRequest(revision=revision))
-            found = ours(folder, "hashkv", str(path), f"--rev={revision}", "-wjson").stdout.decode()
+            found = quorate(folder, "hashkv", str(path), f"--rev={revision}", "-wjson").stdout.decode()
             wanted = {"hash": answer.hash, "hashRevision": revision, "compactRevision": answer.compact_revision}  # type: ignore[attr-defined]
             assert json.loads(found) == wanted
-    early = ours(folder, "hashkv", str(path), f"--rev={before.compact_revision - 1}")
+    early = quorate(folder, "hashkv", str(path), f"--rev={before.compact_revision - 1}")
     assert (early.code, early.errors) == (1, "Error: mvcc: required revision has been compacted")
-    late = ours(folder, "hashkv", str(path), f"--rev={before.revision + 1}")
+    late = quorate(folder, "hashkv", str(path), f"--rev={before.revision + 1}")
     assert (late.code, late.errors) == (1, "Error: mvcc: required revision is a future revision")
-    table = ours(folder, "hashkv", str(path), "-wtable").stdout.decode().splitlines()
+    table = quorate(folder, "hashkv", str(path), "-wtable").stdout.decode().splitlines()
     assert [title.strip() for title in table[1].split("│")[1:4]] == ["HASH", "HASH REVISION", "COMPACT REVISION"]

@@ -18,7 +18,7 @@ from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.runtime.disk import OsDisk
 from quorate.server.boot.url_compare import difference, no_address
-from tests.compat.etcdutl.side import Pair, ours
+from tests.compat.etcdutl.side import Pair, quorate
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -33,30 +33,30 @@ def pair(tmp_path: Path) -> Pair:
 
 @pytest.mark.parametrize("kind", FORMATS)
 def test_every_command_reads_a_compressed_snapshot(pair: Pair, kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    content, folder, scratch = pair.snapshot(), pair.folders["ours"], pair.base / "scratch"
+    content, folder, scratch = pair.snapshot(), pair.folders["quorate"], pair.base / "scratch"
     scratch.mkdir()
     monkeypatch.setenv("TMPDIR", str(scratch))
     pair.put("packed", FORMATS[kind](content[:5000]) + FORMATS[kind](content[5000:]))  # as parallel compressors write
     for words in (["snapshot", "status"], ["hashkv"], ["verify"]):
-        plain, packed = ours(folder, *words, "snap.db"), ours(folder, *words, "packed")
+        plain, packed = quorate(folder, *words, "snap.db"), quorate(folder, *words, "packed")
         assert (packed.code, packed.stdout.replace(b"packed", b"snap.db")) == (0, plain.stdout)
     for name in ("snap.db", "packed"):
-        assert ours(folder, "snapshot", "restore", name, f"--data-dir={name}.d").code == 0
+        assert quorate(folder, "snapshot", "restore", name, f"--data-dir={name}.d").code == 0
     assert (folder / "packed.d/member/snap/db").read_bytes() == (folder / "snap.db.d/member/snap/db").read_bytes()
     assert list(scratch.iterdir()) == []
 
 
 @pytest.mark.parametrize("kind", FORMATS)
 def test_truncated_and_corrupt_archives(pair: Pair, kind: str) -> None:
-    packed, folder = FORMATS[kind](pair.snapshot()), pair.folders["ours"]
+    packed, folder = FORMATS[kind](pair.snapshot()), pair.folders["quorate"]
     pair.put("truncated", packed[:-3])
     pair.put("corrupt", packed[:4] + b"\xff" * 60 + packed[64:])
     for name in ("truncated", "corrupt"):
         problem = f"the {kind}-compressed file is {name}"
-        restored = ours(folder, "snapshot", "restore", name, "--data-dir=d", "--skip-hash-check")
+        restored = quorate(folder, "snapshot", "restore", name, "--data-dir=d", "--skip-hash-check")
         assert (restored.code, problem in restored.errors) == (1, True)
         assert not (folder / "d").exists()
-        verified = ours(folder, "verify", name)
+        verified = quorate(folder, "verify", name)
         assert (verified.code, problem in verified.stdout.decode()) == (2, True)
 
 
@@ -81,12 +81,12 @@ def test_unusable_temporary_directory_is_explained(tmp_path: Path, monkeypatch: 
 def test_restore_onto_a_new_volume(pair: Pair) -> None:
     pair.snapshot()
     pair.put("bad.db", b"hello")
-    folder = pair.folders["ours"]
+    folder = pair.folders["quorate"]
     (folder / "volume/lost+found").mkdir(parents=True)
-    assert ours(folder, "snapshot", "restore", "bad.db", "--data-dir=volume").code == 1
-    assert ours(folder, "snapshot", "restore", "snap.db", "--data-dir=volume").code == 0
+    assert quorate(folder, "snapshot", "restore", "bad.db", "--data-dir=volume").code == 1
+    assert quorate(folder, "snapshot", "restore", "snap.db", "--data-dir=volume").code == 0
     assert sorted(each.name for each in (folder / "volume").iterdir()) == ["lost+found", "member"]
-    assert "not empty" in ours(folder, "snapshot", "restore", "snap.db", "--data-dir=volume").errors
+    assert "not empty" in quorate(folder, "snapshot", "restore", "snap.db", "--data-dir=volume").errors
 
 
 def test_restore_with_the_wal_on_a_new_volume(pair: Pair) -> None:
@@ -97,14 +97,14 @@ def test_restore_with_the_wal_on_a_new_volume(pair: Pair) -> None:
             super().rename(old, new)
 
     pair.snapshot()
-    folder = pair.folders["ours"]
+    folder = pair.folders["quorate"]
     (folder / "wal/lost+found").mkdir(parents=True)
     options = RestoreOptions(str(folder / "snap.db"), data_dir=str(folder / "d"), wal_dir=str(folder / "wal"))
     with pytest.raises(OSError, match="injected"):
         restore(FailingDisk(), options, NullLog())
     assert [each.name for each in (folder / "wal").iterdir()] == ["lost+found"]
     restore(OsDisk(), options, NullLog())
-    assert ours(folder, "verify", "--data-dir=d", "--wal-dir=wal").code == 0
+    assert quorate(folder, "verify", "--data-dir=d", "--wal-dir=wal").code == 0
     assert (folder / "wal/lost+found").is_dir()
 
 

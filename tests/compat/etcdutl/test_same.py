@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from quorate.version import VERSION
-from tests.compat.etcdutl.side import Pair, ours, real, run
+from tests.compat.etcdutl.side import Pair, quorate, run, upstream
 from tests.compat.interchange.visible import Client
 from tests.compat.offline.history import records
-from tests.support.oracle import Member, old_real, real_release, today_only
+from tests.support.oracle import Member, old_real, today_only, upstream_release
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -51,10 +51,10 @@ def test_status_of_other_files(pair: Pair) -> None:
 
 @pytest.mark.parametrize("form", FORMATS[:4])
 def test_status_of_a_file_of_3_7(pair: Pair, form: str) -> None:
-    pair.snapshot("ours.db", "ours")
+    pair.snapshot("ours.db", "quorate")
     words = ("snapshot", "status", "ours.db", "-w", form)
-    wanted = run([real_release("3.7", "etcdutl")], pair.folders["real"], *words)
-    assert ours(pair.folders["ours"], *words).stdout == wanted.stdout
+    wanted = run([upstream_release("3.7", "etcdutl")], pair.folders["upstream"], *words)
+    assert quorate(pair.folders["quorate"], *words).stdout == wanted.stdout
 
 
 RESTORES = {
@@ -82,11 +82,11 @@ def test_restore(pair: Pair, flags: list[str]) -> None:
     seen = [sorted(str(each.relative_to(folder)) for each in folder.rglob("*")) for folder in pair.folders.values()]
     assert seen[0] == seen[1]
     for folder in pair.folders.values():
-        assert ours(folder, "verify", "--data-dir=d", *[flag for flag in flags if "wal" in flag]).code == 0
+        assert quorate(folder, "verify", "--data-dir=d", *[flag for flag in flags if "wal" in flag]).code == 0
     logs = [folder / ("log" if "--wal-dir=log" in flags else "d/member/wal") for folder in pair.folders.values()]
     name = f"{0:016x}-{0:016x}.wal"
     assert records(logs[0] / name) == records(logs[1] / name)
-    hashes = [real(folder, "snapshot", "status", "d/member/snap/db") for folder in pair.folders.values()]
+    hashes = [upstream(folder, "snapshot", "status", "d/member/snap/db") for folder in pair.folders.values()]
     assert hashes[0].stdout.split(b",")[:3] == hashes[1].stdout.split(b",")[:3]
 
 
@@ -132,7 +132,7 @@ def test_a_refused_restore(pair: Pair, args: list[str], code: int) -> None:
     else:
         assert seen.errors == wanted.errors
         assert seen.log == wanted.log
-    assert not (pair.folders["ours"] / "d").exists()
+    assert not (pair.folders["quorate"] / "d").exists()
 
 
 def test_the_words(pair: Pair) -> None:
@@ -180,12 +180,14 @@ def test_defrag(pair: Pair) -> None:
     pair.directory()
     pair.same("defrag", "--data-dir=data", code=0)
     pair.same("--data-dir", "data", "defrag", "more", code=0)
-    states = [real(folder, "snapshot", "status", "data/member/snap/db", "-wjson") for folder in pair.folders.values()]
+    states = [
+        upstream(folder, "snapshot", "status", "data/member/snap/db", "-wjson") for folder in pair.folders.values()
+    ]
     facts = [json.loads(state.stdout) for state in states]
     assert {**facts[0], "totalSize": 0} == {**facts[1], "totalSize": 0}
     assert facts[0]["totalSize"] <= facts[1]["totalSize"]
-    assert ours(pair.folders["real"], "verify", "--data-dir=data").code == 0
-    assert ours(pair.folders["ours"], "verify", "--data-dir=data").code == 0
+    assert quorate(pair.folders["upstream"], "verify", "--data-dir=data").code == 0
+    assert quorate(pair.folders["quorate"], "verify", "--data-dir=data").code == 0
     if not old_real():  # which crashes there
         pair.same("defrag", "--data-dir=nope", code=1)
 
@@ -225,7 +227,7 @@ def test_backup(pair: Pair, used: Path, flags: list[str]) -> None:
     # Ids are made of the time, of the same length.
     facts = []
     for folder in pair.folders.values():
-        status = json.loads(real(folder, "snapshot", "status", "b/member/snap/db", "-wjson").stdout)
+        status = json.loads(upstream(folder, "snapshot", "status", "b/member/snap/db", "-wjson").stdout)
         log = next((folder / ("copied" if "--backup-wal-dir=copied" in flags else "b/member/wal")).glob("*.wal"))
         content = log.read_bytes().rstrip(b"\0")
         facts.append((status["revision"], status["totalKey"], len(content) // 8, content[:200]))
@@ -246,7 +248,7 @@ def test_migrate_and_hashkv(pair: Pair) -> None:
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish", "powershell"])
 def test_completion_names_every_command(tmp_path: Path, shell: str) -> None:
-    script = ours(tmp_path, "completion", shell).stdout.decode()
+    script = quorate(tmp_path, "completion", shell).stdout.decode()
     assert "etcdctl" not in script
     for word in ("snapshot", "restore", "verify", "hashkv", "migrate", "data-dir", "bump-revision", "write-out"):
         assert word in script
@@ -258,7 +260,7 @@ def test_completion_names_every_command(tmp_path: Path, shell: str) -> None:
 
 def test_check_v2store(tmp_path: Path, used: Path) -> None:
     """A command of 3.5 later than 3.5.1, against what a real member's v2 API has left."""
-    fine = ours(tmp_path, "check", "v2store", f"--data-dir={used}")
+    fine = quorate(tmp_path, "check", "v2store", f"--data-dir={used}")
     assert (fine.code, fine.stdout) == (0, b"No custom content found in both v2store and WAL records.\n")
     member = Member("3.5", flags=["--enable-v2", "--snapshot-count=10"])
     found = []
@@ -270,7 +272,7 @@ def test_check_v2store(tmp_path: Path, used: Path) -> None:
                 request.add_header("Content-Type", "application/x-www-form-urlencoded")
                 urllib.request.urlopen(request, timeout=5).close()
             member.stop()
-            found.append(ours(tmp_path, "check", "v2store", f"--data-dir={member.data_dir}"))
+            found.append(quorate(tmp_path, "check", "v2store", f"--data-dir={member.data_dir}"))
     finally:
         member.close()
     assert [(each.code, each.stdout) for each in found] == [(1, b""), (1, b"")]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorate.storage.bolt.page import PAGE_HEADER_SIZE, Meta, parse_meta
-from tests.compat.etcdutl.side import Pair, ours
+from tests.compat.etcdutl.side import Pair, quorate
 from tests.compat.interchange.visible import Client
 from tests.compat.offline.history import saved
 from tests.support.oracle import Member
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 DB, FINE, BLIND, DAMAGED = "member/snap/db", 0, 1, 2
 
 
-@pytest.fixture(scope="module", params=["ours", "real"])
+@pytest.fixture(scope="module", params=["quorate", "upstream"])
 def template(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The directory of a member that was killed, with snapshots."""
     target = tmp_path_factory.mktemp("template") / "data"
@@ -46,7 +46,7 @@ def folder(template: Path, tmp_path: Path) -> Path:
 
 
 def verify(folder: Path, *args: str) -> tuple[int, dict[str, Any]]:
-    done = ours(folder, "verify", "-w", "json", *(args or ("--data-dir=d",)))
+    done = quorate(folder, "verify", "-w", "json", *(args or ("--data-dir=d",)))
     assert done.errors == "", done
     found: dict[str, Any] = json.loads(done.stdout)
     assert found["damaged"] == (done.code == DAMAGED)
@@ -74,7 +74,7 @@ def test_a_healthy_directory(folder: Path) -> None:
     assert (code, bad(found)) == (FINE, [])
     assert set(found["facts"]) == {"log", "snapshots", "member", "entries", "database", "history"}
     assert re.search(r"last index \d+, last term [1-9]", found["facts"]["entries"])
-    done = ours(folder, "verify", "--data-dir=d")
+    done = quorate(folder, "verify", "--data-dir=d")
     assert done.code == FINE
     assert done.stdout.decode().endswith("fine: no problems found\n")
     assert b"\x1b" not in done.stdout
@@ -89,7 +89,7 @@ def test_corruption_in_the_wal(folder: Path) -> None:
     assert path == f"d/member/wal/{log.name}"
     assert 200 < offset <= 300
     assert text.startswith("wal: ")
-    done = ours(folder, "verify", "--data-dir=d")
+    done = quorate(folder, "verify", "--data-dir=d")
     assert f"bad: {path}, offset {offset}: {text}\n  Try: remove this member".encode() in done.stdout
     assert re.search(r"\nbad: \d+ problems? found\n$", done.stdout.decode())
 
@@ -150,19 +150,19 @@ def test_corruption_in_the_database(folder: Path) -> None:
 def test_no_log_and_no_directory(folder: Path) -> None:
     shutil.rmtree(folder / "d/member/wal")
     assert bad(verify(folder)[1])[0] == ("d/member/wal", -1, "no WAL files found")
-    done = ours(folder, "verify", "--data-dir=nope")
+    done = quorate(folder, "verify", "--data-dir=nope")
     assert done.code == BLIND
     assert "is not the data directory of a member" in done.errors
-    assert ours(folder, "verify").code == 128
-    assert ours(folder, "verify", "a", "--data-dir=d").code == 128
-    assert ours(folder, "verify", "--data-dir=d", "-w", "table").code == 4
-    assert ours(folder, "verify", "nope.db").errors == "Error: stat nope.db: no such file or directory"
+    assert quorate(folder, "verify").code == 128
+    assert quorate(folder, "verify", "a", "--data-dir=d").code == 128
+    assert quorate(folder, "verify", "--data-dir=d", "-w", "table").code == 4
+    assert quorate(folder, "verify", "nope.db").errors == "Error: stat nope.db: no such file or directory"
 
 
 def test_snapshot_files(tmp_path: Path) -> None:
-    content = saved("ours")[0].read_bytes()
+    content = saved("quorate")[0].read_bytes()
     pair = Pair(tmp_path)
-    folder = pair.folders["ours"]
+    folder = pair.folders["quorate"]
     pair.put("snap.db", content)
     assert verify(folder, "snap.db")[0] == FINE
     pair.put("copied.db", content[:-32])
@@ -174,12 +174,12 @@ def test_snapshot_files(tmp_path: Path) -> None:
     assert code == DAMAGED
     assert bad(found) == [("value.db", len(content) - 32, "SHA-256 checksum mismatch")]
     assert "--skip-hash-check" in found["findings"][0]["advice"]
-    assert ours(folder, "snapshot", "restore", "value.db", "--data-dir=r", "--skip-hash-check").code == 0
+    assert quorate(folder, "snapshot", "restore", "value.db", "--data-dir=r", "--skip-hash-check").code == 0
 
 
 def test_inconsistent_records(tmp_path: Path) -> None:
     """A changed key in a file without a checksum leaves the pages valid, so only the record check finds it."""
-    content = saved("ours")[0].read_bytes()[:-32]
+    content = saved("quorate")[0].read_bytes()[:-32]
     at = content.rindex(b"\n\x03k29\x10")  # key, then create_revision
     (tmp_path / "bad.db").write_bytes(content[: at + 4] + b"8" + content[at + 5 :])
     code, found = verify(tmp_path, "bad.db")
@@ -188,9 +188,9 @@ def test_inconsistent_records(tmp_path: Path) -> None:
     assert any("follows" in text for _, _, text in bad(found))
     # Restore rejects this file even with --skip-hash-check, so the advice must not suggest that flag.
     assert not any("--skip-hash-check" in each["advice"] for each in found["findings"] if each["level"] == "bad")
-    restored = ours(tmp_path, "snapshot", "restore", "bad.db", "--data-dir=r", "--skip-hash-check")
+    restored = quorate(tmp_path, "snapshot", "restore", "bad.db", "--data-dir=r", "--skip-hash-check")
     assert restored.code == 1
     assert restored.errors.startswith("Error: snapshot file integrity check failed. ")
-    status = ours(tmp_path, "snapshot", "status", "bad.db")
+    status = quorate(tmp_path, "snapshot", "status", "bad.db")
     assert status.code == 0
     assert [message for _, message, _ in status.log] == ["snapshot has an inconsistent record"] * len(bad(found))

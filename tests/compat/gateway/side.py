@@ -22,7 +22,7 @@ import pytest
 
 from tests.support.oracle import Member
 
-KINDS = ["ours", pytest.param("3.7", marks=pytest.mark.oracle)]
+KINDS = ["quorate", pytest.param("3.7", marks=pytest.mark.oracle)]
 RECORD = Path(__file__).with_name("answers.json")
 ANSWERS: dict[str, dict[str, Any]] = json.loads(RECORD.read_text())
 """By test and name."""
@@ -86,7 +86,7 @@ class Side:
 
     def normal(self, text: str) -> str:
         """Replace what may differ between two servers with the same history, and what a build of Go's draws by lot."""
-        if self.member.kind != "ours":
+        if self.member.kind != "quorate":
             text = SPACED.sub(",", text).replace("proto:\u00a0", "proto: ").replace(LATE, "context deadline exceeded")
         text = MEMBERS.sub(_sort_members, text)
         for pattern, replacement in VARIES:
@@ -105,7 +105,7 @@ class Side:
 
 def expect(side: Side, test: str, answers: dict[str, Any]) -> None:
     """Compare what was seen with the record of that test, or record it."""
-    if os.environ.get("QUORATE_RECORD") and side.member.kind != "ours":
+    if os.environ.get("QUORATE_RECORD") and side.member.kind != "quorate":
         ANSWERS[test] = answers
         RECORD.write_text(_lines({test: _lines(ANSWERS[test], json.dumps) for test in sorted(ANSWERS)}, str) + "\n")
     known = ANSWERS[test]

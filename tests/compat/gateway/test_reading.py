@@ -113,9 +113,9 @@ def test_a_long_transaction_is_made_into_a_message_in_steps(monkeypatch: pytest.
 
     def slow(text: bytes) -> bytes | None:
         world.loop.now_ns += WORK_NS
-        return real(text)
+        return upstream(text)
 
-    real = base64.decode
+    upstream = base64.decode
     monkeypatch.setattr(decode.base64, "decode", slow)
     txn: dict[str, object] = {"success": [{"request_put": {"key": "YQ==", "value": "Yg=="}}] * 2000}
     for _ in range(levels):

@@ -75,7 +75,7 @@ def test_watch_of_a_compacted_revision_ends_in_words(side: Side) -> None:
 
 
 def test_requests_come_in_pieces_while_events_go_out(side: Side) -> None:
-    if side.member.kind != "ours":
+    if side.member.kind != "quorate":
         pytest.skip("real etcd answers before the body has ended over HTTP/2 alone")
     talk = Conversation(side, "/v3/watch")
     for piece in (b'{"create_requ', b'est":{"key":"cA=', b'=","watch_id":"3"}}', b' {"create_request":{"key":"cQ=="'):

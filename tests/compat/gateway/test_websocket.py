@@ -17,7 +17,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
-KINDS = ["ours", pytest.param("real", marks=[pytest.mark.oracle, today_only("3.5.1 has another gateway")])]
+KINDS = ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, today_only("3.5.1 has another gateway")])]
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -128,7 +128,7 @@ def test_a_token_comes_as_a_subprotocol_or_a_cookie(kind):
 
 def test_the_host_and_origin_checks_apply():
     """Upstream etcd checks only the host."""
-    with running("ours", flags=["--cors=http://good.example:81", "--host-whitelist=127.0.0.1"]) as member:
+    with running("quorate", flags=["--cors=http://good.example:81", "--host-whitelist=127.0.0.1"]) as member:
         for options in ({}, {"suppress_origin": True}, {"origin": "http://good.example:81"}):
             with connect(member, **options) as socket:
                 assert ask(socket, create_request={"key": b64("k")})["result"]["created"]
@@ -139,7 +139,7 @@ def test_the_host_and_origin_checks_apply():
 
 
 def test_methods_with_one_request_start_at_the_first_message():
-    with running("ours") as member, BlockingClient(member.endpoint) as client:
+    with running("quorate") as member, BlockingClient(member.endpoint) as client:
         client.put("k", b"v" * 100_000)
         with connect(member, "/v3/kv/range") as socket:
             socket.send(json.dumps({"key": b64("k"), "range_end": b64("l")}))
@@ -152,7 +152,7 @@ def test_methods_with_one_request_start_at_the_first_message():
 
 
 def test_an_invalid_frame_closes_the_connection():
-    with running("ours") as member, connect(member) as socket:
+    with running("quorate") as member, connect(member) as socket:
         socket.sock.sendall(b"\x81\x02{}")  # a client must mask its frames
         frame = socket.recv_frame()
         assert (frame.opcode, frame.data[:2]) == (websocket.ABNF.OPCODE_CLOSE, (1002).to_bytes(2, "big"))
@@ -160,7 +160,7 @@ def test_an_invalid_frame_closes_the_connection():
 
 def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
     """A slow client's ping would otherwise reset the connection before it has read the response."""
-    with running("ours") as member, connect(member, "/v3/kv/range") as socket:
+    with running("quorate") as member, connect(member, "/v3/kv/range") as socket:
         assert "header" in ask(socket, key=b64("k"))
         assert socket.recv_frame().opcode == websocket.ABNF.OPCODE_CLOSE
         socket.ping("late")
@@ -174,7 +174,7 @@ def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
 
 @pytest.mark.parametrize("path", ["/v3/watch", "/v3/kv/range"])
 def test_a_member_that_stops_says_that_it_is_going_away(path):
-    with running("ours") as member, connect(member, path) as socket:
+    with running("quorate") as member, connect(member, path) as socket:
         member.process.terminate()
         frame = socket.recv_frame()
         assert (frame.opcode, frame.data) == (websocket.ABNF.OPCODE_CLOSE, (1001).to_bytes(2, "big"))

@@ -15,7 +15,7 @@ from tests.support.rpc import Client
 
 @pytest.fixture(autouse=True)
 def current_upstream(member: Member) -> None:
-    if member.kind == "real" and old_real():
+    if member.kind == "upstream" and old_real():
         pytest.skip("etcd 3.5.1 negotiates compression differently")
 
 

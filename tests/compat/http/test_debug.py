@@ -33,7 +33,7 @@ def get(url: str, method: str = "GET", body: bytes | None = None) -> tuple[int, 
 
 @pytest.fixture(scope="module")
 def profiled() -> Iterator[Member]:
-    with running("ours", flags=["--enable-pprof"]) as member:
+    with running("quorate", flags=["--enable-pprof"]) as member:
         yield member
 
 
@@ -47,19 +47,19 @@ def shape(value: Any) -> Any:
 @pytest.mark.oracle
 def test_vars_have_the_form_of_real_etcd_s(profiled: Member) -> None:
     found = {}
-    with running("real") as real:
-        for member in (real, profiled):
+    with running("upstream") as upstream:
+        for member in (upstream, profiled):
             assert get(f"{member.url}/debug/vars", "POST")[0] == 405
             status, kind, body = get(f"{member.url}/debug/vars")
             assert (status, kind) == (200, "application/json; charset=utf-8")
             found[member.kind] = json.loads(body)
-    ours = found["ours"]
-    steps = ours.pop("quorate.longest_steps")
+    quorate = found["quorate"]
+    steps = quorate.pop("quorate.longest_steps")
     assert all(list(step) == ["step", "took", "at"] for step in steps)
-    assert list(ours) == list(found["real"])
-    assert shape(ours) == shape(found["real"])
-    assert any(word.startswith("--data-dir=") for word in ours["cmdline"])
-    raft = ours["raft.status"]
+    assert list(quorate) == list(found["upstream"])
+    assert shape(quorate) == shape(found["upstream"])
+    assert any(word.startswith("--data-dir=") for word in quorate["cmdline"])
+    raft = quorate["raft.status"]
     assert raft["raftState"] == "StateLeader"
     assert raft["id"] == raft["lead"] == raft["vote"] == next(iter(raft["progress"]))
     index = raft["commit"]
@@ -68,7 +68,7 @@ def test_vars_have_the_form_of_real_etcd_s(profiled: Member) -> None:
 
 @pytest.mark.oracle
 def test_without_the_setting_there_are_no_profiles() -> None:
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with running(kind) as member:
             for path in ("/debug/pprof/", "/debug/pprof/goroutine", "/config/local/log"):
                 assert get(f"{member.url}{path}")[0] == 404, (kind, path)

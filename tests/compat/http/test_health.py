@@ -126,7 +126,7 @@ def test_only_get() -> None:
 
 @pytest.fixture(scope="module")
 def pair() -> Iterator[tuple[Member, Member, dict[str, int]]]:
-    ports = {"real": free_port(), "ours": free_port()}
+    ports = {"upstream": free_port(), "quorate": free_port()}
     members = [Member(kind, flags=[f"--listen-metrics-urls=http://127.0.0.1:{ports[kind]}"]) for kind in ports]
     try:
         yield members[0].start(), members[1].start(), ports
@@ -185,10 +185,10 @@ def test_answers_are_real_etcd_s(
 @pytest.mark.oracle
 @pytest.mark.process
 def test_versions_and_members(pair: tuple[Member, Member, dict[str, int]]) -> None:
-    ours = pair[1]
+    quorate = pair[1]
     # The file is written a moment after the member is healthy.
-    until(lambda: b"unknown" not in fetch(ours.client_port, "GET", "/version", {})[2])
-    for port in (ours.client_port, ours.peer_port):
+    until(lambda: b"unknown" not in fetch(quorate.client_port, "GET", "/version", {})[2])
+    for port in (quorate.client_port, quorate.peer_port):
         status, headers, body = fetch(port, "GET", "/version", {})
         assert (status, headers["content-type"]) == (200, "application/json")
         assert json.loads(body) == {"etcdserver": "3.7.4", "etcdcluster": "3.7.0", "storage": "3.7.0"}
@@ -209,7 +209,7 @@ def test_versions_and_members(pair: tuple[Member, Member, dict[str, int]]) -> No
 
 @pytest.mark.process
 def test_kubernetes_probes(pair: tuple[Member, Member, dict[str, int]]) -> None:
-    for port in (pair[1].client_port, pair[2]["ours"]):
+    for port in (pair[1].client_port, pair[2]["quorate"]):
         for path in ("/livez", "/readyz", "/readyz/linearizable_read", "/livez?verbose"):
             status, _, body = fetch(port, "GET", path, {})
             assert (status, body[-3:]) == (200, b"ok\n")

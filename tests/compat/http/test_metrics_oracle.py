@@ -91,7 +91,7 @@ def work(member: Member) -> None:
 def both() -> tuple[dict[str, Family], dict[str, Family]]:
     """The scrapes of real and ours after the work."""
     found = []
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with running(kind, flags=["--metrics=extensive"]) as member:
             work(member)
             urllib.request.urlopen(f"{member.url}/metrics", timeout=20).read()
@@ -104,15 +104,15 @@ def both() -> tuple[dict[str, Family], dict[str, Family]]:
 def test_every_family_of_real_etcd_is_there_with_type_and_help(
     both: tuple[dict[str, Family], dict[str, Family]],
 ) -> None:
-    real, ours = both
+    upstream, quorate = both
     texts = [
         {name: (one.kind, one.help) for name, one in each.items() if not (old_real() and name.startswith("go_"))}
-        for each in (real, ours)
+        for each in (upstream, quorate)
     ]
-    assert texts[0] == {name: text for name, text in texts[1].items() if name in real}
-    more = {name for name in set(ours) - set(real) if not name.startswith(OUR_OWN)}
+    assert texts[0] == {name: text for name, text in texts[1].items() if name in upstream}
+    more = {name for name in set(quorate) - set(upstream) if not name.startswith(OUR_OWN)}
     assert more <= (NEWER if old_real() else set())
-    assert set(ours) <= set(FAMILIES)
+    assert set(quorate) <= set(FAMILIES)
 
 
 def _shape(family: Family) -> set[tuple[str, tuple[tuple[str, str], ...]]]:
@@ -125,22 +125,22 @@ def _shape(family: Family) -> set[tuple[str, tuple[tuple[str, str], ...]]]:
 def test_every_series_of_real_etcd_is_there_with_labels_and_buckets(
     both: tuple[dict[str, Family], dict[str, Family]],
 ) -> None:
-    real, ours = both
-    for name, family in real.items():
-        missing = _shape(family) - _shape(ours[name])
+    upstream, quorate = both
+    for name, family in upstream.items():
+        missing = _shape(family) - _shape(quorate[name])
         if old_real():  # it writes a member's attributes as a v2 entry
             missing = {one for one in missing if ("op", "PUT") not in one[1]}
         assert missing == set(), name
 
 
 def test_series_stand_in_the_same_order(both: tuple[dict[str, Family], dict[str, Family]]) -> None:
-    real, ours = both
-    assert [name for name in ours if name in real] == list(real)
-    for name, family in real.items():
+    upstream, quorate = both
+    assert [name for name in quorate if name in upstream] == list(upstream)
+    for name, family in upstream.items():
         if name in ("etcd_server_apply_duration_seconds", "grpc_server_handled_total") or name.startswith("grpc_"):
             order = list(family.samples)
-            assert [one for one in ours[name].samples if one in family.samples] == [
-                one for one in order if one in ours[name].samples
+            assert [one for one in quorate[name].samples if one in family.samples] == [
+                one for one in order if one in quorate[name].samples
             ]
 
 
@@ -164,11 +164,11 @@ def _counts(families: dict[str, Family]) -> dict[tuple[str, tuple[tuple[str, str
 
 
 def test_counts_agree_after_the_same_work(both: tuple[dict[str, Family], dict[str, Family]]) -> None:
-    real, ours = (_counts(one) for one in both)
+    upstream, quorate = (_counts(one) for one in both)
     other_form = {"PUT", "ClusterVersionSet", "ClusterMemberAttrSet"} if old_real() else set()
     different = {
-        series: (number, ours.get(series))
-        for series, number in real.items()
-        if ours.get(series) != number and dict(series[1]).get("op") not in other_form
+        series: (number, quorate.get(series))
+        for series, number in upstream.items()
+        if quorate.get(series) != number and dict(series[1]).get("op") not in other_form
     }
     assert different == {}

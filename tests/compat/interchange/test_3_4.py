@@ -13,7 +13,7 @@ import pytest
 
 from tests.compat.interchange.visible import Client
 from tests.e2e.cluster.harness import cluster
-from tests.support.oracle import ROOT, Member, real_release
+from tests.support.oracle import ROOT, Member, upstream_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
@@ -42,7 +42,7 @@ def test_a_directory_is_taken_over(member: Member, snapshots: bool, stop: str) -
         member.kill()
     else:
         member.stop()
-    for kind in ("ours", "3.7", "ours"):
+    for kind in ("quorate", "3.7", "quorate"):
         member.kind = kind
         member.start()
         with Client(member) as client:
@@ -53,14 +53,14 @@ def test_a_directory_is_taken_over(member: Member, snapshots: bool, stop: str) -
 
 def test_users_and_roles_are_taken_over(member: Member) -> None:
     member.start()
-    ctl = [real_release("3.4", "etcdctl"), f"--endpoints={member.endpoint}"]
+    ctl = [upstream_release("3.4", "etcdctl"), f"--endpoints={member.endpoint}"]
     for words in (
         "user add root:pw", "user grant-role root root", "role add dev", "user add bob:secret",
         "role grant-permission dev --prefix=true readwrite app/", "user grant-role bob dev", "auth enable",
     ):  # fmt: skip
         subprocess.run([*ctl, *words.split()], check=True, capture_output=True, env={"ETCDCTL_API": "3"})
     member.stop()
-    member.kind = "ours"
+    member.kind = "quorate"
     member.start()
     assert member.etcdctl("--user=bob:secret", "put", "app/1", "x").stdout == "OK\n"
     assert "permission denied" in member.etcdctl("--user=bob:secret", "put", "other", "x").stderr
@@ -76,12 +76,12 @@ def test_a_snapshot_is_restored(member: Member, tmp_path: Path) -> None:
         before = client.view()
     saved = tmp_path / "saved.db"
     env = {"ETCDCTL_API": "3"}
-    command = [real_release("3.4", "etcdctl"), f"--endpoints={member.endpoint}", "snapshot", "save", str(saved)]
+    command = [upstream_release("3.4", "etcdctl"), f"--endpoints={member.endpoint}", "snapshot", "save", str(saved)]
     subprocess.run(command, check=True, capture_output=True, env=env)
     member.stop()
     status = [*command[:1], "snapshot", "status", str(saved), "-w", "json"]
     assert subprocess.run(status, check=True, capture_output=True, env=env).stdout
-    member.kind, member.data_dir = "ours", str(tmp_path / "restored")
+    member.kind, member.data_dir = "quorate", str(tmp_path / "restored")
     peer = f"http://127.0.0.1:{member.peer_port}"
     words = [f"--data-dir={member.data_dir}", "--name=m1", f"--initial-cluster=m1={peer}"]
     words.append(f"--initial-advertise-peer-urls={peer}")
@@ -99,7 +99,7 @@ def test_a_cluster_that_has_lost_its_quorum_since() -> None:
         for member in made.members:
             member.stop()
         for member in made.members:
-            member.kind, member.flags = "ours", []
+            member.kind, member.flags = "quorate", []
             member.start(wait=False)
         for member in made.members:
             member.wait_healthy()

@@ -17,7 +17,7 @@ import pytest
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.interchange.visible import NOSPACE, Client
 from tests.e2e.cluster.harness import peer_get
-from tests.support.oracle import Member, real_release
+from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
@@ -28,14 +28,14 @@ FLAGS = {"from the WAL alone": [], "with snapshots": ["--snapshot-count=25"]}
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
     """A member, not started; kind and directory change, ports stay."""
-    found = Member("ours", str(tmp_path / "data"))
+    found = Member("quorate", str(tmp_path / "data"))
     found.health_path = "/health?exclude=NOSPACE"
     yield found
     found.close()
 
 
 def other(kind: str) -> str:
-    return "3.7" if kind == "ours" else "ours"
+    return "3.7" if kind == "quorate" else "quorate"
 
 
 def wait_for_snapshot(member: Member) -> None:
@@ -43,7 +43,7 @@ def wait_for_snapshot(member: Member) -> None:
 
 
 @pytest.mark.parametrize("flags", FLAGS.values(), ids=list(FLAGS))
-@pytest.mark.parametrize("first", ["ours", "3.7"])
+@pytest.mark.parametrize("first", ["quorate", "3.7"])
 def test_a_directory_changes_hands_four_times(member: Member, first: str, flags: list[str]) -> None:
     member.kind, member.flags = first, flags
     member.start()
@@ -75,7 +75,7 @@ def test_an_older_directory_is_taken_over(member: Member, first: str, flags: lis
     if flags:
         wait_for_snapshot(member)
     member.stop()
-    for kind in ("ours", "ours", "3.7") if first == "3.6" else ("ours", "ours"):
+    for kind in ("quorate", "quorate", "3.7") if first == "3.6" else ("quorate", "quorate"):
         member.kind = kind
         member.start()
         with Client(member) as client:
@@ -84,7 +84,7 @@ def test_an_older_directory_is_taken_over(member: Member, first: str, flags: lis
         member.stop()
 
 
-@pytest.mark.parametrize("first", ["ours", "3.7"])
+@pytest.mark.parametrize("first", ["quorate", "3.7"])
 def test_a_killed_member_s_directory_is_taken_over(member: Member, first: str) -> None:
     member.kind, member.flags = first, FLAGS["with snapshots"]
     member.start()
@@ -101,12 +101,19 @@ def test_a_killed_member_s_directory_is_taken_over(member: Member, first: str) -
 
 def restore(saved: Path, target: Path, member: Member) -> None:
     peer = f"http://127.0.0.1:{member.peer_port}"
-    command = [real_release("3.7", "etcdutl"), "snapshot", "restore", str(saved), f"--data-dir={target}", "--name=m1"]
+    command = [
+        upstream_release("3.7", "etcdutl"),
+        "snapshot",
+        "restore",
+        str(saved),
+        f"--data-dir={target}",
+        "--name=m1",
+    ]
     command += [f"--initial-cluster=m1={peer}", f"--initial-advertise-peer-urls={peer}"]
     subprocess.run(command, check=True, capture_output=True)
 
 
-@pytest.mark.parametrize("kind", ["ours", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_a_saved_snapshot_is_accepted_and_restored_for_both(member: Member, tmp_path: Path, kind: str) -> None:
     member.kind, member.flags = kind, FLAGS["with snapshots"]
     member.start()
@@ -118,7 +125,7 @@ def test_a_saved_snapshot_is_accepted_and_restored_for_both(member: Member, tmp_
     assert member.etcdctl("snapshot", "save", str(saved)).returncode == 0
     member.stop()
     status = subprocess.run(
-        [real_release("3.7", "etcdutl"), "snapshot", "status", str(saved), "-w", "json"],
+        [upstream_release("3.7", "etcdutl"), "snapshot", "status", str(saved), "-w", "json"],
         check=True,
         capture_output=True,
     )
@@ -128,11 +135,11 @@ def test_a_saved_snapshot_is_accepted_and_restored_for_both(member: Member, tmp_
     assert facts["totalKey"] >= len(before.kvs)
     restored = tmp_path / "restored"
     restore(saved, restored, member)
-    for number, successor in enumerate(("3.7", "ours", "3.7")):
+    for number, successor in enumerate(("3.7", "quorate", "3.7")):
         # The first two start on copies of what was restored, the last on what ours has left.
         if number < 2:
             shutil.copytree(restored, tmp_path / successor)
-        member.kind, member.data_dir = successor, str(tmp_path / ("ours" if number == 2 else successor))
+        member.kind, member.data_dir = successor, str(tmp_path / ("quorate" if number == 2 else successor))
         member.start()
         with Client(member) as client:
             after = client.view()
@@ -155,7 +162,7 @@ def test_an_alarm_refuses_writes_after_the_change_too(member: Member) -> None:
     assert "etcdserver: mvcc: database space exceeded" in refused.stderr
     assert member.etcdctl("alarm", "disarm").stdout.split()[1:] == [f"alarm:{pb.AlarmType.Name(NOSPACE)}"]
     member.stop()
-    member.kind = "ours"
+    member.kind = "quorate"
     member.start()
     assert member.etcdctl("alarm", "list").stdout == ""
     assert member.etcdctl("put", "a", "b").stdout == "OK\n"

@@ -27,7 +27,7 @@ spec: {free: {a: [1, 2.5, null, {b: "yes"}]}, list: [a], port: http}
 
 
 def main() -> None:
-    with running("ours") as member, Plane(member.url) as plane, BlockingClient(member.endpoint) as client:
+    with running("quorate") as member, Plane(member.url) as plane, BlockingClient(member.endpoint) as client:
         plane.create([OBJECTS.read_text()])
         plane.kubectl("wait", "--for=condition=Established", "crd/widgets.example.com")
         plane.create([WIDGET])

@@ -29,7 +29,7 @@ template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: 
 """
 
 
-@pytest.fixture(scope="module", params=["ours", "3.7"])
+@pytest.fixture(scope="module", params=["quorate", "3.7"])
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
     with running(request.param) as member:
         yield member

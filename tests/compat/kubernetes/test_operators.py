@@ -21,7 +21,7 @@ from tests.compat.kubernetes.plane import Plane
 from tests.compat.kubernetes.record import OBJECTS
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.world import TlsCluster, client_context, https_get, tls_cluster
-from tests.support.oracle import Member, environment, real_release
+from tests.support.oracle import Member, environment, upstream_release
 from tests.support.waiting import until as until_soon
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.oracle]
@@ -57,7 +57,7 @@ ETCD_FLAGS = [
 ]
 
 
-@pytest.fixture(scope="module", params=["ours", "3.7"])
+@pytest.fixture(scope="module", params=["quorate", "3.7"])
 def members(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsCluster]:
     authority = Authority(tmp_path_factory.mktemp("certificates"))
     server, client = authority.issue("server", "etcd"), authority.issue("client", "client", uses=("client",))
@@ -231,8 +231,8 @@ def test_all_of_it_comes_back_from_a_snapshot(
     restored = Member(member.kind)
     words = ["snapshot", "restore", f"{tmp_path}/snapshot", f"--data-dir={restored.data_dir}", "--name=m1"]
     words += [f"--initial-cluster=m1={restored.peer_url}", f"--initial-advertise-peer-urls={restored.peer_url}"]
-    ours = [sys.executable, "-m", "quorate.cli.etcdutl.main"]
-    command = ours if member.kind == "ours" else [real_release(member.kind, "etcdutl")]
+    quorate = [sys.executable, "-m", "quorate.cli.etcdutl.main"]
+    command = quorate if member.kind == "quorate" else [upstream_release(member.kind, "etcdutl")]
     subprocess.run([*command, *words], check=True, capture_output=True, env=environment())
     try:
         restored.start()

@@ -56,7 +56,7 @@ def our_status(path: Path) -> dict[str, int | str]:
     }
 
 
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_status_says_what_the_real_tool_says(kind: str) -> None:
     path, view = saved(kind)
     assert our_status(path) == real_status(path)
@@ -64,11 +64,11 @@ def test_status_says_what_the_real_tool_says(kind: str) -> None:
     assert (status.revision, status.live_keys, status.version) == (
         view.revision,
         len(view.kvs),
-        "" if kind == "real" and old_real() else "3.7.0",
+        "" if kind == "upstream" and old_real() else "3.7.0",
     )
 
 
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 @pytest.mark.parametrize(("name", "cluster", "urls"), [
     ("default", "default=http://localhost:2380", "http://localhost:2380"),
     ("b", THREE, "http://localhost:12"),
@@ -78,23 +78,23 @@ def test_a_restored_directory_is_the_one_that_the_real_tool_makes(
     tmp_path: Path, kind: str, name: str, cluster: str, urls: str
 ) -> None:
     path, _ = saved(kind)
-    ours, real = tmp_path / "ours", tmp_path / "real"
-    options = RestoreOptions(str(path), name, str(ours), "", cluster, "token", urls.split(","))
+    quorate, upstream = tmp_path / "quorate", tmp_path / "upstream"
+    options = RestoreOptions(str(path), name, str(quorate), "", cluster, "token", urls.split(","))
     restore(DISK, options, QUIET)
     flags = [f"--name={name}", f"--initial-cluster={cluster}", "--initial-cluster-token=token"]
-    flags += [f"--initial-advertise-peer-urls={urls}", f"--data-dir={real}"]
+    flags += [f"--initial-advertise-peer-urls={urls}", f"--data-dir={upstream}"]
     subprocess.run([UTL, "snapshot", "restore", str(path), *flags], check=True, capture_output=True)
-    seen = {str(each.relative_to(ours)) for each in ours.rglob("*")}
-    assert seen == {str(each.relative_to(real)) for each in real.rglob("*")}
+    seen = {str(each.relative_to(quorate)) for each in quorate.rglob("*")}
+    assert seen == {str(each.relative_to(upstream)) for each in upstream.rglob("*")}
     for log in (each for each in seen if each.endswith(".wal")):
-        assert records(ours / log) == records(real / log)
+        assert records(quorate / log) == records(upstream / log)
     for snap in (each for each in seen if each.endswith(".snap")):
-        assert stored((ours / snap).read_bytes()) == stored((real / snap).read_bytes())
-    found = real_status(ours / "member/snap/db")
-    wanted = real_status(real / "member/snap/db")
+        assert stored((quorate / snap).read_bytes()) == stored((upstream / snap).read_bytes())
+    found = real_status(quorate / "member/snap/db")
+    wanted = real_status(upstream / "member/snap/db")
     assert {**found, "totalSize": 0} == {**wanted, "totalSize": 0}
-    for each in ours.rglob("*"):
-        assert each.stat().st_mode == (real / each.relative_to(ours)).stat().st_mode, each
+    for each in quorate.rglob("*"):
+        assert each.stat().st_mode == (upstream / each.relative_to(quorate)).stat().st_mode, each
 
 
 def stored(content: bytes) -> tuple[str, bytes]:
@@ -117,7 +117,7 @@ def refused(path: Path, target: Path, **more: object) -> str:
 
 
 def test_what_is_refused_leaves_nothing_behind(tmp_path: Path) -> None:
-    path, _ = saved("ours")
+    path, _ = saved("quorate")
     content = path.read_bytes()
     damaged, target = tmp_path / "damaged.db", tmp_path / "restored"
     damaged.write_bytes(content[:-32])
@@ -135,7 +135,7 @@ def test_what_is_refused_leaves_nothing_behind(tmp_path: Path) -> None:
 
 
 def test_status_warns_about_a_checksum_mismatch(tmp_path: Path) -> None:
-    path, _ = saved("ours")
+    path, _ = saved("quorate")
     content = bytearray(path.read_bytes())
     content[-1] ^= 1
     damaged = tmp_path / "damaged.db"
@@ -147,7 +147,7 @@ def test_status_warns_about_a_checksum_mismatch(tmp_path: Path) -> None:
 
 
 def test_paths_are_cleaned(tmp_path: Path) -> None:
-    path, _ = saved("ours")
+    path, _ = saved("quorate")
     restore(DISK, RestoreOptions(str(path), data_dir=f"{tmp_path}/x/../y", wal_dir=f"{tmp_path}/x/../wal/"), QUIET)
     assert sorted(each.name for each in tmp_path.iterdir()) == ["wal", "y"]
     assert sorted(each.name for each in (tmp_path / "y/member").iterdir()) == ["snap"]

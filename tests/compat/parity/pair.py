@@ -13,7 +13,7 @@ import threading
 import time
 from dataclasses import dataclass, field
 
-from tests.support.oracle import PATIENCE, Member, environment, real_binary
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, Member, environment, upstream_binary
 
 LIMIT_S = 40
 LEASE_BITS = re.compile(r"\b[0-9a-f]{12,16}\b")
@@ -92,9 +92,9 @@ class Pair:
     """Real etcd and ours with the same history."""
 
     def __init__(self, flags: list[str] | None = None) -> None:
-        self.real = Side(Member("real", flags=flags))
-        self.ours = Side(Member("ours", flags=flags))
-        self.sides = (self.real, self.ours)
+        self.upstream = Side(Member("upstream", flags=flags))
+        self.quorate = Side(Member("quorate", flags=flags))
+        self.sides = (self.upstream, self.quorate)
         self.jobs: list[Background] = []
 
     def start(self) -> Pair:
@@ -134,10 +134,10 @@ class Pair:
 
     def compare(self, outcomes: tuple[Outcome, Outcome], unordered: bool = False) -> None:
         """Assert that both outcomes look the same to an operator."""
-        real, ours = (self.view(side, outcome) for side, outcome in zip(self.sides, outcomes, strict=True))
+        upstream, quorate = (self.view(side, outcome) for side, outcome in zip(self.sides, outcomes, strict=True))
         if unordered:
-            real, ours = sorted(real.stdout.splitlines()), sorted(ours.stdout.splitlines())  # type: ignore[assignment]
-        assert ours == real
+            upstream, quorate = sorted(upstream.stdout.splitlines()), sorted(quorate.stdout.splitlines())  # type: ignore[assignment]
+        assert quorate == upstream
 
     def view(self, side: Side, outcome: Outcome) -> Outcome:
         """Return the normalised outcome; of stderr only the error line counts, not the client's log.
@@ -175,7 +175,7 @@ class Background:
 
     def __init__(self, side: Side, args: list[str], stdin: str | None = None) -> None:
         self.process = subprocess.Popen(
-            [real_binary("etcdctl"), f"--endpoints={side.member.endpoint}", *PATIENCE, *args],
+            [upstream_binary("etcdctl"), f"--endpoints={side.member.endpoint}", *LONG_TIMEOUT_FLAGS, *args],
             stdin=None if stdin is None else subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

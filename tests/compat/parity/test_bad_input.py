@@ -78,15 +78,15 @@ OWN = {
 
 @pytest.mark.parametrize("name", REQUESTS)
 def test_requests(pair: Pair, name: str) -> None:
-    ours = comparable(REQUESTS[name](pair.ours.member.client_port))
+    quorate = comparable(REQUESTS[name](pair.quorate.member.client_port))
     if name in OWN:
-        assert ours == OWN[name]
+        assert quorate == OWN[name]
     elif old_real() and name in NEWER:
         expected = NEWER[name]
-        ours.message = ours.message if expected.message else None
-        assert ours == expected
+        quorate.message = quorate.message if expected.message else None
+        assert quorate == expected
     else:
-        assert ours == comparable(REQUESTS[name](pair.real.member.client_port))
+        assert quorate == comparable(REQUESTS[name](pair.upstream.member.client_port))
     check_serving(pair)
 
 
@@ -114,14 +114,14 @@ BROKEN = {
 
 @pytest.mark.parametrize("name", BROKEN)
 def test_broken_connections_are_closed(pair: Pair, name: str) -> None:
-    raw(pair.ours.member.client_port, BROKEN[name], finish=False)
+    raw(pair.quorate.member.client_port, BROKEN[name], finish=False)
     check_serving(pair)
 
 
 @pytest.mark.parametrize("cut", [1, 5, 23, 24, 30, 40])
 def test_a_client_that_goes_away(pair: Pair, cut: int) -> None:
     whole = PREFACE + SETTINGS + frame(1, 4, 1, b"\x83\x86" + b"\x00\x05:path\x05/a/b/")
-    raw(pair.ours.member.client_port, whole[:cut], finish=True)
+    raw(pair.quorate.member.client_port, whole[:cut], finish=True)
     check_serving(pair)
 
 
@@ -133,10 +133,10 @@ def test_random_bytes_never_stop_the_server(pair: Pair) -> None:
             frame(rng.randrange(12), rng.randrange(256), rng.choice([0, 1, 1, 3, 2]), rng.randbytes(rng.randrange(40)))
             for _ in range(rng.randrange(6))
         )
-        raw(pair.ours.member.client_port, start + (body if rng.random() < 0.7 else rng.randbytes(60)), finish=True)
+        raw(pair.quorate.member.client_port, start + (body if rng.random() < 0.7 else rng.randbytes(60)), finish=True)
     check_serving(pair)
 
 
 def check_serving(pair: Pair) -> None:
-    answer = request(pair.ours.member.client_port, GOOD)
+    answer = request(pair.quorate.member.client_port, GOOD)
     assert (answer.http, answer.status) == ("200", "0")

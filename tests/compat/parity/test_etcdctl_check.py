@@ -29,15 +29,15 @@ def verdicts(kind: str, words: list[str]) -> tuple[int, list[str]]:
 
 @pytest.mark.parametrize("name", CHECKS)
 def test_check(name: str) -> None:
-    real, ours = (verdicts(kind, CHECKS[name]) for kind in ("real", "ours"))
-    assert ours == real
-    assert ours[0] == 0
-    assert any(line.startswith("PASS") for line in ours[1])
+    upstream, quorate = (verdicts(kind, CHECKS[name]) for kind in ("upstream", "quorate"))
+    assert quorate == upstream
+    assert quorate[0] == 0
+    assert any(line.startswith("PASS") for line in quorate[1])
 
 
 def test_check_with_a_load_that_does_not_exist() -> None:
     outcomes = []
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with running(kind) as member:
             done = member.etcdctl("check", "perf", "--load=nonsense")
             outcomes.append((done.returncode, done.stdout))

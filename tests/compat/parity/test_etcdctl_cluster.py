@@ -10,7 +10,7 @@ import time
 import pytest
 
 from tests.compat.parity.pair import LIMIT_S, Pair
-from tests.support.oracle import Member, real_binary, running
+from tests.support.oracle import Member, running, upstream_binary
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -107,11 +107,11 @@ def test_members_and_endpoints(pair: Pair) -> None:
     pair.run("endpoint", "health", "--cluster")
     pair.run("endpoint", "health", "-w", "json")
     for mode in ("simple", "table"):
-        real, ours = pair.both("endpoint", "status", "-w", mode)
-        for side, outcome in zip(pair.sides, (real, ours), strict=True):
+        upstream, quorate = pair.both("endpoint", "status", "-w", mode)
+        for side, outcome in zip(pair.sides, (upstream, quorate), strict=True):
             outcome.stdout = re.sub(r"[\d.]+ [kM]?B|\b\d+\b|[-+ ]", "#", side.normal(outcome.stdout))
             outcome.stdout = re.sub(r"([#─])\1+", r"\1", outcome.stdout)  # an id may have a digit less
-        assert ours == real
+        assert quorate == upstream
     pair.run("endpoint", "status", "-w", "json")
     pair.run("endpoint", "status", "-w", "fields")
     pair.run("member", "remove", "1234", code=1)
@@ -134,7 +134,7 @@ def test_maintenance(pair: Pair) -> None:
     facts = []
     for side in pair.sides:
         run = subprocess.run(
-            [real_binary("etcdutl"), "snapshot", "status", f"{side.member.owned}/backup.db", "-w", "json"],
+            [upstream_binary("etcdutl"), "snapshot", "status", f"{side.member.owned}/backup.db", "-w", "json"],
             capture_output=True,
             text=True,
             check=True,
@@ -184,7 +184,7 @@ def test_make_mirror(pair: Pair) -> None:
         kind = side.member.kind
         with running(kind) as target:
             mirror = subprocess.Popen(
-                [real_binary("etcdctl"), f"--endpoints={side.member.endpoint}", "make-mirror", "--prefix=m/"]
+                [upstream_binary("etcdctl"), f"--endpoints={side.member.endpoint}", "make-mirror", "--prefix=m/"]
                 + ["--dest-prefix=copy/", target.endpoint],
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
@@ -204,7 +204,7 @@ def test_make_mirror_to_the_same_names_and_in_vain(pair: Pair) -> None:
     pair.run("put", "mm/1", "before")
     for side in pair.sides:
         with running(side.member.kind) as target:
-            words = [real_binary("etcdctl"), f"--endpoints={side.member.endpoint}", "make-mirror", "--prefix=mm/"]
+            words = [upstream_binary("etcdctl"), f"--endpoints={side.member.endpoint}", "make-mirror", "--prefix=mm/"]
             mirror = subprocess.Popen([*words, "--no-dest-prefix", target.endpoint], stdout=subprocess.DEVNULL)
             try:
                 _wait_for(target, "1", "before")

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.parity.pair import Pair, Side
-from tests.support.oracle import real_binary
+from tests.support.oracle import upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -18,7 +18,7 @@ TO_EACH_ITS_OWN = ("cluster_id", "member_id", "raft_term")
 
 
 def printed(side: Side, words: tuple[str, ...], stdin: str | None) -> tuple[int, bytes]:
-    command = [real_binary("etcdctl"), f"--endpoints={side.member.endpoint}", *words, "-w", "protobuf"]
+    command = [upstream_binary("etcdctl"), f"--endpoints={side.member.endpoint}", *words, "-w", "protobuf"]
     done = subprocess.run(command, input=(stdin or "").encode(), capture_output=True, timeout=30, check=False)
     return done.returncode, done.stdout
 

@@ -87,7 +87,7 @@ def record(commit: str, scratch: Path) -> None:
     os.environ["QUORATE_PATH"] = str(scratch / "src")
     # With the long batch interval, the last writes of the killed member are only in its WAL.
     member = Member(
-        "ours", str(out / "stopped"), ["--snapshot-count=40", "--bcrypt-cost=4", "--backend-batch-interval=1h"]
+        "quorate", str(out / "stopped"), ["--snapshot-count=40", "--bcrypt-cost=4", "--backend-batch-interval=1h"]
     )
     try:
         member.start()

@@ -46,7 +46,7 @@ def record(folder: Path) -> None:
     """Write an archive with every kind of frame."""
     states, recipient = [], f"--recipient={keygen(folder / 'identity')}"
     with (
-        running("ours") as member,
+        running("quorate") as member,
         BlockingClient(member.endpoint) as client,
         backing_up(folder / "archive", member.endpoint, recipient) as agent,
     ):

@@ -12,7 +12,7 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.released.record import DATA, as_root, state
-from tests.support.oracle import OUR_ETCDUTL, run, running
+from tests.support.oracle import QUORATE_ETCDUTL, run, running
 from tests.support.rpc import Client
 
 pytestmark = pytest.mark.process
@@ -30,10 +30,10 @@ def recorded(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 
 def assert_opens(data_dir: Path, recorded: Path) -> None:
-    verified = run(*OUR_ETCDUTL, "verify", f"--data-dir={data_dir}")
+    verified = run(*QUORATE_ETCDUTL, "verify", f"--data-dir={data_dir}")
     assert verified.returncode == 0, verified.stdout + verified.stderr
     expected = json.loads((recorded / "state.json").read_text())
-    with running("ours", str(data_dir)) as member, Client(member.endpoint) as rpc:
+    with running("quorate", str(data_dir)) as member, Client(member.endpoint) as rpc:
         assert state(member.endpoint) == expected
         written = rpc.call("KV/Put", pb.PutRequest(key=b"/new"), metadata=as_root(rpc))
         assert written.header.revision == int(expected["keys"]["header"]) + 1
@@ -46,7 +46,7 @@ def test_data_directory(recorded: Path, name: str) -> None:
 
 def test_snapshot(recorded: Path) -> None:
     restored = run(
-        *OUR_ETCDUTL, "snapshot", "restore", str(recorded / "snapshot.db"), f"--data-dir={recorded}/restored"
+        *QUORATE_ETCDUTL, "snapshot", "restore", str(recorded / "snapshot.db"), f"--data-dir={recorded}/restored"
     )
     assert restored.returncode == 0, restored.stderr
     assert_opens(recorded / "restored", recorded)

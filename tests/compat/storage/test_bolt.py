@@ -17,7 +17,7 @@ from quorate.interfaces import NullLog
 from quorate.proto import kv_pb2
 from quorate.runtime.disk import OsDisk
 from quorate.storage.bolt import Db, DenseCopy, Scan
-from tests.support.oracle import Member, old_real, real_binary, running
+from tests.support.oracle import Member, old_real, running, upstream_binary
 from tests.unit.storage.bolt.memory import assert_clean, commit, plain_db, revision
 
 pytestmark = pytest.mark.oracle
@@ -40,10 +40,10 @@ def call(member: Member, path: str, **fields: object) -> dict[str, object]:
 @pytest.fixture(scope="module")
 def real_data(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, bytes]]:
     """The data directory of a real member that lived a little and was stopped, and the keys in it."""
-    data = tmp_path_factory.mktemp("real") / "data"
+    data = tmp_path_factory.mktemp("upstream") / "data"
     keys: dict[bytes, bytes] = {}
     chance = random.Random(1)
-    with running("real", str(data)) as member:
+    with running("upstream", str(data)) as member:
         for number in range(250):
             key = b"/k/%03d" % chance.randrange(100)
             if number % 6 == 5:
@@ -87,7 +87,7 @@ def record(value: bytes, number: int) -> bytes:
 
 
 def real_status(path: str) -> tuple[int, int, int, int]:
-    command = [real_binary("etcdutl"), "snapshot", "status", path, "-w", "json"]
+    command = [upstream_binary("etcdutl"), "snapshot", "status", path, "-w", "json"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
     assert done.returncode == 0, done.stderr
     status = json.loads(done.stdout)
@@ -95,7 +95,7 @@ def real_status(path: str) -> tuple[int, int, int, int]:
 
 
 def real_defrag(data: Path) -> None:
-    command = [real_binary("etcdutl"), "defrag", "--data-dir", str(data)]
+    command = [upstream_binary("etcdutl"), "defrag", "--data-dir", str(data)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
 
@@ -135,7 +135,7 @@ def test_the_lock_keeps_a_real_process_out(real_data: tuple[Path, dict[bytes, by
     path = str(tmp_path / "db")
     shutil.copy(db_path(data), path)
     db = Db.open(OsDisk(), path, NullLog())
-    command = [real_binary("etcdutl"), "snapshot", "status", path]
+    command = [upstream_binary("etcdutl"), "snapshot", "status", path]
     with pytest.raises(subprocess.TimeoutExpired):
         subprocess.run(command, capture_output=True, timeout=1, check=False)
     db.close()
@@ -250,7 +250,7 @@ def test_a_real_member_goes_on_with_our_file(real_data: tuple[Path, dict[bytes, 
         alarm.put(b"k", bytes(5000))
         commit(db, tx)
     db.close()
-    with running("real", str(data)) as member:
+    with running("upstream", str(data)) as member:
         found = call(member, "kv/range", key=b"/k/", range_end=b"/k0")
         pairs = found["kvs"]
         assert isinstance(pairs, list)
@@ -284,8 +284,10 @@ def test_leaves_with_one_large_value_are_accepted_by_upstream_and_waste_little_s
         db.close()
         return found
 
-    ours, real = tmp_path / "ours", tmp_path / "real"
-    (our_keys, our_size), (real_keys, real_size) = (overwrite_and_compact(path.name, path, 1) for path in (ours, real))
+    quorate, upstream = tmp_path / "quorate", tmp_path / "upstream"
+    (our_keys, our_size), (real_keys, real_size) = (
+        overwrite_and_compact(path.name, path, 1) for path in (quorate, upstream)
+    )
     assert our_keys == real_keys
     assert our_size < 1.1 * real_size
-    assert overwrite_and_compact("real", ours, 2)[0] == overwrite_and_compact("real", real, 2)[0]
+    assert overwrite_and_compact("upstream", quorate, 2)[0] == overwrite_and_compact("upstream", upstream, 2)[0]

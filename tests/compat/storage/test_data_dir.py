@@ -34,7 +34,7 @@ KEYS = 130
 @pytest.fixture(scope="module")
 def member() -> Iterator[Member]:
     """A real member that took a snapshot, wrote more, and was killed."""
-    member = Member("real", flags=["--snapshot-count=60"])
+    member = Member("upstream", flags=["--snapshot-count=60"])
     try:
         member.start()
         for i in range(KEYS):
@@ -52,7 +52,7 @@ def copy(member: Member, tmp_path: Path) -> Path:
 
 def serve(member: Member, data: Path) -> list[str]:
     """Start the real etcd on a data directory and return all values, in order of their keys."""
-    other = Member("real", data_dir=str(data))
+    other = Member("upstream", data_dir=str(data))
     other.peer_port = member.peer_port
     try:
         other.start()
@@ -162,9 +162,9 @@ def test_a_directory_all_of_which_we_wrote_is_served_by_the_real_etcd(
     start = start_of(copy)
     old, contents = open_wal(copy, WalSnapshot())
     old.close()
-    ours = tmp_path / "ours" / "member"
-    DISK.make_dirs(f"{ours}/snap")
-    wal = Wal.create(DISK, f"{ours}/wal", contents.metadata, LOG, WalOptions(segment_bytes=6000))
+    quorate = tmp_path / "quorate" / "member"
+    DISK.make_dirs(f"{quorate}/snap")
+    wal = Wal.create(DISK, f"{quorate}/wal", contents.metadata, LOG, WalOptions(segment_bytes=6000))
     for entry in contents.entries:
         wal.save(HardState(max(1, entry.term), contents.hard_state.vote, max(0, entry.index - 1)), [entry])
         wal.sync()
@@ -173,12 +173,12 @@ def test_a_directory_all_of_which_we_wrote_is_served_by_the_real_etcd(
             wal.save_snapshot(start)
     wal.save(contents.hard_state, [])
     wal.close()
-    assert len(list((ours / "wal").glob("*.wal"))) >= 2
+    assert len(list((quorate / "wal").glob("*.wal"))) >= 2
     snapshot = snapfile.load_newest(DISK, f"{copy}/snap", [start], LOG)
     assert snapshot is not None
-    snapfile.save(DISK, f"{ours}/snap", snapshot, LOG)
+    snapfile.save(DISK, f"{quorate}/snap", snapshot, LOG)
     theirs = Db.open(DISK, f"{copy}/snap/db", LOG).begin_read()
-    backend = Backend(FakeLoop(), DISK, f"{ours}/snap/db", LOG)
+    backend = Backend(FakeLoop(), DISK, f"{quorate}/snap/db", LOG)
     for name in BUCKETS:
         backend.create_bucket(name)
         tree = theirs.bucket(name)
@@ -187,7 +187,7 @@ def test_a_directory_all_of_which_we_wrote_is_served_by_the_real_etcd(
     assert backend.get(META, TERM)
     backend.commit_blocking()
     backend.close()
-    assert serve(member, ours.parent) == [f"value {i}" for i in range(KEYS)]
+    assert serve(member, quorate.parent) == [f"value {i}" for i in range(KEYS)]
 
 
 @pytest.mark.parametrize("back", [1, 30, 200])

@@ -24,7 +24,7 @@ def snap_file(data_dir: str) -> Path:
 
 
 def test_real_etcd_starts_from_our_snapshot():
-    member = Member("real", flags=FLAGS)
+    member = Member("upstream", flags=FLAGS)
     try:
         member.start()
         added = member.etcdctl("member", "add", "later", "--learner", "--peer-urls=http://127.0.0.1:1")

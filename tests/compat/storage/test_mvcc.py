@@ -35,7 +35,7 @@ class Etcd(Client):
 
 @pytest.fixture(scope="module")
 def etcd() -> Iterator[Etcd]:
-    with running("real") as member, Etcd(member.endpoint) as client:
+    with running("upstream") as member, Etcd(member.endpoint) as client:
         yield client
 
 
@@ -105,8 +105,8 @@ def compare_ranges(etcd: Etcd, member: Member, rng: random.Random, first_rev: in
             assert encoded(response.kvs) == kvs
         else:
             field = "mod_revision" if target == 3 else "create_revision"
-            ours = [getattr(kv_pb2.KeyValue.FromString(record), field) for record in kvs]
-            assert [getattr(kv, field) for kv in response.kvs] == ours
+            quorate = [getattr(kv_pb2.KeyValue.FromString(record), field) for record in kvs]
+            assert [getattr(kv, field) for kv in response.kvs] == quorate
 
 
 def test_history_ranges_events_and_hashes_are_those_of_real_etcd(etcd: Etcd) -> None:
@@ -151,7 +151,7 @@ def compare_watch(etcd: Etcd, member: Member) -> None:
     sink = Sink()
     WatchStream(member.hub, sink, "client").watch(b"a", b"c", 1, 0, [], True)
     member.loop.run()
-    ours = [event for call in sink.calls for event in call[2]]
+    quorate = [event for call in sink.calls for event in call[2]]
     requests: queue.Queue[Any] = queue.Queue()
     create = rpc_pb2.WatchCreateRequest(key=b"a", range_end=b"c", start_revision=1, prev_kv=True)
     requests.put(rpc_pb2.WatchRequest(create_request=create))
@@ -163,9 +163,9 @@ def compare_watch(etcd: Etcd, member: Member) -> None:
     theirs: list[bytes] = []
     for response in call:
         theirs += encoded(response.events)
-        if len(theirs) >= len(ours):
+        if len(theirs) >= len(quorate):
             break
     requests.put(None)
     call.cancel()
-    assert theirs == ours
-    assert any(decode_event(event)[2] is not None for event in ours)
+    assert theirs == quorate
+    assert any(decode_event(event)[2] is not None for event in quorate)

@@ -165,5 +165,5 @@ def test_who_may_not_read_may_not_ask() -> None:
                 with pytest.raises(PermissionDeniedError):
                     await measure(client, Usage(prefix), 1)
 
-    with running("ours", flags=["--bcrypt-cost=4"]) as member:
+    with running("quorate", flags=["--bcrypt-cost=4"]) as member:
         asyncio.run(work(member.endpoint))

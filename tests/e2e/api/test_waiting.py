@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.process]
 
 
 def test_clients_that_stop_waiting_leave_the_member_alive() -> None:
-    with running("ours") as member, grpc.insecure_channel(member.endpoint) as channel:
+    with running("quorate") as member, grpc.insecure_channel(member.endpoint) as channel:
         lock = channel.unary_unary(
             "/v3lockpb.Lock/Lock", v3lock_pb2.LockRequest.SerializeToString, v3lock_pb2.LockResponse.FromString
         )

@@ -18,7 +18,7 @@ def descriptors():
 
 @pytest.fixture(scope="module")
 def member():
-    one = Member("ours")
+    one = Member("quorate")
     try:
         yield one.start()
     finally:

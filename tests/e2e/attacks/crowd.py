@@ -73,7 +73,7 @@ class Lister:
 def main() -> None:
     """Run it."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kind", default="ours")
+    parser.add_argument("--kind", default="quorate")
     parser.add_argument("--members", type=int, default=1)
     parser.add_argument("--clients", type=int, default=100)
     parser.add_argument("--keys", type=int, default=300_000)

@@ -279,10 +279,12 @@ def main() -> None:
     parser.add_argument("--keys", type=int, default=150_000, help="number of keys for the first table")
     parser.add_argument("--seconds", type=float, default=5, help="duration of each row of the first table")
     parser.add_argument("--reader-seconds", type=float, default=15, help="duration of each row of the second table")
-    parser.add_argument("--kind", action="append", choices=["ours", "real"], help="ours: Quorate; real: upstream etcd")
+    parser.add_argument(
+        "--kind", action="append", choices=["quorate", "upstream"], help="ours: Quorate; real: upstream etcd"
+    )
     parser.add_argument("rows", nargs="*", choices=[*ROWS, *slow_readers.ROWS, []], help="default: all rows")
     chosen = parser.parse_args()
-    kinds, names = chosen.kind or ["ours", "real"], chosen.rows or [*ROWS, *slow_readers.ROWS]
+    kinds, names = chosen.kind or ["quorate", "upstream"], chosen.rows or [*ROWS, *slow_readers.ROWS]
     if rows := [name for name in names if name in ROWS]:
         print_table(rows, kinds, chosen.keys, chosen.seconds)
         print()

@@ -88,7 +88,7 @@ def test_endless_headers_and_bodies_over_http1(member):
 def test_pings_too_often_end_the_connection_as_in_etcd():
     """--grpc-keepalive-min-time against real etcd: GOAWAY(ENHANCE_YOUR_CALM, too_many_pings) after the same ping."""
     found = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         member = Member(kind, flags=["--grpc-keepalive-min-time=30s"])
         try:
             member.start()
@@ -106,8 +106,8 @@ def test_pings_too_often_end_the_connection_as_in_etcd():
                 found[kind] = (goaway, answered)
         finally:
             member.close()
-    assert found["ours"][0] == found["real"][0] == (frames.ENHANCE_YOUR_CALM, b"too_many_pings")
-    assert abs(found["ours"][1] - found["real"][1]) <= 1
+    assert found["quorate"][0] == found["upstream"][0] == (frames.ENHANCE_YOUR_CALM, b"too_many_pings")
+    assert abs(found["quorate"][1] - found["upstream"][1]) <= 1
 
 
 def answers_ping(client: Raw, number: int) -> bool:
@@ -129,7 +129,7 @@ def end_of_frames(seen: bytes) -> int:
 
 def test_more_connections_than_descriptors():
     """Who is idle makes room: with all descriptors taken by idlers, new clients are still served, and the disk is."""
-    member = Member("ours")
+    member = Member("quorate")
     wrapped = subprocess.Popen
 
     def limited(*args, **kwargs):

@@ -223,7 +223,7 @@ def test_stream_limit():
     """--max-concurrent-streams is told and kept."""
     from tests.support.oracle import Member
 
-    small = Member("ours", flags=["--max-concurrent-streams=10"])
+    small = Member("quorate", flags=["--max-concurrent-streams=10"])
     try:
         small.start()
         client = Raw(small.client_port)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.client.blocking import BlockingClient as Client
-from tests.support.oracle import PATIENCE, Member, run
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, Member, run
 
 ROOT = {"user": "root", "password": "root-secret", "timeout_s": 25}
 
@@ -36,5 +36,5 @@ def enable_auth(member: Member, *users: str) -> None:
 
 
 def blame(member: Member, *args: str, user: str = "") -> subprocess.CompletedProcess[str]:
-    flags = [f"--endpoints={member.endpoint}", *PATIENCE, *([f"--user={user}:{user}-secret"] if user else [])]
+    flags = [f"--endpoints={member.endpoint}", *LONG_TIMEOUT_FLAGS, *([f"--user={user}:{user}-secret"] if user else [])]
     return run(sys.executable, "-m", "quorate", "blame", *flags, *args)

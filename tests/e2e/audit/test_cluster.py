@@ -17,7 +17,7 @@ from quorate.client.blocking import BlockingClient as Client
 from quorate.client.errors import EtcdError
 from tests.e2e.audit.support import ROOT, audit, blame, enable_auth, lines
 from tests.e2e.cluster.harness import Cluster
-from tests.support.oracle import Member, real_release
+from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
@@ -30,7 +30,7 @@ Write = tuple[str, str, int]  # key, user, revision
 def started(kinds: list[str], *flags: str) -> Iterator[Cluster]:
     with closing(Cluster(kinds, list(flags))) as cluster:
         for member in cluster.members:
-            if member.kind == "ours":
+            if member.kind == "quorate":
                 audit(member)
         yield cluster.start()
 
@@ -59,7 +59,7 @@ def test_every_acknowledged_write_is_recorded_once(rounds: int) -> None:
         before = len(acknowledged)
         until(lambda: len(acknowledged) > before + 60 and {w[1] for w in acknowledged[before:]} == set(USERS), 60)
 
-    with started(["ours"] * 3, "--snapshot-count=1000000") as cluster, ThreadPoolExecutor(6) as pool:
+    with started(["quorate"] * 3, "--snapshot-count=1000000") as cluster, ThreadPoolExecutor(6) as pool:
         enable_auth(cluster.members[0], *USERS)
         writers = [pool.submit(write, cluster, user, at, acknowledged, stop) for user in USERS for at in (0, 2)]
         try:
@@ -107,8 +107,8 @@ def test_every_acknowledged_write_is_recorded_once(rounds: int) -> None:
 @pytest.mark.oracle
 @pytest.mark.parametrize("version", ["3.7", *[pytest.param(each, marks=pytest.mark.slow) for each in ("3.6", "3.5")]])
 def test_upstream_members_apply_entries_that_have_an_origin(version: str) -> None:
-    real_release(version, "etcd")
-    with started([version, version, "ours"]) as cluster:
+    upstream_release(version, "etcd")
+    with started([version, version, "quorate"]) as cluster:
         upstream, _, quorate = cluster.members
         enable_auth(quorate, "alice")
         for member in (quorate, upstream):
@@ -135,7 +135,7 @@ def test_upstream_members_apply_entries_that_have_an_origin(version: str) -> Non
 
 @pytest.mark.slow
 def test_snapshot_leaves_a_gap_that_other_members_fill() -> None:
-    with started(["ours"] * 3, "--snapshot-count=10", "--snapshot-catchup-entries=2") as cluster:
+    with started(["quorate"] * 3, "--snapshot-count=10", "--snapshot-catchup-entries=2") as cluster:
         behind, other, _ = cluster.members
         behind.stop()
         leader_of(cluster)
@@ -147,7 +147,7 @@ def test_snapshot_leaves_a_gap_that_other_members_fill() -> None:
         assert (len(found["records"]), found["gaps"]) == (1, [])
 
 
-@pytest.mark.parametrize(("kind", "text"), [("ours", "without --audit-log"), ("real", "upstream etcd")])
+@pytest.mark.parametrize(("kind", "text"), [("quorate", "without --audit-log"), ("upstream", "upstream etcd")])
 def test_blame_says_how_to_get_an_audit_log(kind: str, text: str) -> None:
     with closing(Member(kind)) as member:
         done = blame(member.start(), "k")

@@ -17,7 +17,7 @@ from quorate.client.blocking import BlockingClient as Client
 from quorate.client.errors import EtcdError
 from quorate.testing import EmbeddedMember
 from tests.e2e.audit.support import ROOT, audit, blame, enable_auth, lines
-from tests.support.oracle import Member, our_command, run
+from tests.support.oracle import Member, quorate_command, run
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.process
 
 @pytest.fixture(scope="module")
 def audited() -> Iterator[Member]:
-    member = audit(Member("ours"))
+    member = audit(Member("quorate"))
     try:
         enable_auth(member.start(), "alice", "bob")
         yield member
@@ -126,11 +126,11 @@ def test_logins_refusals_and_administration_are_recorded(audited: Member) -> Non
     [("--audit-log-rules=skip method=Get", "invalid --audit-log-rules: rule 1"), ("--audit-log=/", "not a regular")],
 )
 def test_bad_setting_stops_the_start(flag: str, text: str) -> None:
-    member = audit(Member("ours"))
+    member = audit(Member("quorate"))
     urls = [f"--listen-client-urls={member.url}", f"--advertise-client-urls={member.url}"]
     urls += [f"--listen-peer-urls={member.peer_url}"]
     try:
-        done = run(*our_command(), f"--data-dir={member.data_dir}", *urls, *member.flags, flag)
+        done = run(*quorate_command(), f"--data-dir={member.data_dir}", *urls, *member.flags, flag)
         assert done.returncode == 1
         assert text in done.stderr
         assert not Path(member.data_dir).exists()

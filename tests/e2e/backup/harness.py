@@ -23,7 +23,7 @@ from quorate.proto.auth_pb2 import Role, User
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.runtime.disk import OsDisk
 from quorate.storage import schema
-from tests.support.oracle import Member, environment, real_binary, run
+from tests.support.oracle import Member, environment, run, upstream_binary
 from tests.support.waiting import until
 
 QUORATE = (sys.executable, "-m", "quorate")
@@ -178,5 +178,5 @@ def member_flags(member: Member) -> list[str]:
 
 
 def restore_with_upstream(snapshot: Path, member: Member, *flags: str) -> None:
-    done = run(real_binary("etcdutl"), "snapshot", "restore", str(snapshot), *member_flags(member), *flags)
+    done = run(upstream_binary("etcdutl"), "snapshot", "restore", str(snapshot), *member_flags(member), *flags)
     assert done.returncode == 0, done.stderr

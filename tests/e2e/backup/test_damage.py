@@ -51,7 +51,7 @@ def recorded(tmp_path_factory):
     """An encrypted archive by two agents in turn. One snapshot is for a new user, and one is for its age."""
     folder, states = tmp_path_factory.mktemp("recorded"), []
     flags = [f"--recipient={keygen(folder / 'key')}"]
-    with running("ours", flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint) as client:
+    with running("quorate", flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint) as client:
 
         def step(agent, value):
             client.put(KEY, VALUE + value, lease=client.lease_grant(600).ID)
@@ -247,7 +247,7 @@ def test_interrupted_restore_leaves_nothing(recorded, tmp_path, flag):
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_agent_notices_damage_and_takes_a_new_snapshot(tmp_path, encrypted):
     flags = ["--verify-interval=1s", *([f"--recipient={keygen(tmp_path / 'key')}"] * encrypted)]
-    with running("ours") as member, BlockingClient(member.endpoint) as client:
+    with running("quorate") as member, BlockingClient(member.endpoint) as client:
         with backing_up(tmp_path / "archive", member.endpoint, *flags) as agent:
             revision = client.put("a", "1").header.revision
             agent.wait(lambda history: history.head.verified_revision == revision)
@@ -264,7 +264,7 @@ def test_agent_notices_damage_and_takes_a_new_snapshot(tmp_path, encrypted):
 def test_time_at_which_no_agent_was_watching_is_refused(tmp_path, pause):
     path, output = tmp_path / "archive", tmp_path / "out.db"
     with (
-        running("ours") as member,
+        running("quorate") as member,
         BlockingClient(member.endpoint) as client,
         backing_up(path, member.endpoint) as agent,
     ):
@@ -284,7 +284,7 @@ def test_time_at_which_no_agent_was_watching_is_refused(tmp_path, pause):
 def test_a_second_agent_covers_a_paused_one(tmp_path):
     path = tmp_path / "archive"
     with (
-        running("ours") as member,
+        running("quorate") as member,
         BlockingClient(member.endpoint) as client,
         backing_up(path, member.endpoint) as paused,
         backing_up(path, member.endpoint) as other,
@@ -305,7 +305,7 @@ def test_a_second_agent_covers_a_paused_one(tmp_path):
 def test_agent_outlasts_a_store_that_fails(tmp_path):
     path = tmp_path / "archive"
     with (
-        running("ours") as member,
+        running("quorate") as member,
         BlockingClient(member.endpoint) as client,
         backing_up(path, member.endpoint) as agent,
     ):
@@ -328,7 +328,7 @@ def test_agent_outlasts_a_store_that_fails(tmp_path):
 def test_agent_refills_an_archive_that_was_emptied(tmp_path):
     path = tmp_path / "archive"
     with (
-        running("ours") as member,
+        running("quorate") as member,
         BlockingClient(member.endpoint) as client,
         backing_up(path, member.endpoint) as agent,
     ):
@@ -341,7 +341,7 @@ def test_agent_refills_an_archive_that_was_emptied(tmp_path):
         assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
 
 
-@pytest.mark.parametrize("kind", ["ours", pytest.param("real", marks=[pytest.mark.oracle, pytest.mark.slow])])
+@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])])
 def test_restore_warns_if_the_agent_was_locked_out_by_authentication(kind, tmp_path):
     path = tmp_path / "archive"
     with (

@@ -30,7 +30,7 @@ from tests.support.oracle import Member, free_port, running
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-KINDS = ["ours", pytest.param("real", marks=[pytest.mark.oracle, pytest.mark.slow])]
+KINDS = ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])]
 
 
 def listing(path):
@@ -55,7 +55,7 @@ def refusal(path, member, *flags):
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_other_cluster_is_refused_even_with_the_same_id(kind, tmp_path):
     path = tmp_path / "archive"
     with running(kind) as member:
@@ -132,7 +132,7 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
 @pytest.mark.parametrize("kind", KINDS)
 def test_members_restored_from_different_states_reject_each_other(kind, tmp_path):
     path = tmp_path / "archive"
-    with running("ours") as source, backing_up(path, source.endpoint) as agent:
+    with running("quorate") as source, backing_up(path, source.endpoint) as agent:
         revision = put(source, "value", 3)
         agent.settle()
     with closing(Cluster([kind] * 3)) as cluster:
@@ -157,7 +157,7 @@ def test_members_restored_from_different_states_reject_each_other(kind, tmp_path
 
 def test_encryption_is_never_dropped_and_a_new_key_gets_a_snapshot(tmp_path):
     path, old, new = tmp_path / "archive", keygen(tmp_path / "old"), keygen(tmp_path / "new")
-    with running("ours") as member:
+    with running("quorate") as member:
         with backing_up(path, member.endpoint):
             pass
         with backing_up(path, member.endpoint, f"--recipient={old}") as agent:

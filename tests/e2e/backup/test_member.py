@@ -36,7 +36,7 @@ from quorate.runtime.settings import MemberSettings
 from quorate.testing import EmbeddedMember
 from tests.e2e.cluster.harness import Cluster
 from tests.e2e.deploy.files import certs
-from tests.support.oracle import Member, free_port, our_path, run
+from tests.support.oracle import Member, free_port, quorate_path, run
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -121,7 +121,7 @@ def refusal(member: Member) -> str:
 
 @pytest.fixture
 def member() -> Iterator[Member]:
-    with closing(Member("ours")) as made:
+    with closing(Member("quorate")) as made:
         yield made
 
 
@@ -216,7 +216,7 @@ def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, t
         "while 'quorate.ops.backup.agent.sidecar' in sys.orig_argv:\n"
         """    os.write(1, b'{"status": 1}\\n[]\\n\\xff\\n' + b'[' * 20000 + b'\\n')\n"""
     )
-    member.env = {"PYTHONPATH": f"{tmp_path}:{our_path()}"}
+    member.env = {"PYTHONPATH": f"{tmp_path}:{quorate_path()}"}
     member.start()
     until(lambda: log_of(member).count("output of the backup process") > 10, why=member.log_tail)
     put(member, "b")
@@ -276,7 +276,7 @@ def unix_socket_names(*pids: int) -> list[str]:
 
 def test_takeover_and_restore_of_three_members(tmp_path: Path) -> None:
     archive = tmp_path / "archive"
-    with closing(Cluster(["ours"] * 3, [f"--backup-url={archive}", *FAST_ELECTIONS])) as cluster:
+    with closing(Cluster(["quorate"] * 3, [f"--backup-url={archive}", *FAST_ELECTIONS])) as cluster:
         members = cluster.start().members
         first = cluster.leader()
         wait_only_uploader(first, members)
@@ -375,7 +375,7 @@ def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tm
     member.env = {"AWS_ACCESS_KEY_ID": "dummy", "AWS_SECRET_ACCESS_KEY": "dummy"}
     assert "failed to list s3://bucket/etcd" in refusal(member)
 
-    with closing(Member("ours", flags=backup)) as original:
+    with closing(Member("quorate", flags=backup)) as original:
         wait_archived(original.start(), put(original, "a"))
         member.flags = [*backup, RESTORE, identity]
         assert "a running cluster is writing to the archive" in refusal(member)
@@ -408,7 +408,7 @@ def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tm
 @pytest.mark.oracle
 @pytest.mark.slow
 def test_with_an_upstream_leader_a_stopped_follower_hands_over(tmp_path: Path) -> None:
-    with closing(Cluster(["real", "ours", "ours"])) as cluster:
+    with closing(Cluster(["upstream", "quorate", "quorate"])) as cluster:
         upstream, *followers = cluster.members
         for each in followers:
             each.flags = [f"--backup-url={tmp_path}"]

@@ -36,11 +36,11 @@ from tests.e2e.backup.harness import (
     succeeds,
 )
 from tests.e2e.cluster.harness import Cluster
-from tests.support.oracle import Member, real_binary, run, running, today_only
+from tests.support.oracle import Member, run, running, today_only, upstream_binary
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-KINDS = ["ours", pytest.param("real", marks=[pytest.mark.oracle, pytest.mark.slow])]
+KINDS = ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])]
 ROUNDS, WRITES = 6, 70
 RESTORES = 200 if os.environ.get("QUORATE_SLOW") == "1" else 30
 
@@ -114,7 +114,7 @@ def upstream_hash(path, compacted):
         change(
             OsDisk(), str(path), NullLog(), lambda tx: tx.bucket(b"meta").put(schema.SCHEDULED_COMPACT_REV, position)
         )
-    done = run(real_binary("etcdutl"), "hashkv", str(path), "-w", "json")
+    done = run(upstream_binary("etcdutl"), "hashkv", str(path), "-w", "json")
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)["hash"]
 
@@ -139,7 +139,7 @@ def disturb(number, cluster, client, agent, work):
 
 @today_only("etcdutl hashkv needs 3.6")
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_random_revisions_equal_what_the_cluster_held(kind, tmp_path):
     recipient, checkpoints = keygen(tmp_path / "key"), []
     with ExitStack() as stack:
@@ -183,7 +183,7 @@ def test_random_revisions_equal_what_the_cluster_held(kind, tmp_path):
     for expected in checkpoints:
         assert restore(archive, path, revision=expected.revision).warnings == []
         assert content_of_file(path) == expected
-    with closing(Member("real")) as member:
+    with closing(Member("upstream")) as member:
         restore_with_upstream(path, member)
         with BlockingClient(member.start().endpoint) as client:
             assert content_of_cluster(client) == checkpoints[-1]
@@ -323,7 +323,7 @@ def test_older_etcd_with_authentication(version, tmp_path):
             expected = content_of_cluster(client)
     succeeds("restore", path, "--data-dir", tmp_path / "data", "--bump-revision=0")
     with (
-        running("ours", str(tmp_path / "data")) as member,
+        running("quorate", str(tmp_path / "data")) as member,
         BlockingClient(member.endpoint, user="root", password="secret") as client,
     ):
         assert content_of_cluster(client) == expected

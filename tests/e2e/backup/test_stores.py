@@ -28,7 +28,7 @@ from quorate.ops.backup.errors import MissingError, StoreError
 from quorate.ops.backup.store import CHUNK_BYTES, PART_BYTES, Store, open_store
 from tests.e2e.backup import s3
 from tests.e2e.backup.s3 import KEY_ID, S3, SECRET, FaultyS3, cut_off, limited, lose_response, refuse
-from tests.support.oracle import Member, environment, free_port, real_binary, run, running
+from tests.support.oracle import Member, environment, free_port, run, running, upstream_binary
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -257,7 +257,7 @@ def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_pa
         return [writers.count(each) >= 2 for each in set(writers)] == [True, True]
 
     with (
-        running("ours") as member,
+        running("quorate") as member,
         agent(member, url, tmp_path / "1", *flags),
         agent(member, url, tmp_path / "2", *flags),
     ):
@@ -275,7 +275,7 @@ def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_pa
     assert sum("/snapshots/" in name for name in minio.keys(bucket)) == 1
     quorate("backup", "verify", url, f"--identity={key}")
     quorate("restore", url, f"--identity={key}", f"--data-dir={tmp_path}/restored")
-    assert keys_in(tmp_path / "restored", "ours") == written
+    assert keys_in(tmp_path / "restored", "quorate") == written
 
 
 @pytest.mark.oracle
@@ -284,15 +284,15 @@ def test_full_backup_restores_with_age_zstd_and_upstream_etcdutl(tmp_path: Path)
         pytest.skip("age or zstd is not installed")
     key, url = f"{tmp_path}/key", f"{tmp_path}/archive"
     run("age-keygen", "-o", key).check_returncode()
-    with running("ours") as member:
+    with running("quorate") as member:
         revision = write(member, "a", "b")
         with agent(member, url, tmp_path / "log", f"--recipient={run('age-keygen', '-y', key).stdout}"):
             wait_until_archived(url, revision)
     (stored,) = Path(url).glob("*/snapshots/*.db.zst.age")
     run("sh", "-c", 'age -d -i "$0" "$1" | zstd -d > "$2"', key, str(stored), f"{tmp_path}/db").check_returncode()
-    done = run(real_binary("etcdutl"), "snapshot", "restore", f"{tmp_path}/db", f"--data-dir={tmp_path}/restored")
+    done = run(upstream_binary("etcdutl"), "snapshot", "restore", f"{tmp_path}/db", f"--data-dir={tmp_path}/restored")
     assert done.returncode == 0, done.stderr
-    assert keys_in(tmp_path / "restored", "real") == ["a", "b"]
+    assert keys_in(tmp_path / "restored", "upstream") == ["a", "b"]
 
 
 # Settings.
@@ -439,7 +439,7 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
         released.wait(60)
         return lose_response(request, forward)
 
-    with running("ours") as member, agent(member, url, log, f"--listen-metrics={metrics}"):
+    with running("quorate") as member, agent(member, url, log, f"--listen-metrics={metrics}"):
         wait_until_archived(url, write(member, "a"))
         for count, fault in enumerate([refuse(503, "SlowDown"), lose_response], 1):
             moto.fault = fault

@@ -36,7 +36,7 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
-KINDS = ["ours", "real"]
+KINDS = ["quorate", "upstream"]
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -203,7 +203,7 @@ def test_from_the_archive(member: Member, client, tmp_path: Path) -> None:
 
 
 def test_a_time_at_which_no_agent_was_watching_is_refused(tmp_path: Path) -> None:
-    with running("real") as member, BlockingClient(member.endpoint) as client:
+    with running("upstream") as member, BlockingClient(member.endpoint) as client:
         with backing_up(tmp_path / "archive", member.endpoint) as agent:
             pass
         fill(client, ["/p/wanted"])
@@ -216,13 +216,13 @@ def test_a_time_at_which_no_agent_was_watching_is_refused(tmp_path: Path) -> Non
 
 
 def test_the_archive_of_another_cluster_must_be_named(tmp_path: Path) -> None:
-    with running("real") as first, BlockingClient(first.endpoint) as client:
+    with running("upstream") as first, BlockingClient(first.endpoint) as client:
         revision = fill(client, ["/p/archived"])
         with backing_up(tmp_path / "archive", first.endpoint):
             flags = ("--prefix=/p/", f"--revision={revision}", f"--from={tmp_path}/archive", "--yes")
         first.stop()
         first.data_dir += "-empty"  # the same cluster ID, with another history
-        with running("real") as second:
+        with running("upstream") as second:
             for other, why in ((first.start(), "another one with the same ID"), (second, "it belongs to cluster")):
                 with BlockingClient(other.endpoint) as target:
                     fill(target, ["/p/own"])
@@ -240,7 +240,7 @@ def test_a_time_never_means_a_later_revision(member: Member, client) -> None:
 
     fill(client, ["/p/a"])
     revision = renew()
-    if member.kind == "ours":
+    if member.kind == "quorate":
         until(lambda: client.revision_at(time.time()).revision == revision)
     moment = now()
     client.delete("/p/a")

@@ -161,7 +161,7 @@ def test_errors_are_counted(bench: Bench, client: BlockingClient) -> None:
 )
 def test_what_is_refused(bench: Bench, words: list[str], text: str) -> None:
     if any(word.startswith("--endpoints") for word in words):
-        bench.member = Member("real")  # not started: nobody listens
+        bench.member = Member("upstream")  # not started: nobody listens
     bench(*words, status=1)
     assert bench.err.startswith(text)
 
@@ -187,7 +187,7 @@ def ranges(member: Member) -> int:
 
 
 def test_a_restart_in_the_middle() -> None:
-    with running("real") as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+    with running("upstream") as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         client.put("k", "v")
         words = [f"--endpoints={member.endpoint}", "range", "k", "--rate=400", "--total=1200", "--clients=8"]
         command = [sys.executable, "-m", "quorate.cli.benchmark.main", *words]

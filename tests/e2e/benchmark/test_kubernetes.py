@@ -51,12 +51,12 @@ def test_interrupted_run_keeps_its_results_and_leaves_no_process(tmp_path: Path)
         assert process.wait(60) == 130
     assert len(children) == 4  # a member and a generator for each server
     assert not any(child.is_running() for child in children)
-    assert Results.load([saved]).rows["single/create/64"].values("ours", "operations") == [64]
+    assert Results.load([saved]).rows["single/create/64"].values("quorate", "operations") == [64]
 
 
 def test_generator_rejects_a_wrong_response(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     testbed = processes.Testbed(tmp_path, (10, 20), 10)
-    with testbed.cluster("real", 1) as (member,), testbed.generator(pods=1) as generator:
+    with testbed.cluster("upstream", 1) as (member,), testbed.generator(pods=1) as generator:
         assert generator.run("create", member.endpoint, 1, 1)["operations"] == 1
         assert generator.run("get", member.endpoint, 1, 5)["operations"] == 5
         assert member.etcdctl("del", "--prefix", "/registry/").stdout == "1\n"
@@ -77,8 +77,8 @@ def test_every_row_runs(tmp_path: Path) -> None:
         for server in ["floor"] if row.kind == "floor" else SERVERS:
             (sample,) = row.samples[server]
             assert set(sample) >= set(METRICS[row.kind]) - {"step_ms"}, row.name
-    assert results.rows["single/fanout/8"].values("ours", "operations") == [20 * 100]
-    assert results.rows["single/compact/64"].values("real", "operations") == [600 + 120]
+    assert results.rows["single/fanout/8"].values("quorate", "operations") == [20 * 100]
+    assert results.rows["single/compact/64"].values("upstream", "operations") == [600 + 120]
     picture = tmp_path / "plot.svg"
     report = [sys.executable, "-m", "bench.kubernetes.report", str(tmp_path / "results.json"), f"--svg={picture}"]
     printed = subprocess.run(report, cwd=ROOT, env=environment(), capture_output=True, text=True, check=True).stdout

@@ -18,12 +18,12 @@ from cryptography import x509
 
 from quorate.client import BlockingClient, TlsOptions
 from tests.e2e.cli.commands import QUORATE, output, run
-from tests.support.oracle import OUR_ETCDCTL, OUR_ETCDUTL, PATIENCE, environment, free_port
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, QUORATE_ETCDUTL, environment, free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
-STANDALONE = {"server": (sys.executable, "-m", "quorate.cli.etcd"), "ctl": OUR_ETCDCTL, "utl": OUR_ETCDUTL}
+STANDALONE = {"server": (sys.executable, "-m", "quorate.cli.etcd"), "ctl": QUORATE_ETCDCTL, "utl": QUORATE_ETCDUTL}
 
 
 @contextmanager
@@ -70,12 +70,12 @@ def test_passthrough_matches_the_standalone_command(line: str) -> None:
 
 
 def test_ctl_gets_stdin_and_the_flags_on_both_sides(url: str) -> None:
-    assert output(f"--endpoints={url}", "ctl", "put", *PATIENCE, "piped", stdin="from stdin") == "OK\n"
-    assert output("ctl", *PATIENCE, "--endpoints", url, "get", "--", "piped") == "piped\nfrom stdin\n"
+    assert output(f"--endpoints={url}", "ctl", "put", *LONG_TIMEOUT_FLAGS, "piped", stdin="from stdin") == "OK\n"
+    assert output("ctl", *LONG_TIMEOUT_FLAGS, "--endpoints", url, "get", "--", "piped") == "piped\nfrom stdin\n"
 
 
 def test_a_signal_ends_ctl(url: str) -> None:
-    with started(*QUORATE, "ctl", f"--endpoints={url}", *PATIENCE, "watch", "/app/key", "--rev=1") as watch:
+    with started(*QUORATE, "ctl", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "watch", "/app/key", "--rev=1") as watch:
         assert first_line(watch) == "PUT\n"
         watch.send_signal(signal.SIGINT)
         assert watch.wait(30) == -signal.SIGINT
@@ -101,18 +101,18 @@ def test_the_server_exits_with_0_as_pid_1(tmp_path: Path) -> None:
 
 
 def test_connection_flags_and_variables(url: str) -> None:
-    expected = run(*OUR_ETCDCTL, f"--endpoints={url}", *PATIENCE, "history", "/app/key", "-w", "json")[1]
+    expected = run(*QUORATE_ETCDCTL, f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "history", "/app/key", "-w", "json")[1]
     found = [
-        output("--endpoints", url, *PATIENCE, "-w", "json", "history", "/app/key"),
-        output("history", "/app/key", "--endpoints", url, *PATIENCE, "-w", "json"),
-        output("history", "/app/key", *PATIENCE, env={"ETCDCTL_ENDPOINTS": url, "ETCDCTL_WRITE_OUT": "json"}),
+        output("--endpoints", url, *LONG_TIMEOUT_FLAGS, "-w", "json", "history", "/app/key"),
+        output("history", "/app/key", "--endpoints", url, *LONG_TIMEOUT_FLAGS, "-w", "json"),
+        output("history", "/app/key", *LONG_TIMEOUT_FLAGS, env={"ETCDCTL_ENDPOINTS": url, "ETCDCTL_WRITE_OUT": "json"}),
     ]
     assert [json.loads(each)["key"] for each in found] == 3 * [json.loads(expected)["key"]]
 
 
 def test_a_flag_overrides_its_variable_except_in_ctl(url: str) -> None:
     env = {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_port()}"}
-    assert "put" in output("history", "/app/key", f"--endpoints={url}", *PATIENCE, env=env)
+    assert "put" in output("history", "/app/key", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, env=env)
     status, _, stderr = run(*QUORATE, "ctl", "get", "/app/key", f"--endpoints={url}", env=env)
     assert (status, "conflicting environment variable" in stderr) == (1, True)
 
@@ -159,13 +159,13 @@ def test_an_application_gets_only_a_client_certificate(tmp_path: Path) -> None:
 def test_du_adds_up_keys_outside_the_listed_prefixes(url: str) -> None:
     with BlockingClient(url, timeout_s=30) as client:
         client.put("filler", "x" * 100_000)
-    rows = output("du", f"--endpoints={url}", *PATIENCE).splitlines()
+    rows = output("du", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS).splitlines()
     assert rows[-2].split()[:2] == ["100", "kB"]
     assert rows[-2].endswith("(other keys)")
 
 
 def test_doctor_du_and_top(url: str) -> None:
-    flags = [f"--endpoints={url}", *PATIENCE, "-w", "json"]
+    flags = [f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "-w", "json"]
     assert json.loads(run(*QUORATE, "doctor", *flags)[1])["members"] == 1
     assert json.loads(output("du", "/app/", *flags))["keys"] == 1
     with started(*QUORATE, "top", "--interval=100ms", *flags) as top:

@@ -9,7 +9,7 @@ import pytest
 from tests.support.oracle import Member, running
 
 
-@pytest.fixture(scope="session", params=["real", "ours"])
+@pytest.fixture(scope="session", params=["upstream", "quorate"])
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
     with running(request.param) as member:
         yield member

@@ -1,7 +1,7 @@
 """make client-faults: what becomes of watches, locks and reads when things go wrong, with each Python client of etcd.
 
 Prints a Markdown table. Each cell is one run against a member of its own; CLIENTS is a folder with a folder
-for each client that pip could install. Arguments: kind of member ("real" or "ours"), then clients; none means all.
+for each client that pip could install. Arguments: member kind ("upstream" or "quorate"), then clients; none means all.
 ROWS chooses rows by the beginning of their names, "lock" for one.
 """
 

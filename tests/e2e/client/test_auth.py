@@ -14,7 +14,7 @@ from tests.support.oracle import Member, running
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
-@pytest.fixture(scope="module", params=["real", "ours"])
+@pytest.fixture(scope="module", params=["upstream", "quorate"])
 def guarded(request: pytest.FixtureRequest) -> Iterator[Member]:
     """A member that knows root and alice; alice may do everything below a/."""
     with running(request.param, flags=["--bcrypt-cost=4"]) as member:

@@ -22,7 +22,7 @@ from quorate.wire import frames
 from tests.e2e.client.proxy import Proxy
 from tests.e2e.proxy.played import Method, Mute, learner
 from tests.e2e.proxy.played import member as played_member
-from tests.support.oracle import OUR_ETCDCTL, Member, free_port
+from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port
 from tests.support.oracle import run as run_etcdctl
 
 CONNECT_S = 20.0
@@ -269,7 +269,7 @@ def test_a_learner_is_left_for_a_member_that_votes() -> None:
             asyncio.run(run(lambda client: client.watch("k").ready(timeout_s=20), user, other, voter))
             with pytest.raises(EtcdError, match="not supported for learner"):
                 asyncio.run(run(lambda client: client.put("k", "v"), user, other))
-        done = run_etcdctl(*OUR_ETCDCTL, f"--endpoints={other},{voter}", "put", "k", "v")
+        done = run_etcdctl(*QUORATE_ETCDCTL, f"--endpoints={other},{voter}", "put", "k", "v")
         assert done.stdout == "OK\n"
-        done = run_etcdctl(*OUR_ETCDCTL, f"--endpoints={other},{voter}", "lease", "keep-alive", "--once", "7")
+        done = run_etcdctl(*QUORATE_ETCDCTL, f"--endpoints={other},{voter}", "lease", "keep-alive", "--once", "7")
         assert "keepalived with TTL(60)" in done.stdout

@@ -27,7 +27,7 @@ READERS = 8
 SYNC_S = 3.0
 
 
-@pytest.fixture(scope="module", params=["real", "ours"])
+@pytest.fixture(scope="module", params=["upstream", "quorate"])
 def full(request: pytest.FixtureRequest) -> Iterator[Member]:
     """A member with much to read."""
     with running(request.param) as member:
@@ -81,7 +81,7 @@ def test_readers_that_stall_and_leave_cost_a_member_nothing(full: Member, tmp_pa
         proxy.swallow_answers(True)
         tasks = [asyncio.create_task(work(client, tmp_path / str(at))) for at, client in enumerate(clients)]
         await asyncio.sleep(1)
-        if full.kind == "ours":  # real etcd buffers what its collector lets it
+        if full.kind == "quorate":  # real etcd buffers what its collector lets it
             assert full.rss_bytes() - before < READERS * VALUES * len(VALUE) / 2
         if how == "cut":
             proxy.refusing = True

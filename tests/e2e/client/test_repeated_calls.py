@@ -16,7 +16,7 @@ import pytest
 from quorate import errors
 from quorate.client import Client
 from quorate.proto import rpc_pb2 as pb
-from tests.support.oracle import OUR_ETCDCTL, run
+from tests.support.oracle import QUORATE_ETCDCTL, run
 
 REFUSALS = 4
 USERS_CHANGED = (grpc.StatusCode.INVALID_ARGUMENT, errors.AUTH_OLD_REVISION.text)
@@ -65,6 +65,6 @@ def test_the_client_tries_again(server: tuple[Puts, str]) -> None:
 
 def test_etcdctl_tries_again(server: tuple[Puts, str]) -> None:
     puts, endpoint = server
-    done = run(*OUR_ETCDCTL, f"--endpoints={endpoint}", "--command-timeout=30s", "put", "k", "v")
+    done = run(*QUORATE_ETCDCTL, f"--endpoints={endpoint}", "--command-timeout=30s", "put", "k", "v")
     assert (done.returncode, done.stdout) == (0, "OK\n"), done.stderr
     assert puts.calls == REFUSALS + 1

@@ -22,7 +22,7 @@ LAST = "roll/last"
 TTL_S = 7
 
 
-@pytest.fixture(scope="module", params=["real", "ours"])
+@pytest.fixture(scope="module", params=["upstream", "quorate"])
 def three(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     with cluster([request.param] * 3) as three:
         three.leader()

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from quorate.cli.benchmark.main import run as benchmark
 from quorate.client import BlockingClient, Client, EtcdError, PermissionDeniedError, TlsOptions
-from tests.support.oracle import OUR_ETCDCTL, Member, old_real, real_binary, run, running
+from tests.support.oracle import QUORATE_ETCDCTL, Member, old_real, run, running, upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -57,7 +57,7 @@ class TlsMember(Member):
             client.get("ready")
 
 
-@pytest.fixture(scope="module", params=["real", "ours"])
+@pytest.fixture(scope="module", params=["upstream", "quorate"])
 def member(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsMember]:
     member = TlsMember(request.param, tmp_path_factory.mktemp("tls"))
     try:
@@ -88,7 +88,7 @@ def test_the_reason_of_a_refusal_is_told(member: TlsMember, file: str, reason: s
     pair = str(member.folder / file) if file else ""
     # TLS 1.3 ends the client's handshake before the server has looked; 3.5.1 has 1.2, and one word for all.
     text = f"error reading server preface: remote error: tls: {reason}"
-    if member.kind == "real" and old_real():
+    if member.kind == "upstream" and old_real():
         text = "remote error: tls: bad certificate"
     with (
         BlockingClient(member.endpoint, tls=TlsOptions(member.ca, pair, pair), timeout_s=1) as client,
@@ -98,7 +98,7 @@ def test_the_reason_of_a_refusal_is_told(member: TlsMember, file: str, reason: s
     flags = [f"--cacert={member.ca}", *([f"--cert={pair}", f"--key={pair}"] if pair else [])]
     for limit in ("1s", "5s", "30s"):  # on a busy machine a short one may end within a handshake
         endpoint = f"--endpoints=https://{member.endpoint}"
-        done = run(*OUR_ETCDCTL, endpoint, *flags, f"--command-timeout={limit}", "get", "k")
+        done = run(*QUORATE_ETCDCTL, endpoint, *flags, f"--command-timeout={limit}", "get", "k")
         if "timed out" not in done.stderr:
             break
     assert text in done.stderr
@@ -118,11 +118,15 @@ def test_etcdctl(member: TlsMember) -> None:
         [f"--endpoints={member.endpoint}"],
     )
     # Against ours those that fail by a time limit are left out: nothing in them is the server's.
-    for flags in forms if member.kind == "real" else forms[:4]:
+    for flags in forms if member.kind == "upstream" else forms[:4]:
         words = ["put", "tls", "v", limit, *flags]
-        real, ours = (run(*tool, *words) for tool in ([real_binary("etcdctl")], OUR_ETCDCTL))
-        assert (ours.stdout, ours.returncode) == (real.stdout, real.returncode), (flags, ours.stderr, real.stderr)
-        assert ours.stderr.splitlines()[-1:] == real.stderr.splitlines()[-1:]
+        upstream, quorate = (run(*tool, *words) for tool in ([upstream_binary("etcdctl")], QUORATE_ETCDCTL))
+        assert (quorate.stdout, quorate.returncode) == (upstream.stdout, upstream.returncode), (
+            flags,
+            quorate.stderr,
+            upstream.stderr,
+        )
+        assert quorate.stderr.splitlines()[-1:] == upstream.stderr.splitlines()[-1:]
 
 
 def test_the_user_of_a_certificate(member: TlsMember, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -190,7 +194,7 @@ def test_benchmark(member: TlsMember, capsys: pytest.CaptureFixture[str]) -> Non
     assert capsys.readouterr().err.startswith("dial error: ")
 
 
-@pytest.mark.parametrize("kind", ["real", "ours"])
+@pytest.mark.parametrize("kind", ["upstream", "quorate"])
 def test_signed_tokens_run_out(kind: str, tmp_path: Path) -> None:
     private = rsa.generate_private_key(65537, 2048)
     pem, pkcs8, public = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.PublicFormat

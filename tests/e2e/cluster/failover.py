@@ -90,7 +90,9 @@ def gaps(kind: str, members: int, kills: int) -> list[float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kind", choices=["ours", "real"], default="ours", help="ours: Quorate; real: upstream etcd")
+    parser.add_argument(
+        "--kind", choices=["quorate", "upstream"], default="quorate", help="ours: Quorate; real: upstream etcd"
+    )
     parser.add_argument("--members", type=int, default=3, help="cluster size")
     parser.add_argument("--kills", type=int, default=20, help="number of times to kill the leader")
     chosen = parser.parse_args()

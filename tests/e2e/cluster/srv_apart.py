@@ -25,7 +25,7 @@ def main() -> None:
         resolver.write("nameserver 127.0.0.1\n")
         resolver.flush()
         subprocess.run(["mount", "--bind", resolver.name, "/etc/resolv.conf"], check=True)
-        made = Found(["ours", "real", "ours"], ["--discovery-srv=quorate.test"])
+        made = Found(["quorate", "upstream", "quorate"], ["--discovery-srv=quorate.test"])
         server = DnsServer({**srv_records(made), ("localhost", "A"): ["127.0.0.1"]}, ("127.0.0.1", 53))
         try:
             for member in made.members:
@@ -36,8 +36,10 @@ def main() -> None:
             ids = {made.status(member)["header"]["cluster_id"] for member in made.members}
             assert len(ids) == 1, ids
             for domain in ("quorate.test", "nowhere.test"):
-                ours, real = (lone_error(kind, [f"--discovery-srv={domain}"]) for kind in ("ours", "real"))
-                assert ours == (real.replace("; ", "\n") if old_real() else real), (ours, real)
+                quorate, upstream = (
+                    lone_error(kind, [f"--discovery-srv={domain}"]) for kind in ("quorate", "upstream")
+                )
+                assert quorate == (upstream.replace("; ", "\n") if old_real() else upstream), (quorate, upstream)
         finally:
             made.close()
             server.close()

@@ -41,7 +41,7 @@ def fragment(made: Cluster, member: Member) -> None:
 
 
 def test_defragmentation_is_reported_logged_and_counted() -> None:
-    with cluster(["ours"], ["--autopilot", QUOTA]) as made:
+    with cluster(["quorate"], ["--autopilot", QUOTA]) as made:
         (member,) = made.members
         fragment(made, member)
         until(lambda: defragmented([member]))
@@ -55,7 +55,7 @@ def test_defragmentation_is_reported_logged_and_counted() -> None:
 @pytest.mark.slow
 @pytest.mark.oracle
 def test_upstream_members_follow_but_are_not_defragmented() -> None:
-    made = Cluster(["ours", "ours", "real"], [QUOTA])
+    made = Cluster(["quorate", "quorate", "upstream"], [QUOTA])
     leader, follower, upstream = made.members
     upstream.flags = []
 

@@ -39,7 +39,7 @@ def tamper(member: Member, key: bytes) -> None:
 
 
 def test_a_tampered_member_may_not_start_or_is_reported() -> None:
-    with cluster(["ours", "ours", "real"], [INITIAL, OFTEN]) as made:
+    with cluster(["quorate", "quorate", "upstream"], [INITIAL, OFTEN]) as made:
         odd = made.members[1]
         made.puts(made.members[0], [f"k{number}" for number in range(20)])
         made.agree()

@@ -82,7 +82,7 @@ def srv_records(cluster: Cluster, name: str = "") -> Records:
 @pytest.mark.parametrize("suffix", ["", "blue"])
 def test_members_of_a_domain(suffix: str) -> None:
     flags = ["--discovery-srv=quorate.test", *([f"--discovery-srv-name={suffix}"] if suffix else [])]
-    made = Found(["ours"] * 3, flags)
+    made = Found(["quorate"] * 3, flags)
     with dns_server(srv_records(made, f"-{suffix}" if suffix else "")) as server:
         for member in made.members:
             member.env = {"QUORATE_NAMESERVER": server.address}
@@ -124,12 +124,12 @@ def test_a_domain_that_does_not_know_us() -> None:
     with ExitStack() as stack:
         server = stack.enter_context(dns_server(records))
         env = {"QUORATE_NAMESERVER": server.address}
-        last = refused(lone("ours", flags, stack, env))[-1]
+        last = refused(lone("quorate", flags, stack, env))[-1]
         start = "error setting up initial cluster: "
         assert (last["level"], last["msg"]) == ("fatal", "discovery failed")
         assert last["error"] == f'{start}cannot find local etcd member "late" in SRV records'
         server.records = {}
-        last = refused(lone("ours", flags, stack, env))[-1]
+        last = refused(lone("quorate", flags, stack, env))[-1]
         assert last["error"] == start + "\n".join(
             f"error querying DNS SRV records for _{name} lookup _{name}._tcp.quorate.test on {server.address}: "
             "no such host"
@@ -140,13 +140,13 @@ def test_a_domain_that_does_not_know_us() -> None:
 def test_a_name_in_the_initial_cluster_that_means_the_advertised_address() -> None:
     with dns_server({("m1.quorate.test", "A"): ["127.0.0.1"]}) as server, ExitStack() as stack:
         env = {"QUORATE_NAMESERVER": server.address}
-        member = lone("ours", [], stack, env)
+        member = lone("quorate", [], stack, env)
         named = f"http://m1.quorate.test:{member.peer_port}"
         member.initial_cluster = f"late={named}"
         member.start()
         listed = json.loads(member.etcdctl("-w", "json", "member", "list").stdout)["members"]
         assert listed[0]["peerURLs"] == [named]
-        other = lone("ours", [], stack, env)
+        other = lone("quorate", [], stack, env)
         named = f"http://m1.quorate.test:{member.peer_port}"
         other.initial_cluster = f"late={named}"
         assert refused(other)[-1]["error"] == (
@@ -166,11 +166,11 @@ def set_size(service: Member, token: str, size: str, *flags: str) -> None:
     assert service.etcdctl(*flags, "put", f"/_etcd/registry/{token}/_config/size", size).returncode == 0
 
 
-@pytest.mark.parametrize("kind", ["real", "ours"])
+@pytest.mark.parametrize("kind", ["upstream", "quorate"])
 def test_three_members_by_a_running_cluster(kind: str) -> None:
     with running(kind) as service, ExitStack() as stack:
         set_size(service, "tok", "3")
-        made = stack.enter_context(found(["ours"] * 3, v3_flags(service, "tok")))
+        made = stack.enter_context(found(["quorate"] * 3, v3_flags(service, "tok")))
         check(made, 3)
         kept = service.etcdctl("get", "--prefix", "/_etcd/registry/tok/members/").stdout.split()
         assert dict(zip(kept[::2], kept[1::2], strict=True)) == {
@@ -182,19 +182,19 @@ def test_three_members_by_a_running_cluster(kind: str) -> None:
         member.kill()
         member.discovery = v3_flags(service, "gone")
         member.start()
-        last = refused(lone("ours", v3_flags(service, "tok"), stack))
+        last = refused(lone("quorate", v3_flags(service, "tok"), stack))
         assert last[0]["msg"] == "failed to bootstrap; discovery token was already used"
         assert last[0]["error"] == "failed to join discovery cluster (discovery: cluster is full)"
 
 
 def test_what_a_running_cluster_does_not_know() -> None:
-    with running("ours") as service, ExitStack() as stack:
+    with running("quorate") as service, ExitStack() as stack:
         flags = v3_flags(service, "tok")
-        lines = refused(lone("ours", flags, stack))
+        lines = refused(lone("quorate", flags, stack))
         assert lines[0]["error"] == "failed to join discovery cluster (discovery: size key not found)"
         assert lines[1]["msg"] == "do not reuse discovery token; generate a new one to bootstrap a cluster"
         set_size(service, "tok", "some")
-        lines = refused(lone("ours", flags, stack))
+        lines = refused(lone("quorate", flags, stack))
         assert lines[0]["error"] == "failed to join discovery cluster (discovery: size key is bad)"
 
 
@@ -205,7 +205,7 @@ def test_a_running_cluster_that_wants_tls_and_a_user(tmp_path: Path) -> None:
     authority.cert_pem.write_to_path(ca)
     served.private_key_pem.write_to_path(key)
     served.cert_chain_pems[0].write_to_path(cert)
-    service = Member("real", flags=[f"--cert-file={cert}", f"--key-file={key}"])
+    service = Member("upstream", flags=[f"--cert-file={cert}", f"--key-file={key}"])
     url = f"https://{service.endpoint}"
     service.flags += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
     with ExitStack() as stack:
@@ -217,7 +217,7 @@ def test_a_running_cluster_that_wants_tls_and_a_user(tmp_path: Path) -> None:
             done = service.etcdctl(*tls, *words)
             assert done.returncode == 0, done.stderr
         flags = [*v3_flags(service, "tok", "https"), f"--discovery-cacert={ca}"]
-        made = stack.enter_context(found(["ours"], [*flags, "--discovery-user=root", "--discovery-password=secret"]))
+        made = stack.enter_context(found(["quorate"], [*flags, "--discovery-user=root", "--discovery-password=secret"]))
         check(made, 1)
 
 
@@ -240,7 +240,7 @@ def v2_url(service: Member, token: str, size: str) -> str:
 
 def test_a_mixed_cluster_by_a_v2_service(v2_service: Member) -> None:
     flags = [f"--discovery={v2_url(v2_service, 'mixed', '3')}"]
-    with found(["ours", "3.5", "ours"], flags) as made:
+    with found(["quorate", "3.5", "quorate"], flags) as made:
         check(made, 3)
 
 
@@ -252,8 +252,8 @@ def test_a_v2_service_refuses_ours_as_it_does_real_etcd(v2_service: Member) -> N
 
     with ExitStack() as stack:
         flags = [f"--discovery={v2_url(v2_service, 'full', '1')}"]
-        check(stack.enter_context(found(["ours"], flags)), 1)
+        check(stack.enter_context(found(["quorate"], flags)), 1)
         for token, size in (("full", ""), ("none", ""), ("bad", "some")):
             # The index of the service is in one of the texts, so nothing may be written between the two starts.
             flags = [f"--discovery={v2_url(v2_service, token, size)}", "--discovery-fallback=exit"]
-            assert told("ours", flags, stack) == told("3.5", flags, stack)
+            assert told("quorate", flags, stack) == told("3.5", flags, stack)

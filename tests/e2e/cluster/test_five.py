@@ -44,7 +44,7 @@ PUT = ("KV/Put", PutRequest, PutResponse)
 
 @pytest.fixture
 def five() -> Iterator[CuttableCluster]:
-    made = CuttableCluster(["ours"] * 5)
+    made = CuttableCluster(["quorate"] * 5)
     try:
         made.start()
         yield made
@@ -240,9 +240,9 @@ def leave_a_minority(made: Cluster) -> Member:
 
 def test_a_minority_answers_as_etcd_does(five: CuttableCluster) -> None:
     found: dict[str, dict[str, str]] = {}
-    with cluster(["real"] * 3) as real:
+    with cluster(["upstream"] * 3) as upstream:
         minorities = []
-        for made in (real, five):
+        for made in (upstream, five):
             made.retry(made.members[0], "put", "known", "1")
             made.agree()
             minorities.append(leave_a_minority(made))
@@ -254,7 +254,7 @@ def test_a_minority_answers_as_etcd_does(five: CuttableCluster) -> None:
 
         threads = [
             threading.Thread(target=ask, args=(kind, member, metadata))
-            for kind, member in zip(("real", "ours"), minorities, strict=True)
+            for kind, member in zip(("upstream", "quorate"), minorities, strict=True)
             for metadata in ([], [("hasleader", "true")])
         ]
         for thread in threads:
@@ -263,16 +263,16 @@ def test_a_minority_answers_as_etcd_does(five: CuttableCluster) -> None:
             thread.join(40)
     late = "DEADLINE_EXCEEDED: context deadline exceeded"
     if old_real():  # its gRPC has no code for an error that is Go's own
-        found["real[]"] = {
-            what: said.replace("UNKNOWN: context deadline exceeded", late) for what, said in found["real[]"].items()
+        found["upstream[]"] = {
+            what: said.replace("UNKNOWN: context deadline exceeded", late) for what, said in found["upstream[]"].items()
         }
-    assert found["ours[]"] == found["real[]"]
-    assert found["ours[]"]["put"] == late
-    assert found["ours[]"]["get"] == "UNAVAILABLE: etcdserver: request timed out"
-    assert found["ours[]"]["serializable get"] == ""
+    assert found["quorate[]"] == found["upstream[]"]
+    assert found["quorate[]"]["put"] == late
+    assert found["quorate[]"]["get"] == "UNAVAILABLE: etcdserver: request timed out"
+    assert found["quorate[]"]["serializable get"] == ""
     need = "[('hasleader', 'true')]"
-    assert found["ours" + need] == found["real" + need]
-    assert set(found["ours" + need].values()) == {"UNAVAILABLE: etcdserver: no leader"}
+    assert found["quorate" + need] == found["upstream" + need]
+    assert set(found["quorate" + need].values()) == {"UNAVAILABLE: etcdserver: no leader"}
     for member in five.members:
         if member.process is None:
             member.start(wait=False)

@@ -36,10 +36,10 @@ def lead(made: Cluster, member: Member) -> None:
         assert made.leader() is member
 
 
-@pytest.mark.parametrize("kinds", [["real", "real", "ours"], ["ours", "ours", "real"]])
+@pytest.mark.parametrize("kinds", [["upstream", "upstream", "quorate"], ["quorate", "quorate", "upstream"]])
 def test_a_mixed_cluster_with_either_kind_leading(kinds: list[str]) -> None:
     with cluster(kinds) as made:
-        for kind in ("ours", "real"):
+        for kind in ("quorate", "upstream"):
             lead(made, next(member for member in made.members if member.kind == kind))
             for member in made.members:
                 made.ctl(member, "put", f"{kind}/{member.name}", "x")
@@ -59,21 +59,21 @@ def test_a_mixed_cluster_with_either_kind_leading(kinds: list[str]) -> None:
 
 
 def test_ours_joins_two_real_ones_and_gets_a_snapshot() -> None:
-    with cluster(["real", "real"], SMALL_LOGS) as made:
+    with cluster(["upstream", "upstream"], SMALL_LOGS) as made:
         fill(made, made.members[0], 200, "a")
         single_puts(made, made.members[0], 100, "b")
-        ours = made.join("ours")
+        quorate = made.join("quorate")
         made.agree()
-        made.retry(ours, "put", "c", "1")
-        ours.kill()
+        made.retry(quorate, "put", "c", "1")
+        quorate.kill()
         single_puts(made, made.members[0], 20, "d")
-        ours.start()
+        quorate.start()
         made.agree()
-        assert len(made.ctl_json(ours, "member", "list")["members"]) == 3
+        assert len(made.ctl_json(quorate, "member", "list")["members"]) == 3
 
 
 def test_a_real_one_joins_ours_and_gets_a_snapshot() -> None:
-    made = Cluster(["ours", "ours", "real"], [*SMALL_LOGS, RELAXED])
+    made = Cluster(["quorate", "quorate", "upstream"], [*SMALL_LOGS, RELAXED])
     for member in made.members[:2]:
         member.flags.append("--snapshot-catchup-entries=10")
     try:
@@ -81,11 +81,11 @@ def test_a_real_one_joins_ours_and_gets_a_snapshot() -> None:
         lead(made, made.members[0])
         fill(made, made.members[0], 200, "a")
         single_puts(made, made.members[0], 100, "b")
-        real = made.join("real")
+        upstream = made.join("upstream")
         made.agree()
-        assert "applied snapshot" in real.log_tail(1 << 20)
-        made.retry(real, "put", "c", "1")
-        lead(made, real)
+        assert "applied snapshot" in upstream.log_tail(1 << 20)
+        made.retry(upstream, "put", "c", "1")
+        lead(made, upstream)
         made.ctl(made.members[0], "put", "d", "1")
         made.agree()
     finally:
@@ -94,18 +94,18 @@ def test_a_real_one_joins_ours_and_gets_a_snapshot() -> None:
 
 def test_a_lagging_member_of_either_kind_gets_a_snapshot_of_the_other() -> None:
     ours_flags = [*SMALL_LOGS, "--snapshot-catchup-entries=10"]
-    made = Cluster(["ours", "ours", "real"], SMALL_LOGS)
+    made = Cluster(["quorate", "quorate", "upstream"], SMALL_LOGS)
     for member in made.members[:2]:
         member.flags = ours_flags
     try:
         made.start()
         single_puts(made, made.members[0], 20, "a")
         lead(made, made.members[0])
-        real = made.members[2]
-        real.kill()
+        upstream = made.members[2]
+        upstream.kill()
         single_puts(made, made.members[0], 120, "b")
-        real.start()
-        until(lambda: "applied snapshot" in real.log_tail(1 << 20))
+        upstream.start()
+        until(lambda: "applied snapshot" in upstream.log_tail(1 << 20))
         made.agree()
         lead(made, made.members[1])
         lagging = made.members[0]
@@ -124,7 +124,7 @@ def test_a_lagging_member_of_either_kind_gets_a_snapshot_of_the_other() -> None:
 def test_members_are_replaced_one_by_one_and_back() -> None:
     """From 3.5 to ours, and on to real 3.7."""
     with cluster(["3.5"] * 3, [RELAXED]) as made:
-        for kind in ("ours", "3.7"):
+        for kind in ("quorate", "3.7"):
             for old in [member for member in made.members if member.kind != kind]:
                 fill(made, made.running()[0], 20, f"{kind}/{old.name}/")
                 made.join(kind)
@@ -143,7 +143,7 @@ def test_who_takes_a_place_knows_where_clients_find_the_others() -> None:
         fill(made, made.members[0], 20, "a")
         swapped = made.members[1]
         swapped.stop()
-        swapped.kind = "ours"
+        swapped.kind = "quorate"
         swapped.start()
         listed = json.loads(made.ctl(swapped, "member", "list", "-w", "json"))["members"]
         assert {each.get("clientURLs", [""])[0] for each in listed} == {each.url for each in made.members}
@@ -153,10 +153,10 @@ def test_delete_with_an_explicitly_empty_range_end_deletes_one_key_on_every_memb
     # etcd before 3.7.5 can read such a range end as "all following keys", so it must not reach the Raft log.
     delete = b"\x0a\x01a\x12\x00"  # key: "a", range_end: ""
     txn = b"\x12\x07\x1a\x05" + delete.replace(b"a", b"b")  # success { request_delete_range { ... } }
-    with cluster(["ours", "real"]) as made:
-        ours = made.running()[0]
-        made.puts(ours, ["a", "b", "c"])
-        with made.channel(ours) as channel:
+    with cluster(["quorate", "upstream"]) as made:
+        quorate = made.running()[0]
+        made.puts(quorate, ["a", "b", "c"])
+        with made.channel(quorate) as channel:
             channel.unary_unary("/etcdserverpb.KV/DeleteRange")(delete, timeout=20)
             channel.unary_unary("/etcdserverpb.KV/Txn")(txn, timeout=20)
         for member in made.running():

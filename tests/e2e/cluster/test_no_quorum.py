@@ -15,7 +15,7 @@ from quorate.client import BlockingClient
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.ops.terminal import Terminal
-from tests.support.oracle import Member, environment, real_release, run, running
+from tests.support.oracle import Member, environment, run, running, upstream_release
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
@@ -41,7 +41,7 @@ def restart_alone(made: Cluster) -> Member:
 
 @pytest.fixture(scope="module")
 def lost() -> Iterator[Cluster]:
-    with cluster(["ours", "real", "real"], FAST) as made:
+    with cluster(["quorate", "upstream", "upstream"], FAST) as made:
         made.retry(made.members[0], "put", "k", "v")
         restart_alone(made)
         yield made
@@ -80,9 +80,9 @@ def test_other_calls_fail_with_no_leader(lost: Cluster, method: str, message: pb
 
 
 def test_clients_fail_over_to_a_member_that_has_quorum(lost: Cluster) -> None:
-    with running("ours") as healthy:
+    with running("quorate") as healthy:
         endpoints = [lost.members[0].endpoint, healthy.endpoint]
-        upstream = (real_release("3.7", "etcdctl"), f"--endpoints={','.join(endpoints)}")
+        upstream = (upstream_release("3.7", "etcdctl"), f"--endpoints={','.join(endpoints)}")
         for etcdctl in [upstream] * 8 + [(*QUORATE, "ctl", upstream[1])] * 2:  # each picks an endpoint at random
             done = run(*etcdctl, "put", "k", "v")
             assert done.returncode == 0, done.stderr
@@ -123,7 +123,7 @@ def test_the_member_becomes_ready_when_quorum_returns(lost: Cluster) -> None:
 
 
 def test_a_member_that_was_never_ready_serves_nothing() -> None:
-    made = Cluster(["ours"] * 3, ["--heartbeat-interval=10", "--election-timeout=50"])
+    made = Cluster(["quorate"] * 3, ["--heartbeat-interval=10", "--election-timeout=50"])
     try:
         alone = made.members[0].start(wait=False)
         until(lambda: log_of(alone).count("is starting a new election") > 8, 60, alone.log_tail)
@@ -136,7 +136,7 @@ def test_a_member_that_was_never_ready_serves_nothing() -> None:
 
 @pytest.mark.slow
 def test_authentication_applies_without_quorum() -> None:
-    with cluster(["ours", "real", "real"], FAST) as made:
+    with cluster(["quorate", "upstream", "upstream"], FAST) as made:
         for words in ("put k v", "user add root:secret", "user grant-role root root", "auth enable"):
             made.retry(made.members[0], *words.split())
         alone = restart_alone(made)

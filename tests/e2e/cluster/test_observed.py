@@ -84,15 +84,15 @@ def merged(members: list[Member]) -> dict[str, Family]:
 
 
 @pytest.fixture(scope="module")
-def ours() -> Iterator[Cluster]:
+def quorate() -> Iterator[Cluster]:
     """A cluster that has done some work."""
-    with cluster(["ours"] * 3, flags=["--metrics=extensive"]) as running:
+    with cluster(["quorate"] * 3, flags=["--metrics=extensive"]) as running:
         running.puts(running.leader(), [f"k{number}" for number in range(20)])
         yield running
 
 
-def test_every_expression_of_dashboard_and_alerts_finds_its_series(ours: Cluster) -> None:
-    scraped = merged(ours.running())
+def test_every_expression_of_dashboard_and_alerts_finds_its_series(quorate: Cluster) -> None:
+    scraped = merged(quorate.running())
     expressions = dashboard() + alerts()
     assert len(expressions) > 40
     for expression in expressions:
@@ -100,12 +100,12 @@ def test_every_expression_of_dashboard_and_alerts_finds_its_series(ours: Cluster
         assert set(lacks) <= {"alarm_type"}, expression
 
 
-def test_what_etcd_s_own_dashboard_and_alerts_ask_for_is_there(ours: Cluster) -> None:
-    scraped = merged(ours.running())
+def test_what_etcd_s_own_dashboard_and_alerts_ask_for_is_there(quorate: Cluster) -> None:
+    scraped = merged(quorate.running())
     assert {expression: lacks for expression in MIXIN if (lacks := missing(expression, scraped))} == {}
 
 
-def test_families_of_3_6_and_its_end_to_end_tests_are_there(ours: Cluster) -> None:
+def test_families_of_3_6_and_its_end_to_end_tests_are_there(quorate: Cluster) -> None:
     newer = {
         "etcd_disk_wal_write_duration_seconds", "etcd_network_known_peers", "etcd_server_feature_enabled",
         "etcd_server_range_duration_seconds", "go_gc_gogc_percent", "go_gc_gomemlimit_bytes",
@@ -113,7 +113,7 @@ def test_families_of_3_6_and_its_end_to_end_tests_are_there(ours: Cluster) -> No
     }  # fmt: skip
     names = ("active_peers", "peer_received_bytes_total", "peer_sent_bytes_total", "peer_round_trip_time_seconds")
     peers = {f"etcd_network_{name}" for name in names}
-    assert newer | peers <= set(merged(ours.running()))
+    assert newer | peers <= set(merged(quorate.running()))
 
 
 @pytest.mark.parametrize("broken", ["sum(a", "a)", "a{b}", '{b="c"}', "rate(a[5m]) ? 1", "sum by a (b)"])
@@ -130,23 +130,26 @@ def shape_of(family: Family) -> set[tuple[str, tuple[tuple[str, str], ...]]]:
 
 
 def test_members_of_both_kinds_say_the_same_of_each_other() -> None:
-    with cluster(["real", "ours", "real"], flags=["--snapshot-count=20", "--metrics=extensive"]) as mixed:
+    with cluster(["upstream", "quorate", "upstream"], flags=["--snapshot-count=20", "--metrics=extensive"]) as mixed:
         mixed.puts(mixed.leader(), [f"k{number}" for number in range(50)])
-        real, ours = (scrape(member.url) for member in mixed.running()[:2])
-    names = [name for name in real if name.startswith(("etcd_network_", "etcd_snap", "etcd_debugging_snap"))]
+        upstream, quorate = (scrape(member.url) for member in mixed.running()[:2])
+    names = [name for name in upstream if name.startswith(("etcd_network_", "etcd_snap", "etcd_debugging_snap"))]
     assert len(names) >= 10
     for name in names:
-        assert (ours[name].kind, ours[name].help) == (real[name].kind, real[name].help), name
-        shapes = [shape_of(one[name]) for one in (real, ours)]
+        assert (quorate[name].kind, quorate[name].help) == (upstream[name].kind, upstream[name].help), name
+        shapes = [shape_of(one[name]) for one in (upstream, quorate)]
         assert shapes[1] >= shapes[0], name
-    peers = [{dict(labels)["Remote"] for _, labels in one["etcd_network_active_peers"].samples} for one in (real, ours)]
+    peers = [
+        {dict(labels)["Remote"] for _, labels in one["etcd_network_active_peers"].samples}
+        for one in (upstream, quorate)
+    ]
     assert len(peers[0] & peers[1]) == 1
-    for one in (real, ours):
+    for one in (upstream, quorate):
         assert value(one, "etcd_debugging_snap_save_total_duration_seconds_count") >= 2
         assert value(one, "etcd_snap_fsync_duration_seconds_count") >= 2
 
 
-@pytest.mark.parametrize("kind", ["ours", pytest.param("real", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.slow)])
 def test_numbers_move_when_a_cluster_is_hurt(kind: str) -> None:
     with cluster([kind] * 3) as hurt:
         leader = hurt.leader()
@@ -241,7 +244,7 @@ def lost_leader(hurt: Cluster) -> None:
     assert sum(value(scrape(member.url), "etcd_server_is_leader") for member in others) == 1
 
 
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_slow_applies_are_counted_and_said(kind: str) -> None:
     flag = f"--{'experimental-' if old_real() else ''}warning-apply-duration=1ns"
     with cluster([kind], flags=[flag]) as one:

@@ -21,14 +21,14 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 
 def test_a_cluster_grows_from_one_to_three_to_five_and_shrinks_to_three_and_to_one() -> None:
-    with cluster(["ours"], ["--strict-reconfig-check=false"]) as made:
+    with cluster(["quorate"], ["--strict-reconfig-check=false"]) as made:
         made.ctl(made.members[0], "put", "a", "1")
-        made.join("ours")
-        made.join("ours")
+        made.join("quorate")
+        made.join("quorate")
         made.agree()
         made.retry(made.members[2], "put", "b", "2")
-        made.join("ours")
-        made.join("ours")
+        made.join("quorate")
+        made.join("quorate")
         made.agree()
         assert len(made.ctl_json(made.members[4], "member", "list")["members"]) == 5
         for left in (4, 3, 2, 1):
@@ -48,12 +48,12 @@ def test_a_cluster_grows_from_one_to_three_to_five_and_shrinks_to_three_and_to_o
 
 
 def test_a_failed_member_is_replaced_as_the_guide_says() -> None:
-    with cluster(["ours", "ours", "ours"]) as made:
+    with cluster(["quorate", "quorate", "quorate"]) as made:
         made.ctl(made.members[0], "put", "a", "1")
         failed = made.members[1]
         failed.kill()
         made.leave(failed)
-        new = made._make("ours")
+        new = made._make("quorate")
         said = made.retry(made.members[0], "member", "add", new.name, f"--peer-urls={new.peer_url}")
         settings = dict(line.split("=", 1) for line in said.splitlines() if line.startswith("ETCD_"))
         settings = {name: value.strip('"') for name, value in settings.items()}
@@ -72,7 +72,7 @@ def test_a_failed_member_is_replaced_as_the_guide_says() -> None:
 
 
 def test_a_member_that_lost_its_data_is_not_let_in_as_new() -> None:
-    with cluster(["ours", "ours", "ours"]) as made:
+    with cluster(["quorate", "quorate", "quorate"]) as made:
         lost = made.members[2]
         lost.kill()
         shutil.rmtree(lost.data_dir)
@@ -83,8 +83,8 @@ def test_a_member_that_lost_its_data_is_not_let_in_as_new() -> None:
 
 
 def test_a_learner_is_promoted_through_a_follower() -> None:
-    with cluster(["ours", "ours"]) as made:
-        member = made.join("ours", "--learner")
+    with cluster(["quorate", "quorate"]) as made:
+        member = made.join("quorate", "--learner")
         learner_id = made.id_of(member)
         with pytest.raises(CommandError, match="rpc not supported for learner"):
             made.ctl(member, "put", "a", "1")
@@ -97,8 +97,8 @@ def test_a_learner_is_promoted_through_a_follower() -> None:
 
 
 def test_a_promotion_through_a_follower_carries_its_user() -> None:
-    with cluster(["ours", "ours"]) as made:
-        member = made.join("ours", "--learner")
+    with cluster(["quorate", "quorate"]) as made:
+        member = made.join("quorate", "--learner")
         learner_id, leader = made.id_of(member), made.leader()
         follower = next(one for one in made.members[:2] if one is not leader)
         made.ctl(leader, "user", "add", "root:secret")
@@ -120,7 +120,7 @@ def test_a_promotion_through_a_follower_carries_its_user() -> None:
 
 
 def test_one_member_of_a_lost_cluster_goes_on_alone() -> None:
-    with cluster(["ours", "ours", "ours"]) as made:
+    with cluster(["quorate", "quorate", "quorate"]) as made:
         made.ctl(made.members[0], "put", "a", "1")
         made.agree()
         for member in made.members:
@@ -134,7 +134,7 @@ def test_one_member_of_a_lost_cluster_goes_on_alone() -> None:
 
 
 def test_the_data_of_a_removed_member_becomes_a_cluster_as_the_member_says(tmp_path: Path) -> None:
-    with cluster(["ours", "ours"]) as made, closing(made.members[1]) as removed:
+    with cluster(["quorate", "quorate"]) as made, closing(made.members[1]) as removed:
         made.ctl(made.members[0], "put", "a", "1")
         made.agree()
         made.leave(removed)
@@ -155,7 +155,7 @@ def test_the_data_of_a_removed_member_becomes_a_cluster_as_the_member_says(tmp_p
 
 
 def test_snapshots_reach_a_member_that_was_away_while_writes_go_on() -> None:
-    with cluster(["ours", "ours", "ours"], ["--snapshot-count=30", "--snapshot-catchup-entries=5"]) as made:
+    with cluster(["quorate", "quorate", "quorate"], ["--snapshot-count=30", "--snapshot-catchup-entries=5"]) as made:
         away = made.followers()[0]
         away.kill()
         here = made.running()
@@ -217,23 +217,23 @@ def refusals(kind: str) -> dict[str, str]:
 
 
 def test_changes_that_would_cost_the_quorum_are_refused_as_by_etcd() -> None:
-    ours, real = refusals("ours"), refusals("real")
+    quorate, upstream = refusals("quorate"), refusals("upstream")
     if old_real():  # it wants every voter to be connected, since late 3.6 a quorum is enough
-        assert ours.pop("a fifth, the fourth not started") == ours.pop("away with http://127.0.0.1:2") == "done"
-        assert "not enough started members" in ours.pop("a sixth")
+        assert quorate.pop("a fifth, the fourth not started") == quorate.pop("away with http://127.0.0.1:2") == "done"
+        assert "not enough started members" in quorate.pop("a sixth")
         for what in ("a fifth, the fourth not started", "a sixth"):
-            assert "unhealthy cluster" in real.pop(what)
-    assert ours == real
-    assert "unhealthy cluster" in ours["a fourth while one is down"]
-    assert ours["away with the dead"] == "done"
+            assert "unhealthy cluster" in upstream.pop(what)
+    assert quorate == upstream
+    assert "unhealthy cluster" in quorate["a fourth while one is down"]
+    assert quorate["away with the dead"] == "done"
 
 
 def test_peer_urls_can_be_changed() -> None:
-    with cluster(["ours", "ours", "ours"]) as made:
+    with cluster(["quorate", "quorate", "quorate"]) as made:
         moved = made.followers()[0]
         member_id = made.id_of(moved)
         moved.stop()
-        old_port, moved.peer_port = moved.peer_port, Cluster(["ours"]).members[0].peer_port
+        old_port, moved.peer_port = moved.peer_port, Cluster(["quorate"]).members[0].peer_port
         assert old_port != moved.peer_port
         made.retry(made.running()[0], "member", "update", member_id, f"--peer-urls={moved.peer_url}")
         moved.start()

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]  # etcdctl is the real on
 
 @pytest.fixture(scope="module")
 def three() -> Iterator[Cluster]:
-    with cluster(["ours", "ours", "ours"]) as made:
+    with cluster(["quorate", "quorate", "quorate"]) as made:
         yield made
 
 
@@ -195,7 +195,7 @@ def test_all_members_come_back_after_all_have_died(three: Cluster) -> None:
 
 
 def test_a_removed_member_that_starts_again_says_that_its_data_must_go() -> None:
-    with cluster(["ours", "ours", "ours"]) as made:
+    with cluster(["quorate", "quorate", "quorate"]) as made:
         gone = made.followers()[0]
         gone.stop()
         made.leave(gone)
@@ -210,7 +210,7 @@ def test_a_removed_member_that_starts_again_says_that_its_data_must_go() -> None
 
 def test_members_of_two_clusters_say_which_ones() -> None:
     """A member was started with another token: both sides name both clusters, as etcd does, and do not go on and on."""
-    first, second = Member("ours", name="m1"), Member("ours", name="m2")
+    first, second = Member("quorate", name="m1"), Member("quorate", name="m2")
     members = {"m1": first, "m2": second}
     try:
         for name, member in members.items():

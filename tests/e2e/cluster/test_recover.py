@@ -35,7 +35,7 @@ pytestmark = today_only("older releases lack --snapshot-catchup-entries")
 FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=8", "--snapshot-catchup-entries=4"]
 QUORATE = (sys.executable, "-m", "quorate.cli.quorate.main")
 KEYS = [f"key{number:02}" for number in range(20)]
-OTHER = {"ours": "real", "real": "ours"}
+OTHER = {"quorate": "upstream", "upstream": "quorate"}
 SLOW = pytest.mark.slow
 
 
@@ -88,7 +88,7 @@ def rejoin(made: Cluster, survivor: Member, member: Member) -> None:
     assert member.name in names_of(made, survivor)
 
 
-@pytest.mark.parametrize("kind", ["real", pytest.param("ours", marks=SLOW)])
+@pytest.mark.parametrize("kind", ["upstream", pytest.param("quorate", marks=SLOW)])
 def test_two_of_three_lost(kind: str) -> None:
     with cluster([kind] * 3, FLAGS) as made:
         flag = f"--data-dir={made.members[0].data_dir}"
@@ -121,7 +121,7 @@ def test_two_of_three_lost(kind: str) -> None:
 
 
 @SLOW
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_three_of_five_lost_and_added_again_after_a_mistyped_url(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 5, FLAGS) as made:
         behind = made.followers()[0]
@@ -192,7 +192,7 @@ class InterruptedDisk(OsDisk):
 
 
 @SLOW
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_a_member_starts_after_an_interruption_at_each_step(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 3, FLAGS) as made:
         survivor = write_and_lose_all(made)
@@ -227,7 +227,7 @@ def test_a_member_starts_after_an_interruption_at_each_step(kind: str, tmp_path:
 @SLOW
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can create files for another user")
 def test_files_that_root_creates_belong_to_the_members_user() -> None:
-    with cluster(["real"] * 2, FLAGS) as made:
+    with cluster(["upstream"] * 2, FLAGS) as made:
         survivor = write_and_lose_all(made)
         subprocess.run(["chown", "-R", "4321:4321", survivor.data_dir], check=True)
         assert run(*QUORATE, "recover", f"--data-dir={survivor.data_dir}", "--yes").returncode == 0
@@ -246,7 +246,7 @@ def test_the_backup_agent_continues_its_history_although_archived_writes_are_los
             finally:
                 agent.terminate()
 
-    with cluster(["real"] * 3, FLAGS) as made:
+    with cluster(["upstream"] * 3, FLAGS) as made:
         survivor = made.followers()[0]
         survivor.stop()
         made.puts(made.leader(), KEYS * 50)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.e2e.cluster.harness import Cluster, cluster, peer_get
-from tests.support.oracle import Member, real_release
+from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
@@ -75,7 +75,7 @@ def nothing_lost(made: Cluster, writer: Writer) -> None:
 
 def ask(member: Member, *words: str) -> str:
     """Ask with the etcdctl of 3.7; return what it says, on stdout or else on stderr."""
-    command = [real_release("3.7", "etcdctl"), f"--endpoints={member.endpoint}", *words]
+    command = [upstream_release("3.7", "etcdctl"), f"--endpoints={member.endpoint}", *words]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     return done.stdout or done.stderr.splitlines()[-1]
 
@@ -91,7 +91,7 @@ def test_an_upgrade_from_3_6_and_a_downgrade_back_under_load() -> None:
             agreed(made, "3.6.0")
             for member in made.members:
                 assert versions(member)["etcdcluster"] == "3.6.0"
-                change(member, "ours")
+                change(member, "quorate")
             agreed(made, "3.7.0")
             told = status(made.members[0])
             assert (told["version"], told["storageVersion"]) == ("3.7.4", "3.7.0")
@@ -106,11 +106,11 @@ def test_an_upgrade_from_3_6_and_a_downgrade_back_under_load() -> None:
 
 
 def test_members_of_ours_and_of_3_7_change_places_under_load() -> None:
-    with cluster(["3.7", "ours", "3.7"], ["--snapshot-count=100"]) as made:
+    with cluster(["3.7", "quorate", "3.7"], ["--snapshot-count=100"]) as made:
         with Writer(made) as writer:
             agreed(made, "3.7.0")
             for member in made.members:
-                change(member, "ours" if member.kind == "3.7" else "3.7")
+                change(member, "quorate" if member.kind == "3.7" else "3.7")
             for member in made.members:
                 if made.leader() is not member:
                     made.ctl(made.leader(), "move-leader", made.id_of(member))
@@ -120,9 +120,9 @@ def test_members_of_ours_and_of_3_7_change_places_under_load() -> None:
         agreed(made, "3.7.0")
 
 
-@pytest.mark.parametrize("leading", ["ours", "3.7"])
+@pytest.mark.parametrize("leading", ["quorate", "3.7"])
 def test_a_downgrade_is_asked_for_and_cancelled(leading: str) -> None:
-    with cluster(["ours", "3.7", leading]) as made:
+    with cluster(["quorate", "3.7", leading]) as made:
         agreed(made, "3.7.0")
         leader = made.members[2]
         if made.leader() is not leader:
@@ -143,13 +143,13 @@ def test_a_downgrade_is_asked_for_and_cancelled(leading: str) -> None:
 
 
 def test_a_member_of_3_6_does_not_join_at_3_7_and_ours_joins_at_3_6() -> None:
-    with cluster(["ours"]) as made:
+    with cluster(["quorate"]) as made:
         agreed(made, "3.7.0")
         with pytest.raises(RuntimeError, match="incompatible with current running cluster"):
             made.join("3.6")
     with cluster(["3.6"]) as made:
         agreed(made, "3.6.0")
-        ours = made.join("ours")
+        quorate = made.join("quorate")
         made.agree()
         agreed(made, "3.6.0")
-        assert versions(ours)["etcdserver"] == "3.7.4"
+        assert versions(quorate)["etcdserver"] == "3.7.4"

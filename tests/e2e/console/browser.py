@@ -45,16 +45,16 @@ class Browser:
         if command is None:
             pytest.skip("no Chromium is at hand (Debian's package is called chromium)")
         self._profile = tempfile.mkdtemp(prefix="quorate-browser-")
-        ours, theirs = os.pipe(), os.pipe()
-        read, write = [fcntl.fcntl(each, fcntl.F_DUPFD, HIGH) for each in (ours[0], theirs[1])]
+        quorate, theirs = os.pipe(), os.pipe()
+        read, write = [fcntl.fcntl(each, fcntl.F_DUPFD, HIGH) for each in (quorate[0], theirs[1])]
         actions = [(os.POSIX_SPAWN_DUP2, read, 3), (os.POSIX_SPAWN_DUP2, write, 4)]
         quiet = os.open(os.devnull, os.O_RDWR)
         actions += [(os.POSIX_SPAWN_DUP2, quiet, number) for number in (0, 1, 2)]
         words = [command, *FLAGS, f"--user-data-dir={self._profile}", "about:blank"]
         self._pid = os.posix_spawn(command, words, dict(os.environ), file_actions=actions, setpgroup=0)
-        for each in (ours[0], theirs[1], read, write, quiet):
+        for each in (quorate[0], theirs[1], read, write, quiet):
             os.close(each)
-        self._to, self._from = ours[1], theirs[0]
+        self._to, self._from = quorate[1], theirs[0]
         self._numbers = itertools.count(1)
         self._buffer = b""
         self._session = ""

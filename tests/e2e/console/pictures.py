@@ -52,7 +52,7 @@ def main() -> None:
     minutes = parser.parse_args().minutes
     FOLDER.mkdir(exist_ok=True)
     ended = threading.Event()
-    with cluster(["ours"] * 3, ["--autopilot"]) as members, Browser() as browser:
+    with cluster(["quorate"] * 3, ["--autopilot"]) as members, Browser() as browser:
         endpoints = ",".join([member.endpoint for member in members.members])
         with BlockingClient(endpoints) as client:
             for key, value in objects():

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
-from tests.support.oracle import OUR_ETCDCTL, environment
+from tests.support.oracle import QUORATE_ETCDCTL, environment
 
 ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "space")
 """Static files that a browser loads only when it needs them. Each has its own size limit."""
@@ -79,7 +79,7 @@ class Console:
 @contextmanager
 def console(endpoint: str, *flags: str) -> Iterator[Console]:
     """Run `etcdctl console` for the length of a with block, and enter."""
-    command = [*OUR_ETCDCTL, f"--endpoints={endpoint}", "console", "--no-browser"]
+    command = [*QUORATE_ETCDCTL, f"--endpoints={endpoint}", "console", "--no-browser"]
     with subprocess.Popen([*command, *flags], stdout=subprocess.PIPE, text=True, env=environment()) as process:
         try:
             served = Console(process)

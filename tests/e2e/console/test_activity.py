@@ -38,7 +38,7 @@ def active(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
     """A member with autopilot, an audit log and authentication, on which every request counts as slow."""
     log = tmp_path_factory.mktemp("audit") / "audit.log"
     flags = ["--autopilot", f"--audit-log={log}", "--bcrypt-cost=4", *ALL_SLOW]
-    with running("ours", flags=flags) as member:
+    with running("quorate", flags=flags) as member:
         with BlockingClient(member.endpoint) as client:
             client.role_add("app")
             for prefix in ("/app/", "/log/"):  # only the test that counts audit records writes to /log/
@@ -194,7 +194,7 @@ def test_autopilot_actions_and_warnings(browser: Browser) -> None:
     """This needs its own member, because it fills the quota."""
     page, flags = browser, ["--autopilot", "--quota-backend-bytes=8000000"]
     with (
-        running("ours", flags=flags) as member,
+        running("quorate", flags=flags) as member,
         console(member.endpoint) as served,
         BlockingClient(member.endpoint) as root,
     ):
@@ -222,7 +222,7 @@ def test_invalid_parameters(served: Console, path: str) -> None:
 @pytest.mark.oracle
 @pytest.mark.slow
 def test_mixed_cluster_with_a_member_down(browser: Browser, tmp_path: Path) -> None:
-    with cluster(["ours", "3.7", "ours"]) as made:
+    with cluster(["quorate", "3.7", "quorate"]) as made:
         first, _, third = made.members
         first.stop()
         first.flags.append(f"--audit-log={tmp_path / 'audit.log'}")

@@ -110,7 +110,7 @@ def test_timeline_with_gaps_and_histories(browser: Browser, etcd: EmbeddedMember
 
 def test_member_with_a_backup_url(browser: Browser, tmp_path: Path) -> None:
     """A separate console has only the member's metrics. The member's own console has the archive."""
-    with running("ours", flags=[f"--backup-url={tmp_path}", "--listen-console-url=http://127.0.0.1:0"]) as member:
+    with running("quorate", flags=[f"--backup-url={tmp_path}", "--listen-console-url=http://127.0.0.1:0"]) as member:
         until(lambda: value(scrape(member.url), "quorate_backup_last_upload_timestamp_seconds"))
         with opened(browser, member.endpoint):
             assert "only the newest window" in browser.run(TEXT)

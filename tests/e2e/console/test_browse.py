@@ -107,7 +107,7 @@ def test_what_is_below_a_level_is_passed_over(etcd: EmbeddedMember, names: list[
 
 
 def test_a_member_that_takes_small_transactions_has_a_tree() -> None:
-    with running("ours", flags=["--max-txn-ops=32"]) as member, BlockingClient(member.endpoint) as client:
+    with running("quorate", flags=["--max-txn-ops=32"]) as member, BlockingClient(member.endpoint) as client:
         client.put("/a/b", "")
 
         async def read() -> list[Entry]:
@@ -119,9 +119,9 @@ def test_a_member_that_takes_small_transactions_has_a_tree() -> None:
 
 def test_a_learner_has_a_tree() -> None:
     """Which takes no transactions."""
-    with cluster(["ours"]) as made:
+    with cluster(["quorate"]) as made:
         made.puts(made.members[0], ["/a/b"])
-        learner = made.join("ours", "--learner")
+        learner = made.join("quorate", "--learner")
 
         async def read() -> list[Entry]:
             async with Client(learner.endpoint) as client:
@@ -166,7 +166,7 @@ def test_ranges_are_read_side_by_side_and_as_of_one_revision(etcd: EmbeddedMembe
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize(("kind", "most"), [("3.6", 100), ("3.7", READ_KEYS), ("ours", READ_KEYS)])
+@pytest.mark.parametrize(("kind", "most"), [("3.6", 100), ("3.7", READ_KEYS), ("quorate", READ_KEYS)])
 def test_who_reads_values_is_asked_for_few_keys(kind: str, most: int) -> None:
     """Until 3.7, etcd reads values even where names are asked."""
     asked = [0]  # at the same time
@@ -237,7 +237,7 @@ def test_no_transaction_asks_once_a_downgrade_has_begun() -> None:
 
 def test_who_is_cut_off_is_left_for_another_member() -> None:
     """Such a member answers reads that need no other one, and knows nothing new."""
-    made = CuttableCluster(["ours"] * 3)
+    made = CuttableCluster(["quorate"] * 3)
 
     async def work() -> None:
         cut, other = made.followers()

@@ -32,7 +32,7 @@ def ask(endpoint: str, what: Callable[[Client], Awaitable[Any]]) -> Any:
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.6"])
+@pytest.mark.parametrize("kind", ["quorate", "3.6"])
 def test_a_deletion_is_found_by_what_it_took(kind: str) -> None:
     """Not what others have deleted before."""
     with running(kind) as member, BlockingClient(member.endpoint) as client:
@@ -96,7 +96,7 @@ def test_a_deletion_is_found_behind_what_is_compacted(etcd: EmbeddedMember) -> N
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_what_lives_with_keys_of_others_stays_away_alone(kind: str) -> None:
     """Whether this user may not read them, so that nobody tells if the lease has ended, or may not write them."""
     with running(kind) as member, BlockingClient(member.endpoint) as client:
@@ -222,7 +222,7 @@ def test_two_pages_undo_the_same(etcd: EmbeddedMember) -> None:
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 @pytest.mark.parametrize("limit", ["--max-request-bytes=262144", "--max-txn-ops=32"])
 def test_servers_that_take_less_get_their_keys_back(kind: str, limit: str) -> None:
     with running(kind, flags=[limit]) as member, BlockingClient(member.endpoint) as client:
@@ -240,7 +240,7 @@ def test_servers_that_take_less_get_their_keys_back(kind: str, limit: str) -> No
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_a_key_that_no_transaction_holds_stays_away_alone(kind: str) -> None:
     with running(kind, flags=["--max-request-bytes=10000"]) as member, BlockingClient(member.endpoint) as client:
         client.put("/d/" + 6000 * "x", "")

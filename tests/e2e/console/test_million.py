@@ -66,7 +66,7 @@ def slowest_puts(client: BlockingClient) -> float:
 @pytest.mark.slow
 @pytest.mark.process
 def test_a_million_keys() -> None:
-    with running("ours") as member:
+    with running("quorate") as member:
         asyncio.run(fill(member.endpoint))
         with console(member.endpoint) as served, BlockingClient(member.endpoint) as client:
             seconds, size = min(first_screen(served) for _ in range(3))

@@ -66,7 +66,7 @@ def test_the_file_that_is_opened_leads_in(
 def test_a_page_asks_no_later_console_at_its_address(browser: Browser) -> None:
     """Which may show another cluster; and an open question is not for it."""
     where = "document.querySelector('.where').textContent"
-    with running("ours") as old, running("ours") as new, BlockingClient(new.endpoint) as client:
+    with running("quorate") as old, running("quorate") as new, BlockingClient(new.endpoint) as client:
         listen = f"--listen=127.0.0.1:{free_port()}"
         with console(old.endpoint, "--write", listen) as served, BlockingClient(old.endpoint) as other:
             for each in (client, other, other):
@@ -146,11 +146,11 @@ def test_first_load_needs_no_on_demand_file(page: Browser) -> None:
 def test_pages_without_their_feature_say_why(page: Browser, member: Member) -> None:
     for place, text in {"audit": "The audit log is off", "clients": "open connection"}.items():
         at(page, f"#/{place}")
-        page.until(f"{TEXT}.includes({text if member.kind == 'ours' else 'This page needs Quorate members'!r})")
+        page.until(f"{TEXT}.includes({text if member.kind == 'quorate' else 'This page needs Quorate members'!r})")
 
 
 def test_a_finding_shows_its_check_and_runbook_command(browser: Browser) -> None:
-    with cluster(["ours"] * 3) as made, console(made.members[0].endpoint) as served:
+    with cluster(["quorate"] * 3) as made, console(made.members[0].endpoint) as served:
         made.members[2].kill()
         browser.open(served.next_address())
         check = browser.until("document.querySelector('.findings .check code')?.textContent", 60)
@@ -160,7 +160,7 @@ def test_a_finding_shows_its_check_and_runbook_command(browser: Browser) -> None
 
 def test_every_page_names_dead_members_and_lost_quorum(browser: Browser) -> None:
     banner = "document.querySelector('.outage').innerText"
-    with cluster(["ours"] * 3) as made:
+    with cluster(["quorate"] * 3) as made:
         survivor, second, third = made.members
         with BlockingClient(survivor.endpoint) as client:
             ids = {each.name: f"{each.ID:x}" for each in client.members()}
@@ -432,7 +432,7 @@ def test_a_deletion_that_was_overtaken_is_shown_anew(page: Browser, client: Bloc
 
 def test_a_deletion_whose_answer_was_lost(browser: Browser) -> None:
     """It happens once the members find each other again, and can be undone."""
-    with cluster(["ours"] * 3) as made, BlockingClient([each.endpoint for each in made.members]) as client:
+    with cluster(["quorate"] * 3) as made, BlockingClient([each.endpoint for each in made.members]) as client:
         ids = {}
         for member in made.members:
             with BlockingClient(member.endpoint) as one:
@@ -464,7 +464,7 @@ def test_a_deletion_whose_answer_was_lost(browser: Browser) -> None:
 
 def test_a_key_is_named_before_it_is_read(browser: Browser) -> None:
     """What stands beside the tree is what its buttons act on."""
-    with running("ours") as member, BlockingClient(member.endpoint) as client, console(member.endpoint) as served:
+    with running("quorate") as member, BlockingClient(member.endpoint) as client, console(member.endpoint) as served:
         client.put("/a", "value of a")
         client.put("/b", "value of b")
         browser.open(served.next_address())
@@ -541,7 +541,7 @@ def test_a_new_key_below_a_name_that_is_no_text(page: Browser, client: BlockingC
 
 def test_a_cluster_that_does_not_answer(browser: Browser) -> None:
     """Pages that stay open say so, and so does what was clicked."""
-    with running("ours") as member, console(member.endpoint, "--write") as served:
+    with running("quorate") as member, console(member.endpoint, "--write") as served:
         browser.open(served.next_address())
         browser.until("document.querySelector('h1')?.innerText === 'No problems found'")
         member.stop()
@@ -557,7 +557,7 @@ def test_a_cluster_that_does_not_answer(browser: Browser) -> None:
 
 def test_keys_that_one_member_alone_tells(browser: Browser) -> None:
     """They may be old."""
-    with cluster(["ours"] * 3) as made, console(made.members[0].endpoint) as served:
+    with cluster(["quorate"] * 3) as made, console(made.members[0].endpoint) as served:
         made.puts(made.members[0], ["/a"])
         for member in made.members[1:]:
             member.kill()
@@ -569,7 +569,7 @@ def test_keys_that_one_member_alone_tells(browser: Browser) -> None:
 
 def test_members_that_others_reach_are_not_down(browser: Browser) -> None:
     """As through `kubectl port-forward` to one of them."""
-    with cluster(["ours"] * 3, [NOWHERE]) as made, console(made.members[0].endpoint) as served:
+    with cluster(["quorate"] * 3, [NOWHERE]) as made, console(made.members[0].endpoint) as served:
         browser.open(served.next_address())
         browser.until(f"{TEXT}.includes('tolerates 1 member failure') && {TEXT}.includes('No problems found')")
         browser.run("location.hash = '#/members'")
@@ -662,7 +662,7 @@ def test_changes_show_as_they_happen(page: Browser, client: BlockingClient) -> N
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_changes_go_on_after_an_outage(browser: Browser, kind: str) -> None:
     with cluster([kind] * 3) as made:
         endpoints = ",".join([each.endpoint for each in made.members])
@@ -761,7 +761,7 @@ def test_signing_in(page: Browser, client: BlockingClient, member: Member) -> No
 
 def test_signing_in_leaves_the_editor(browser: Browser) -> None:
     with (
-        running("ours") as member,
+        running("quorate") as member,
         BlockingClient(member.endpoint) as client,
         console(member.endpoint, "--write") as served,
     ):

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.client import BlockingClient
 from tests.e2e.console.serving import console
-from tests.support.oracle import OUR_ETCDUTL, Member, run, running
+from tests.support.oracle import QUORATE_ETCDUTL, Member, run, running
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -21,13 +21,13 @@ def restore(member: Member, backup: Path) -> None:
     shutil.rmtree(member.data_dir)
     name, url = member.name, member.peer_url
     flags = [f"--data-dir={member.data_dir}", f"--name={name}", f"--initial-cluster={name}={url}"]
-    done = run(*OUR_ETCDUTL, "snapshot", "restore", str(backup), *flags, f"--initial-advertise-peer-urls={url}")
+    done = run(*QUORATE_ETCDUTL, "snapshot", "restore", str(backup), *flags, f"--initial-advertise-peer-urls={url}")
     assert done.returncode == 0, done.stderr
     member.start()
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_what_was_asked_before_a_restore_changes_nothing_behind_it(kind: str, tmp_path: Path) -> None:
     """Neither a deletion nor its undoing, also once the log is as long as it was; and Live says that it lacks some."""
     with running(kind) as member, console(member.endpoint, "--write") as served:

@@ -29,7 +29,7 @@ from quorate.console.serve import UNAUTHENTICATED_MAX
 from quorate.ops.probe.access import Access
 from quorate.proto.kv_pb2 import Event
 from tests.e2e.console.serving import ON_DEMAND, Console, console
-from tests.support.oracle import OUR_ETCDCTL, Member, environment, running
+from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, running
 from tests.support.waiting import until
 
 HTML = "<img src=x onerror=alert(1)>"
@@ -354,7 +354,7 @@ def test_changes_that_nobody_saw(served: Console, client: BlockingClient) -> Non
 
 def test_changes_go_on_once_the_cluster_has_a_shorter_history() -> None:
     """As after it was restored from a backup."""
-    with running("ours") as member, console(member.endpoint) as served:
+    with running("quorate") as member, console(member.endpoint) as served:
         with BlockingClient(member.endpoint) as client:
             for number in range(20):
                 client.put("/w/a", str(number))
@@ -437,7 +437,7 @@ def test_the_browser_is_led_by_a_file_of_its_user(member: Member, tmp_path: Path
     browser = tmp_path / "www-browser"
     browser.write_text(f'#!/bin/sh\necho "$1" > {seen}.new\nmv {seen}.new {seen}\nread _ < {leave}\n')
     browser.chmod(0o755)
-    command = [*OUR_ETCDCTL, f"--endpoints={member.endpoint}", "console"]
+    command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "console"]
     env = environment() | {"BROWSER": f"{browser} %s", "HOME": str(tmp_path)}
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=env) as process:
         try:

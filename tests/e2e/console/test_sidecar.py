@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.ops.terminal import Terminal
-from tests.support.oracle import Member, environment, free_port, our_command, our_path, run
+from tests.support.oracle import Member, environment, free_port, quorate_command, quorate_path, run
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -37,7 +37,7 @@ def is_served(port: int) -> bool:
 def test_it_lives_as_long_as_the_member(number: signal.Signals) -> None:
     """What the member advertises need not lead back to it from its own machine."""
     flags = ["--listen-console-url=http://127.0.0.1:0", "--advertise-client-urls=http://member.invalid:2379"]
-    member = Member("ours", flags=flags)
+    member = Member("quorate", flags=flags)
     try:
         address = address_of(member.start())
         opener = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
@@ -59,7 +59,7 @@ def test_it_lives_as_long_as_the_member(number: signal.Signals) -> None:
 
 def test_it_is_started_again_when_something_has_killed_it() -> None:
     """A value that takes all memory, for example."""
-    member = Member("ours", flags=["--listen-console-url=http://127.0.0.1:0"])
+    member = Member("quorate", flags=["--listen-console-url=http://127.0.0.1:0"])
     try:
         address = address_of(member.start())
         assert member.process is not None
@@ -73,7 +73,7 @@ def test_it_is_started_again_when_something_has_killed_it() -> None:
 
 
 def test_it_runs_nothing_of_the_folder_that_the_member_was_started_in() -> None:
-    member = Member("ours", flags=["--listen-console-url=http://127.0.0.1:0"])
+    member = Member("quorate", flags=["--listen-console-url=http://127.0.0.1:0"])
     try:
         Path(member.owned, "starlette.py").write_text("raise SystemExit('a stranger has written this')")
         address_of(member.start())
@@ -91,7 +91,7 @@ def test_a_terminal_shows_the_address(tmp_path: Path) -> None:
         f"--listen-peer-urls={peer}",
     ]
     flags += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
-    with Terminal([*our_command(), *flags], environment({"PYTHONPATH": our_path()})) as terminal:
+    with Terminal([*quorate_command(), *flags], environment({"PYTHONPATH": quorate_path()})) as terminal:
         terminal.until(lambda: re.search(rb"^console: http://127.0.0.1:\d+/\?token=\S+\r$", terminal.raw, re.M))
 
 
@@ -103,8 +103,8 @@ def test_a_terminal_shows_the_address(tmp_path: Path) -> None:
     ],
 )
 def test_urls_that_cannot_be(url: str, problem: str, tmp_path: Path) -> None:
-    command = [*our_command(), f"--listen-console-url={url}"]
-    env = {"PYTHONPATH": our_path()}
+    command = [*quorate_command(), f"--listen-console-url={url}"]
+    env = {"PYTHONPATH": quorate_path()}
     done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=tmp_path, env=env)
     assert done.returncode == 1
     assert problem in done.stderr

@@ -91,11 +91,11 @@ def blank(rng: random.Random, content: bytes, unit: int) -> bytes:
 
 
 DAMAGES: list[Damage] = [flip, flip, truncate, swap, blank]
-# Which directories have which file; "real" is real etcd's.
+# Which directories have which file; "upstream" is real etcd's.
 KINDS = {
-    "db": ["young", "old", "real"],
-    "wal": ["young", "old", "real"],
-    "snap": ["old", "real"],
+    "db": ["young", "old", "upstream"],
+    "wal": ["young", "old", "upstream"],
+    "snap": ["old", "upstream"],
     "snap.db": ["received"],
 }
 TARGETS = ("db", "wal", "snap", "snap.db", "snapshot", "unsigned snapshot")

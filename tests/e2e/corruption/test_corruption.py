@@ -8,7 +8,7 @@ from tests.e2e.corruption.cases import BAD, CLEAN, REFUSED, SHORTENED, TARGETS, 
 from tests.e2e.corruption.world import base, healthy, start
 
 CASES = 60  # a seed
-KINDS = ("young", "old", "received", "real")
+KINDS = ("young", "old", "received", "upstream")
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 

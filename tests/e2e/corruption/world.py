@@ -131,8 +131,8 @@ def _work(node: Node, rng: random.Random, count: int, answers: list[Answer]) -> 
 @functools.cache
 def base(kind: str) -> Files:
     """Return the files of a member that was killed: "young" without snapshots, "old" with them, "received" between
-    a leader's snapshot and the start that puts its database in place; "real" is real etcd's, with snapshots."""
-    if kind == "real":
+    a leader's snapshot and the start that puts its database in place; "upstream" is real etcd's, with snapshots."""
+    if kind == "upstream":
         return _real()
     rng = random.Random(kind)
     count = 1_000_000 if kind == "young" else 60
@@ -169,7 +169,7 @@ def base(kind: str) -> Files:
 
 
 def _real() -> Files:
-    member = Member("real", flags=["--snapshot-count=60"])
+    member = Member("upstream", flags=["--snapshot-count=60"])
     member.health_path = "/health?exclude=NOSPACE"
     try:
         member.start()

@@ -121,7 +121,9 @@ def main() -> int:
     parser.add_argument("--members", type=int, default=3, help="initial cluster size; a single member never gets peers")
     parser.add_argument("--steps", type=int, default=100, help="number of disturbances")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32), help="default: random")
-    parser.add_argument("--kind", choices=["ours", "real"], default="ours", help="ours: Quorate; real: upstream etcd")
+    parser.add_argument(
+        "--kind", choices=["quorate", "upstream"], default="quorate", help="ours: Quorate; real: upstream etcd"
+    )
     names = [one.name for one in DISTURBANCES]
     parser.add_argument(
         "--only",

@@ -24,14 +24,14 @@ SHORT = (
 @pytest.mark.oracle
 @pytest.mark.process
 def test_nothing_acknowledged_is_lost_by_one_member() -> None:
-    made = run("ours", 1, 1, make_plan(1, 1, 4, ("kill_one", "kill_while_starting")))
+    made = run("quorate", 1, 1, make_plan(1, 1, 4, ("kill_one", "kill_while_starting")))
     assert made.history.acknowledged > 100
 
 
 @pytest.mark.oracle
 @pytest.mark.process
 def test_nothing_acknowledged_is_lost_by_three_members() -> None:
-    made = run("ours", 3, 1, make_plan(1, 3, len(SHORT), SHORT))
+    made = run("quorate", 3, 1, make_plan(1, 3, len(SHORT), SHORT))
     assert made.history.acknowledged > 100
 
 

@@ -20,7 +20,7 @@ import pytest
 
 from quorate.client import BlockingClient, EtcdError, TlsOptions
 from tests.e2e.deploy.files import Addresses, certs, image_command, services, unit_settings
-from tests.support.oracle import environment, our_command, our_path, real_binary
+from tests.support.oracle import environment, quorate_command, quorate_path, upstream_binary
 
 pytestmark = pytest.mark.process
 
@@ -50,11 +50,11 @@ class Started:
 
     def start(self, notify: str = "") -> None:
         """Start the process."""
-        env = environment({"PYTHONPATH": our_path(), **self.settings})
+        env = environment({"PYTHONPATH": quorate_path(), **self.settings})
         if notify:
             env["NOTIFY_SOCKET"] = notify
         with open(self.folder / "log", "ab") as log:
-            self.process = subprocess.Popen([*our_command(), *self.words], env=env, cwd=self.folder, stderr=log)
+            self.process = subprocess.Popen([*quorate_command(), *self.words], env=env, cwd=self.folder, stderr=log)
 
     def probe(self, path: str) -> int:
         """Return the status with which the metrics listener answers a probe; 0 when nobody answers."""
@@ -111,7 +111,7 @@ class Started:
         """Run the real etcdctl with the client's certificate."""
         flags = [f"--endpoints={self.endpoint}", f"--cacert={self.ca}", f"--cert={self.cert}", f"--key={self.key}"]
         done = subprocess.run(
-            [real_binary("etcdctl"), *flags, *words], capture_output=True, text=True, timeout=30, check=False
+            [upstream_binary("etcdctl"), *flags, *words], capture_output=True, text=True, timeout=30, check=False
         )
         assert done.returncode == 0, done.stderr
         return done.stdout
@@ -185,7 +185,7 @@ def test_compose(tmp_path: Path, members: list[Started]) -> None:
     service = next(iter(services().values()))
     assert service["healthcheck"]["test"] == ["CMD", "etcdctl", "endpoint", "health"]
     own = {name: value for name, value in members[0].settings.items() if name.startswith("ETCDCTL_")}
-    words = [real_binary("etcdctl"), "endpoint", "health"]
+    words = [upstream_binary("etcdctl"), "endpoint", "health"]
     assert subprocess.run(words, env=own, timeout=30, check=False).returncode == 0
 
 

@@ -14,7 +14,7 @@ import pytest
 from tests.e2e.deploy.files import DEPLOY
 from tests.e2e.deploy.machines import Machine, Site, missing
 from tests.e2e.deploy.page import commands, healthy
-from tests.support.oracle import ROOT, real_release
+from tests.support.oracle import ROOT, upstream_release
 
 pytestmark = pytest.mark.process
 
@@ -121,7 +121,7 @@ def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
 @pytest.mark.oracle
 def test_roll_back_to_etcd_and_migrate_again(site: Site) -> None:
     """The order is the reverse of the page's, because the members start as Quorate."""
-    etcd = real_release("3.6", "etcd")
+    etcd = upstream_release("3.6", "etcd")
     _, _, replace, check, _ = commands("Migrate", "migrating.md")
     back = "".join(commands("Roll back", "migrating.md"))
     machines = list(site.machines.values())

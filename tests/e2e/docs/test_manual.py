@@ -11,7 +11,7 @@ import pytest
 
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.lab import CREATE, HEALTH, MEMBERS, START, Lab, healthy_count
-from tests.support.oracle import real_release
+from tests.support.oracle import upstream_release
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -193,7 +193,7 @@ def test_continuous_backup_and_restore(lab: Lab) -> None:
 
 def start_upstream(lab: Lab, release: str) -> None:
     (link,) = commands("Before you start", "migrating.md")
-    lab.run(f"UPSTREAM={real_release(release, 'etcd')}\n{link}")
+    lab.run(f"UPSTREAM={upstream_release(release, 'etcd')}\n{link}")
     start(lab)
 
 
@@ -217,7 +217,7 @@ def test_migrate_and_roll_back(unstarted: Lab, release: str) -> None:
         lab.run("".join(commands("Roll back to 3.6", "migrating.md")))
     if release == "3.5":
         via_3_6, downgrade, to_3_5 = commands("Roll back to 3.5", "migrating.md")
-        lab.run_on_each(f"UPSTREAM={real_release('3.6', 'etcd')}\n{via_3_6}{back}")
+        lab.run_on_each(f"UPSTREAM={upstream_release('3.6', 'etcd')}\n{via_3_6}{back}")
         lab.run(downgrade)
         lab.run_on_each(to_3_5)
     assert [healthy_count(output) for output in lab.run_on_each(back)] == [3, 3, 3]

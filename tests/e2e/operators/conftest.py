@@ -11,7 +11,7 @@ import pytest
 from tests.e2e.operators.site import Site
 
 
-@pytest.fixture(scope="module", params=["ours", "real"])
+@pytest.fixture(scope="module", params=["quorate", "upstream"])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """A site for the tests of a module, with members of ours, then of the real kind."""
     found = Site(request.param, tmp_path_factory.mktemp(f"site-{request.param}"))
@@ -19,7 +19,7 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     found.close()
 
 
-@pytest.fixture(params=["ours", "real"])
+@pytest.fixture(params=["quorate", "upstream"])
 def tool(request: pytest.FixtureRequest) -> str:
     """The commands that operators type: ours, or the real ones."""
     chosen: str = request.param
@@ -41,8 +41,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for item in items
         if isinstance(item, pytest.Function)
         and hasattr(item, "callspec")
-        and item.callspec.params.get("site") == "real"
-        and item.callspec.params.get("tool") == "real"
+        and item.callspec.params.get("site") == "upstream"
+        and item.callspec.params.get("tool") == "upstream"
     ]
     config.hook.pytest_deselected(items=both_real)
     items[:] = [item for item in items if item not in both_real]

@@ -22,7 +22,15 @@ from pathlib import Path
 
 from quorate.cli.certs.command import make, parse
 from tests.compat.parity.pair import level
-from tests.support.oracle import OUR_ETCDCTL, OUR_ETCDUTL, environment, free_port, our_command, our_path, real_release
+from tests.support.oracle import (
+    QUORATE_ETCDCTL,
+    QUORATE_ETCDUTL,
+    environment,
+    free_port,
+    quorate_command,
+    quorate_path,
+    upstream_release,
+)
 
 READY_S = 60
 
@@ -48,7 +56,7 @@ class Running:
 
     def start(self, extra: list[str] | None = None) -> Running:
         """Start the process."""
-        env = environment({"PYTHONPATH": our_path(), **self.env})
+        env = environment({"PYTHONPATH": quorate_path(), **self.env})
         self.folder.mkdir(exist_ok=True)
         with open(self.folder / "log", "ab") as log:
             self.process = subprocess.Popen(
@@ -95,7 +103,7 @@ class Running:
 
 
 class Site:
-    """One site; `kind` is "real" or "ours", for its members."""
+    """One site; `kind` is "upstream" or "quorate", for its members."""
 
     def __init__(self, kind: str, folder: Path) -> None:
         self.kind = kind
@@ -103,14 +111,14 @@ class Site:
         self.pki = folder / "pki"
         self.members: list[Running] = []
         self._ports: dict[str, int] = {}
-        for tool in ("ours", "real"):
+        for tool in ("quorate", "upstream"):
             self._put_tools(tool)
 
     def _put_tools(self, tool: str) -> None:
         place = self.folder / f"bin-{tool}"
         place.mkdir()
-        for name, ours in (("etcdctl", OUR_ETCDCTL), ("etcdutl", OUR_ETCDUTL)):
-            command = list(ours) if tool == "ours" else [real_release("3.5", name)]
+        for name, quorate in (("etcdctl", QUORATE_ETCDCTL), ("etcdutl", QUORATE_ETCDUTL)):
+            command = list(quorate) if tool == "quorate" else [upstream_release("3.5", name)]
             self._script(place / name, command)
         self._script(place / "etcd", self.etcd())
 
@@ -121,7 +129,7 @@ class Site:
 
     def etcd(self) -> list[str]:
         """Return the command that starts a member of this site's kind."""
-        return [real_release("3.5", "etcd")] if self.kind == "real" else our_command()
+        return [upstream_release("3.5", "etcd")] if self.kind == "upstream" else quorate_command()
 
     def certificates(self, layout: str, names: str = "localhost,127.0.0.1") -> Path:
         """Make the certificates of the site."""

@@ -58,7 +58,7 @@ def pod(site: Site) -> Site:
         "deployments/default/web",
         "services/specs/default/kubernetes",
     ):
-        site.typed("real", f"{ALIAS}\netl put /registry/{key} 'value of {key}'")
+        site.typed("upstream", f"{ALIAS}\netl put /registry/{key} 'value of {key}'")
     return site
 
 
@@ -85,7 +85,7 @@ def test_the_options_that_the_notes_list(pod: Site, tool: str) -> None:
     assert pod.typed(tool, f"{ALIAS}\netl {options} get /registry/namespaces/kube-system --print-value-only") == (
         "value of namespaces/kube-system\n"
     )
-    help_text = pod.typed(tool, "etcdctl -h" if tool == "real" else "etcdctl options")  # as 3.7's help says
+    help_text = pod.typed(tool, "etcdctl -h" if tool == "upstream" else "etcdctl options")  # as 3.7's help says
     for option in options.split():
         assert option.partition("=")[0] in help_text
 
@@ -122,7 +122,7 @@ def test_a_snapshot_is_saved_and_verified(pod: Site, tool: str, place: Path) -> 
     assert path.stat().st_size > 4096
     table = pod.typed(tool, f"export ETCDCTL_API=3\netcdctl --write-out=table snapshot status {path}")
     assert re.fullmatch(STATUS_TABLE, table), table
-    assert ("VERSION" in table) == (tool == pod.kind == "ours")
+    assert ("VERSION" in table) == (tool == pod.kind == "quorate")
 
 
 @pytest.mark.parametrize("where", ["endpoint", "data-dir"])

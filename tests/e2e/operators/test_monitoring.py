@@ -18,7 +18,7 @@ def member(site: Site) -> Site:
     words = ["--listen-peer-urls=http://10.0.0.9:2380", "--advertise-client-urls=http://10.0.0.9:2379"]
     site.member("watched", ["--listen-client-urls=http://10.0.0.9:2379", *words]).start().wait_ready()
     for number in range(5):
-        site.typed("real", f"etcdctl --endpoints=10.0.0.9:2379 put key{number} value")
+        site.typed("upstream", f"etcdctl --endpoints=10.0.0.9:2379 put key{number} value")
     return site
 
 

@@ -76,4 +76,4 @@ def test_a_failed_member_is_replaced(site: Site, tool: str) -> None:
     site.members.clear()
     site.folder.joinpath("done").touch()
     for number in (1, 2, 3, 4):
-        site.typed("real", f"rm -rf {site.folder}/member{number}")
+        site.typed("upstream", f"rm -rf {site.folder}/member{number}")

@@ -135,39 +135,39 @@ def test_the_cluster_works(masters: Site, tool: str) -> None:
 
 
 def test_cluster_health(masters: Site) -> None:
-    healthy = masters.typed("ours", f"etcdctl {V2} --endpoints {ENDPOINTS} cluster-health")
+    healthy = masters.typed("quorate", f"etcdctl {V2} --endpoints {ENDPOINTS} cluster-health")
     lines = healthy.splitlines()
     for line in lines[:3]:
         assert re.fullmatch(r"member [0-9a-f]+ is healthy: got healthy result from https://127.0.0.1:\d+", line), line
     assert lines[3:] == ["cluster is healthy"]
     assert (
-        masters.typed("ours", f"alias etcdctl='etcdctl {V2} --endpoints {ENDPOINTS}'\netcdctl cluster-health")
+        masters.typed("quorate", f"alias etcdctl='etcdctl {V2} --endpoints {ENDPOINTS}'\netcdctl cluster-health")
         == healthy
     )
 
 
 def test_members_in_the_older_forms(masters: Site) -> None:
     ctl = f"etcdctl {V2} -endpoints={ENDPOINTS}"
-    listed = masters.typed("ours", f"{ctl} member list")
+    listed = masters.typed("quorate", f"{ctl} member list")
     form = r"([0-9a-f]+): name=(\S+) peerURLs=(\S+) clientURLs=(\S+) isLeader=(true|false)"
     found = [re.fullmatch(form, line) for line in listed.splitlines()]
     assert all(found), listed
     assert sorted(each[2] for each in found if each) == ["master01", "master02", "master03"]
     assert [each[5] for each in found if each].count("true") == 1
-    added = masters.typed("ours", f"{ctl} member add master04 https://192.168.100.203:2380")
+    added = masters.typed("quorate", f"{ctl} member add master04 https://192.168.100.203:2380")
     match = re.match(r"Added member named master04 with ID ([0-9a-f]+) to cluster\n", added)
     assert match, added
     assert 'ETCD_NAME="master04"' in added
-    updated = masters.typed("ours", f"{ctl} member update {match[1]} https://192.168.100.204:2380")
+    updated = masters.typed("quorate", f"{ctl} member update {match[1]} https://192.168.100.204:2380")
     assert updated == f"Updated member with ID {match[1]} in cluster\n"
-    removed = masters.typed("ours", f"{ctl} member remove {match[1]}")
+    removed = masters.typed("quorate", f"{ctl} member remove {match[1]}")
     assert removed == f"Removed member {match[1]} from cluster\n"
 
 
 def test_they_stop_in_turn_and_come_back(masters: Site) -> None:
-    masters.typed("ours", f"etcdctl {V3} --endpoints {ENDPOINTS} put kept b")
+    masters.typed("quorate", f"etcdctl {V3} --endpoints {ENDPOINTS} put kept b")
     for member in masters.members:
         status = member.stop()
         assert status in (0, -signal.SIGTERM, 143)
         member.start().wait_ready()
-        assert masters.typed("ours", f"etcdctl {V3} --endpoints {ENDPOINTS} get kept --print-value-only") == "b\n"
+        assert masters.typed("quorate", f"etcdctl {V3} --endpoints {ENDPOINTS} get kept --print-value-only") == "b\n"

@@ -32,7 +32,7 @@ from tests.e2e.ops.test_recorder import settled
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.world import tls_cluster, tls_member
-from tests.support.oracle import OUR_ETCDCTL, Member, environment, free_port, run, running
+from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, free_port, run, running
 
 PAGE = Scrape(200, "OK", "<html>\nWelcome to nginx\n</html>\n", 0.0, ())
 
@@ -159,7 +159,7 @@ def test_two_addresses_of_one_member_are_one_cluster(etcd: EmbeddedMember) -> No
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_tls_client_never_sends_credentials_in_plaintext(kind: str, tmp_path: Path) -> None:
     """TLS ends at a balancer, and members advertise their addresses behind it."""
     authority = Authority(tmp_path)
@@ -216,15 +216,15 @@ def test_where_credentials_go(named: list[str], found: str, is_safe: bool) -> No
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_through_a_proxy(kind: str) -> None:
     """It names itself as the only member."""
-    with running("ours") as member:
+    with running("quorate") as member:
         for words in (("put", "a", "1"), ("del", "a"), ("put", "a", "2")):
             member.etcdctl(*words)
         words = (f"--endpoints={member.endpoint}", "--advertise-client-url=127.0.0.1:1")
         with Proxy(kind, "grpc-proxy", *words) as proxy:
-            ctl = [*OUR_ETCDCTL, f"--endpoints={proxy.endpoint}"]
+            ctl = [*QUORATE_ETCDCTL, f"--endpoints={proxy.endpoint}"]
             found = run(*ctl, "doctor")
             assert found.stdout == (
                 f"not checked: member list: {proxy.endpoint} is a gRPC proxy; add a member to --endpoints\n"
@@ -244,7 +244,7 @@ def test_through_a_proxy(kind: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_port_is_open_if_no_certificate_is_required(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd")
@@ -261,7 +261,7 @@ def test_port_is_open_if_no_certificate_is_required(kind: str, tmp_path: Path) -
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_what_members_show_each_other(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     client = authority.issue("client", "client", uses=("client",))
@@ -276,7 +276,7 @@ def test_what_members_show_each_other(kind: str, tmp_path: Path) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_intermediate_ca_expires_before_its_leaf(kind: str, tmp_path: Path) -> None:
     root = Authority(tmp_path / "root", "root")
     middle = Authority(tmp_path / "middle", "middle", parent=root, valid=timedelta(hours=2))

@@ -13,7 +13,7 @@ from quorate.client import BlockingClient
 from tests.compat.auth.test_signed import option
 from tests.e2e.cluster.harness import cluster
 from tests.e2e.console.serving import console
-from tests.support.oracle import OUR_ETCDCTL, Member, environment, run, running
+from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
 from tests.support.waiting import until
 
 FLAGS = [
@@ -45,7 +45,7 @@ print(session._headers[0][1].decode(), end="")
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
     """That takes a majority, which is gone: the moment to decide whether to force a new cluster."""
     with cluster([kind] * 3) as made:
@@ -54,9 +54,9 @@ def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
         for each in others:
             each.kill()
         flags = [f"--endpoints={','.join(each.endpoint for each in reversed(made.members))}", "--user=root:secret"]
-        found = run(*OUR_ETCDCTL, *flags, "doctor")
+        found = run(*QUORATE_ETCDCTL, *flags, "doctor")
         assert f"log in to {first.endpoint}: the member is running, but a login requires quorum" in found.stderr
-        command = [*OUR_ETCDCTL, *flags, "--command-timeout=1s", "top", "-w", "json"]
+        command = [*QUORATE_ETCDCTL, *flags, "--command-timeout=1s", "top", "-w", "json"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
             assert top.stdout is not None
             for moment in map(json.loads, top.stdout):
@@ -69,7 +69,7 @@ def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.4", "3.6", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.4", "3.6", "3.7"])
 def test_they_work_with_a_signed_token(kind: str, tmp_path: Path) -> None:
     with running(kind, flags=["--bcrypt-cost=4", option(tmp_path, "RS256")]) as member:
         with BlockingClient(member.endpoint) as client:
@@ -79,13 +79,13 @@ def test_they_work_with_a_signed_token(kind: str, tmp_path: Path) -> None:
         flags = [*FLAGS, f"--auth-jwt-token={signed(member)}"]
 
         def ctl(*words: str, status: int = 0) -> str:
-            done = run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *flags, *words)
+            done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *flags, *words)
             assert (done.returncode, done.stderr) == (status, "")
             return done.stdout
 
         told = json.loads(ctl("du", "-w", "json"))
         assert (told["keys"], told["bytes"], told["largestValue"]) == (2, 111, 100)
-        if kind == "ours":
+        if kind == "quorate":
             assert told["history"] == 11
         else:
             assert told["inUse"] > 1000
@@ -94,7 +94,7 @@ def test_they_work_with_a_signed_token(kind: str, tmp_path: Path) -> None:
         old = ["old-version"] if kind == "3.4" else []
         found = json.loads(ctl("doctor", "-w", "json", status=len(old)))
         assert ([each["check"] for each in found["findings"]], found["unknown"]) == (old, [])
-        command = [*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *flags, "top"]
+        command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *flags, "top"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
             assert top.stdout is not None
             moment = json.loads(top.stdout.readline())
@@ -110,9 +110,9 @@ def look_at_all(member: Member) -> None:
     """Use whatever only looks: the commands and the console's pages."""
     words = (["doctor"], ["du"], ["history", "a"], ["get", "a", "--at=1s"], ["get", "a", "-w", "yaml"])
     for each in words:
-        done = run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *each)
+        done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *each)
         assert done.stdout or "stores no timestamps" in done.stderr, done
-    command = [*OUR_ETCDCTL, f"--endpoints={member.endpoint}", "top", "--interval=200ms"]
+    command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "top", "--interval=200ms"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
         assert top.stdout is not None
         assert [json.loads(top.stdout.readline())["leader"] for _ in range(3)][2]
@@ -124,7 +124,7 @@ def look_at_all(member: Member) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.4", "3.5", "3.6", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.4", "3.5", "3.6", "3.7"])
 def test_diagnostics_write_no_raft_entries(kind: str) -> None:
     with running(kind) as member, BlockingClient(member.endpoint) as client:
         until(lambda: json.loads(member.get("/version"))["etcdcluster"] != "not_decided")

@@ -26,7 +26,7 @@ from quorate.ops.probe.clients import NEEDS_ROOT, UNSUPPORTED, fetch_clients, fe
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cli.commands import QUORATE
 from tests.e2e.cluster.harness import cluster
-from tests.support.oracle import OUR_ETCDCTL, Member, environment, run, running
+from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -70,7 +70,7 @@ def encoded(**keys: str) -> dict[str, str]:
 def stopped_watcher(member: Member, prefix: str) -> Iterator[None]:
     """Run `etcdctl watch`, and stop its process once it watches."""
     before = member.watchers()
-    words = [*OUR_ETCDCTL, f"--endpoints={member.url}", "watch", "--prefix", prefix]
+    words = [*QUORATE_ETCDCTL, f"--endpoints={member.url}", "watch", "--prefix", prefix]
     with subprocess.Popen(words, stdout=subprocess.DEVNULL, env=environment()) as process:
         try:
             until(lambda: member.watchers() > before)
@@ -102,7 +102,7 @@ def unread_gateway_watch(member: Member, prefix: str, websocket: bool) -> Iterat
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[Member]:
-    with running("ours", flags=ALL_SLOW) as member:
+    with running("quorate", flags=ALL_SLOW) as member:
         yield member
 
 
@@ -224,7 +224,7 @@ def test_the_response_is_bounded_and_sorted(node: Member) -> None:
 
 
 def test_only_root_sees_clients_and_their_users() -> None:
-    with running("ours", flags=[*ALL_SLOW, "--bcrypt-cost=4"]) as member:
+    with running("quorate", flags=[*ALL_SLOW, "--bcrypt-cost=4"]) as member:
         for words in ("user add root:r", "user grant-role root root", "user add app:a", "auth enable"):
             assert member.etcdctl(*words.split()).returncode == 0
         assert "permission denied" in member.etcdctl("--user=app:a", "get", "k").stderr
@@ -241,11 +241,11 @@ def test_only_root_sees_clients_and_their_users() -> None:
 
 @pytest.mark.slow
 def test_a_mixed_cluster_reports_its_quorate_members() -> None:
-    with cluster(["ours", "ours", "real"], ALL_SLOW) as members:
-        first, _, real = members.members
-        follower = next(each for each in members.followers() if each is not real)
+    with cluster(["quorate", "quorate", "upstream"], ALL_SLOW) as members:
+        first, _, upstream = members.members
+        follower = next(each for each in members.followers() if each is not upstream)
         members.ctl(follower, "put", "k", "v")
-        done = quorate(real, "clients")
+        done = quorate(upstream, "clients")
         slow = report(first, "slow", "--limit=1000")
     assert (done.returncode, done.stderr) == (0, f"not included: m3: {UNSUPPORTED}\n")
     assert "on 2 members" in done.stdout
@@ -256,7 +256,7 @@ def test_a_mixed_cluster_reports_its_quorate_members() -> None:
 
 @pytest.mark.slow
 def test_doctor_finds_both_in_the_metrics_of_upstream() -> None:
-    with running("real") as member, ThreadPoolExecutor(1) as pool:
+    with running("upstream") as member, ThreadPoolExecutor(1) as pool:
         refused = quorate(member, "slow")
         assert (refused.returncode, UNSUPPORTED in refused.stderr) == (1, True)
         fill(member, "/big/")

@@ -38,7 +38,7 @@ from quorate.testing import EmbeddedMember
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.world import TlsMember, tls_cluster
-from tests.support.oracle import OUR_ETCDCTL, Member, free_port, run
+from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, run
 from tests.support.waiting import until
 
 ALWAYS = {"3.5": ["old-version"]}  # of that, tests have 3.5.1
@@ -497,7 +497,7 @@ def test_a_learner_gets_a_vote_only_where_that_costs_no_quorum() -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_one_of_the_first_three_has_never_come_up(kind: str) -> None:
     """Its name is known from --initial-cluster."""
     made = Cluster([kind] * 3)
@@ -541,7 +541,7 @@ def test_endpoint_that_closes_connections_is_unresponsive() -> None:
 @pytest.mark.process
 @pytest.mark.parametrize("words", ["doctor", "du", "history k", "top", "get k --at=1s"])
 def test_an_endpoint_without_a_port(words: str) -> None:
-    done = run(*OUR_ETCDCTL, "--endpoints=127.0.0.1:1,localhost", *words.split())
+    done = run(*QUORATE_ETCDCTL, "--endpoints=127.0.0.1:1,localhost", *words.split())
     assert done.returncode > 1
     assert done.stderr == "Error: address localhost: missing port in address\n"
 
@@ -994,12 +994,12 @@ def test_a_name_cannot_forge_lines() -> None:
 
 
 def doctor(member: Member, *words: str) -> subprocess.CompletedProcess[str]:
-    return run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", "doctor", *words)
+    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "doctor", *words)
 
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_nothing_is_found_of_a_healthy_cluster_with_tls(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd", valid=90 * DAY)
@@ -1013,7 +1013,7 @@ def test_nothing_is_found_of_a_healthy_cluster_with_tls(kind: str, tmp_path: Pat
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_findings_as_a_cluster_degrades(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 3, ["--quota-backend-bytes=1000000"]) as made:
         first = made.leader()
@@ -1057,7 +1057,7 @@ ELSEWHERE = "--advertise-client-urls=http://127.0.0.1:1,http://10.1.2.3:2379"  #
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.5", "3.6", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.6", "3.7"])
 def test_a_member_behind_another_address_its_learner_and_its_users(kind: str) -> None:
     with cluster([kind], [ELSEWHERE]) as made:
         first, always = made.members[0], ALWAYS.get(kind, [])
@@ -1082,8 +1082,8 @@ def test_endpoints_of_two_clusters(tmp_path: Path) -> None:
     server = authority.issue("server", "etcd", valid=timedelta(hours=2))
     client = authority.issue("client", "client", uses=("client",), valid=90 * DAY)
     with (
-        tls_cluster(["ours"], authority, server, client) as one,
-        tls_cluster(["real"], authority, server, client) as two,
+        tls_cluster(["quorate"], authority, server, client) as one,
+        tls_cluster(["upstream"], authority, server, client) as two,
     ):
         first, second = one.members[0], two.members[0]
         assert isinstance(first, TlsMember)
@@ -1095,7 +1095,7 @@ def test_endpoints_of_two_clusters(tmp_path: Path) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_members_go_over_to_tls_in_the_order_that_is_advised(kind: str, tmp_path: Path) -> None:
     """The procedure "Enable peer TLS" of the open-peers runbook."""
     authority = Authority(tmp_path)

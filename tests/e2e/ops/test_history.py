@@ -14,7 +14,7 @@ from quorate.client import Client
 from quorate.ops.keys.history import DELETE, PUT, Revision, history
 from quorate.ops.keys.rendering import HEX, JSON, TEXT, YAML, difference, render
 from quorate.testing import EmbeddedMember
-from tests.support.oracle import OUR_ETCDCTL, Member, run, running
+from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running
 
 
 def test_values_are_shown_as_what_they_are() -> None:
@@ -48,7 +48,7 @@ def test_a_difference_is_never_empty(old: bytes, new: bytes, changed: list[str])
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_every_revision_that_is_left(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Random puts and deletions, now and then a compaction: what is found is what was written.
 
@@ -125,12 +125,12 @@ def test_a_request_holds_as_many_long_names_as_members_take(etcd: EmbeddedMember
 
 
 def etcdctl(member: Member, *words: str) -> subprocess.CompletedProcess[str]:
-    return run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *words)
+    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *words)
 
 
 @pytest.mark.process
 def test_the_command() -> None:
-    with running("ours") as member:
+    with running("quorate") as member:
         for value in ("one\ntwo", "one\n2"):
             etcdctl(member, "put", "a", value)
         etcdctl(member, "del", "a")

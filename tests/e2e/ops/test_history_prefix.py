@@ -10,17 +10,17 @@ import pytest
 
 from quorate.client import BlockingClient, ops
 from tests.e2e.cli.commands import output
-from tests.support.oracle import PATIENCE, running
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, running
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 
-@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_changes_are_listed_and_the_hint_undoes_the_deletions(kind: str) -> None:
     with running(kind) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
 
         def history(*flags: str) -> str:
-            return output("history", f"--endpoints={member.endpoint}", *PATIENCE, "--prefix=/my app/", *flags)
+            return output("history", f"--endpoints={member.endpoint}", *LONG_TIMEOUT_FLAGS, "--prefix=/my app/", *flags)
 
         def changes(*flags: str) -> list[tuple[int, int, int, bytes]]:
             found = json.loads(history("-w", "json", *flags))["changes"]

@@ -16,7 +16,7 @@ import yaml
 from quorate.base.protowire import bytes_field, message_field, varint_field
 from quorate.ops.keys.kubernetes import PROTOBUF, UnreadableError, read_value
 from quorate.ops.keys.rendering import as_yaml, difference, document
-from tests.support.oracle import OUR_ETCDCTL, run, running
+from tests.support.oracle import QUORATE_ETCDCTL, run, running
 
 # Kinds that the API server speaks of, and never stores.
 NEVER_STORED = (
@@ -158,10 +158,10 @@ def test_every_stored_kind_is_shown_as_kubernetes_itself_does(samples: Path) -> 
 
 @pytest.mark.process
 def test_etcdctl_shows_a_document_for_each_key() -> None:
-    with running("ours") as member:
+    with running("quorate") as member:
 
         def ctl(*words: str) -> tuple[int, str, str]:
-            done = run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", *words)
+            done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *words)
             return done.returncode, done.stdout, done.stderr
 
         ctl("put", "a", '{"x":1}')

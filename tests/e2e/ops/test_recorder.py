@@ -195,7 +195,7 @@ def test_what_was_loaded_at_once_is_no_growth() -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_an_eventful_minute(kind: str) -> None:
     with cluster([kind] * 3) as made:
         first = made.leader()
@@ -247,7 +247,7 @@ def test_an_eventful_minute(kind: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_one_address_for_several_members(kind: str) -> None:
     """A load balancer leads elsewhere each time; what members advertise does not."""
     with cluster([kind] * 3) as made:
@@ -263,7 +263,7 @@ def test_one_address_for_several_members(kind: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_all_members_advertise_one_address(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """As behind one Service of Kubernetes: whoever was met anywhere is not down, nor who was not met."""
     port = free_port()

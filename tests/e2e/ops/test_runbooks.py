@@ -19,13 +19,13 @@ from quorate.ops.doctor.checks import CHECKS, check_id, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from tests.e2e.ops.test_doctor import FAULTS, healthy
-from tests.support.oracle import OUR_ETCDCTL, ROOT, run
+from tests.support.oracle import QUORATE_ETCDCTL, ROOT, run
 
 EXPLAINED = re.compile(r"--explain ([a-z-]+)")
 
 
 def doctor(*words: str) -> subprocess.CompletedProcess[str]:
-    return run(*OUR_ETCDCTL, "--endpoints=127.0.0.1:1", "doctor", *words)
+    return run(*QUORATE_ETCDCTL, "--endpoints=127.0.0.1:1", "doctor", *words)
 
 
 def test_checks_and_runbooks_match() -> None:

@@ -22,7 +22,7 @@ from quorate.ops.keys import space
 from quorate.ops.keys.space import Usage, measure
 from quorate.proto import rpc_pb2
 from quorate.testing import EmbeddedMember
-from tests.support.oracle import OUR_ETCDCTL, Member, run, running
+from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running
 
 KEYS = st.dictionaries(st.text("ab/", max_size=8).map(str.encode), st.integers(0, 100), max_size=30)
 
@@ -113,7 +113,7 @@ def present(usage: Usage) -> dict[bytes, tuple[int, int, int]]:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_it_is_what_was_written(kind: str) -> None:
     """Through random changes, compactions and a restart, whoever adds up."""
     dice = random.Random(3)
@@ -142,7 +142,7 @@ def test_it_is_what_was_written(kind: str) -> None:
             found = Usage(prefix)
             await measure(client, found, 2)
             assert present(found) == present(expected)
-            assert found.has_history == (kind == "ours")
+            assert found.has_history == (kind == "quorate")
 
     async def work(member: Member) -> None:
         async with Client(member.endpoint) as client:
@@ -266,14 +266,14 @@ def test_pages_are_small_from_the_first_on(monkeypatch: pytest.MonkeyPatch) -> N
             await measure(client, usage, 1)
             assert usage.top.keys == 150
 
-    with running("real") as member:
+    with running("upstream") as member:
         asyncio.run(work(member))
     assert max(page.ByteSize() for page in pages) < 2 * space.PAGE_BYTES
 
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_du_of_kubernetes(kind: str) -> None:
     with running(kind) as member:
         for key in ("/registry/pods/shop/a", "/registry/leases/shop/b", "compact_rev_key"):
@@ -283,21 +283,21 @@ def test_du_of_kubernetes(kind: str) -> None:
 
 
 def du(member: Member, *words: str) -> subprocess.CompletedProcess[str]:
-    return run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", "du", *words)
+    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "du", *words)
 
 
 EMPTY = {
-    "ours": "SIZE  HISTORY  SHARE  KEYS  LARGEST  PREFIX\n 0 B      0 B     0%     0      0 B  (all)\n",
-    "real": "SIZE  SHARE  KEYS  LARGEST  PREFIX\n 0 B     0%     0      0 B  (all)\nREST",
+    "quorate": "SIZE  HISTORY  SHARE  KEYS  LARGEST  PREFIX\n 0 B      0 B     0%     0      0 B  (all)\n",
+    "upstream": "SIZE  SHARE  KEYS  LARGEST  PREFIX\n 0 B     0%     0      0 B  (all)\nREST",
 }
 FULL = {
-    "ours": (
+    "quorate": (
         "  SIZE  HISTORY  SHARE  KEYS  LARGEST  PREFIX\n"
         " 28 kB      0 B    74%   240    100 B  /registry/pods/\n"
         "5.0 kB   5.0 kB    26%     1   5.0 kB  /registry/secrets/\n"
         " 33 kB   5.0 kB   100%   241   5.0 kB  (all)\n"
     ),
-    "real": (
+    "upstream": (
         "  SIZE  SHARE  KEYS  LARGEST  PREFIX\n"
         " 28 kB    85%   240    100 B  /registry/pods/\n"
         "5.0 kB    15%     1   5.0 kB  /registry/secrets/\n"
@@ -309,7 +309,7 @@ FULL = {
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_a_cluster_is_read_in_pages(kind: str) -> None:
     """Of others' history there is only what the whole database takes beside its keys."""
     rest = r"history and storage overhead: \d+ kB \(database in use: \d+ kB\)\n"

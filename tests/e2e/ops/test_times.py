@@ -79,7 +79,7 @@ def test_no_times(text: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_leases_of_kubernetes_are_clocks(kind: str) -> None:
     """A lease is renewed every 10 seconds of 2026-06-02, with other writes in between."""
 
@@ -103,7 +103,7 @@ def test_leases_of_kubernetes_are_clocks(kind: str) -> None:
                 for later_s in (0, 9.9):
                     found = await revision_at(client, at + later_s)
                     assert (found.revision, found.at) == (following - 1, at)
-            if kind == "real":  # ours has noted the true times
+            if kind == "upstream":  # ours has noted the true times
                 assert await times_of(client, [renewals[3][1], renewals[3][1] + 2]) == [renewals[3][0]] * 2
             await client.compact(renewals[20][1])
             with pytest.raises(UnknownTimeError):
@@ -140,7 +140,7 @@ def test_a_lease_that_is_renewed_no_more_is_no_clock() -> None:
             written.append((await client.put("a", "")).header.revision)
             assert await times_of(client, written[3:]) == [now_s - 1000, None, now_s]
 
-    with running("real") as member:
+    with running("upstream") as member:
         asyncio.run(work(member.endpoint))
 
 
@@ -171,13 +171,13 @@ def test_a_node_whose_clock_is_wrong_is_no_clock() -> None:
                 for time_s, revision in written.items():  # what history dates, --at finds
                     assert (await revision_at(client, time_s)).revision >= revision
 
-    with running("real") as member:
+    with running("upstream") as member:
         asyncio.run(work(member.endpoint))
 
 
 @pytest.mark.process
 def test_our_members_take_notes() -> None:
-    with running("ours") as member:
+    with running("quorate") as member:
         time.sleep(1.5)
         etcdctl(member, "put", "a", "old")
         time.sleep(2.5)
@@ -222,9 +222,9 @@ def test_times_from_another_cluster_are_ignored(monkeypatch: pytest.MonkeyPatch)
                 with pytest.raises(UnknownTimeError):
                     await revision_at(client, noted.at)
 
-    with running("ours") as near:
+    with running("quorate") as near:
         noted = asyncio.run(asyncio.wait_for(note(near.endpoint), 60))
-        with running("ours", flags=[f"--advertise-client-urls={near.url}"]) as member:
+        with running("quorate", flags=[f"--advertise-client-urls={near.url}"]) as member:
             asyncio.run(asyncio.wait_for(work(member.endpoint, noted), 60))
 
 
@@ -266,13 +266,13 @@ def test_times_of_many_revisions_are_asked_for_in_portions(monkeypatch: pytest.M
             assert len(await times_of(client, [1] * 25_000)) == 25_000
             assert [len(each.unix_nanos) for each in answers] == [10_000, 10_000, 5_000]
 
-    with running("ours") as member:
+    with running("quorate") as member:
         asyncio.run(work(member.endpoint))
 
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "real"])
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_history_works_without_permission_to_read_leases(kind: str) -> None:
     """What our member has noted is gone when it starts again."""
     with running(kind) as member:

@@ -189,7 +189,7 @@ def top(member: Member, *words: str, **env: str) -> Terminal:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_a_cluster_live(kind: str) -> None:
     with cluster([kind] * 3) as made:
         leader = made.leader()
@@ -208,7 +208,7 @@ def test_a_cluster_live(kind: str) -> None:
             terminal.type("c")
             terminal.until(lambda: "METHOD" in terminal.text)
             terminal.type("s")
-            terminal.until(lambda: ("TOOK" if kind == "ours" else "details are in the server log") in terminal.text)
+            terminal.until(lambda: ("TOOK" if kind == "quorate" else "details are in the server log") in terminal.text)
 
             terminal.resize(160, 50)
             terminal.until(lambda: "ENDPOINT" in terminal.text and terminal.lines[49].startswith("g graphs"))
@@ -229,7 +229,7 @@ def test_a_cluster_live(kind: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_a_member_that_others_reach_is_not_down(kind: str) -> None:
     """As through `kubectl port-forward` to one of them."""
     with cluster([kind] * 3, [NOWHERE]) as made:
@@ -261,7 +261,7 @@ def test_a_member_that_others_reach_is_not_down(kind: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["ours", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_a_learner_alone(kind: str) -> None:
     """It knows who leads by number, and nobody else."""
     with cluster([kind]) as made, top(made.join(kind, "--learner")) as terminal:
@@ -271,7 +271,7 @@ def test_a_learner_alone(kind: str) -> None:
 
 @pytest.mark.process
 def test_the_terminal_is_as_before() -> None:
-    with cluster(["ours"]) as made:
+    with cluster(["quorate"]) as made:
         member = made.members[0]
         for stop in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
             with top(member, NO_COLOR="1") as terminal:
@@ -335,7 +335,7 @@ def test_a_signal_at_once_gives_the_terminal_back(stop: signal.Signals) -> None:
 
 @pytest.mark.process
 def test_a_key_before_the_first_answer() -> None:
-    with cluster(["ours"]) as made, top(made.members[0]) as terminal:
+    with cluster(["quorate"]) as made, top(made.members[0]) as terminal:
         terminal.until(lambda: b"connecting to the cluster" in terminal.raw)
         terminal.type("s")
         terminal.until(lambda: "TOOK" in terminal.text)

@@ -11,7 +11,7 @@ import tomllib
 import pytest
 
 from quorate.testing import EmbeddedMember
-from tests.support.oracle import OUR_ETCDCTL, PATIENCE, ROOT, environment
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, ROOT, environment
 
 FLOOR = "5.29"
 OLDEST = "5.29.1"  # 5.29.0 is yanked
@@ -56,6 +56,6 @@ def test_client_member_and_gateway(env: dict[str, str]) -> None:
 
 
 def test_etcdctl_prints_json(env: dict[str, str], etcd: EmbeddedMember) -> None:
-    command = [*OUR_ETCDCTL, *PATIENCE, f"--endpoints={etcd.endpoint}", "member", "list", "-w", "json"]
+    command = [*QUORATE_ETCDCTL, *LONG_TIMEOUT_FLAGS, f"--endpoints={etcd.endpoint}", "member", "list", "-w", "json"]
     (member,) = json.loads(subprocess.check_output(command, env=env, timeout=100))["members"]
     assert member["clientURLs"] == [etcd.url]

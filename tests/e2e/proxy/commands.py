@@ -7,13 +7,13 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.support.oracle import environment, free_port, our_command, our_path, real_binary, run
+from tests.support.oracle import environment, free_port, quorate_command, quorate_path, run, upstream_binary
 from tests.support.waiting import until
 
 
 def command_of(kind: str) -> list[str]:
     """Return the words that start a server of this kind."""
-    return [real_binary("etcd")] if kind == "real" else our_command()
+    return [upstream_binary("etcd")] if kind == "upstream" else quorate_command()
 
 
 def once(kind: str, *words: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
@@ -23,7 +23,7 @@ def once(kind: str, *words: str, timeout: float = 30) -> subprocess.CompletedPro
 
 def etcdctl(endpoint: str, *words: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
     """Run the real etcdctl against an endpoint."""
-    return run(real_binary("etcdctl"), f"--endpoints={endpoint}", *words, timeout=timeout)
+    return run(upstream_binary("etcdctl"), f"--endpoints={endpoint}", *words, timeout=timeout)
 
 
 def without_log(text: str) -> str:
@@ -40,7 +40,7 @@ class Proxy:
         self.log_path = f"{self.folder}/log"
         words = (words[0], "start", f"--listen-addr=127.0.0.1:{self.port}", *words[1:])
         with open(self.log_path, "wb") as log:
-            full = environment({"PYTHONPATH": our_path(), **env})
+            full = environment({"PYTHONPATH": quorate_path(), **env})
             self.process = subprocess.Popen(
                 [*command_of(kind), *words], stdout=log, stderr=log, env=full, cwd=self.folder
             )

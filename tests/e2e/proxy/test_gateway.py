@@ -53,11 +53,11 @@ WORDS = [
 
 @pytest.mark.parametrize("words", WORDS)
 def test_words_and_exit_codes(words: str) -> None:
-    real, ours = (once(kind, *words.split()) for kind in ("real", "ours"))
-    assert (ours.returncode, ours.stdout) == (real.returncode, real.stdout)
+    upstream, quorate = (once(kind, *words.split()) for kind in ("upstream", "quorate"))
+    assert (quorate.returncode, quorate.stdout) == (upstream.returncode, upstream.stdout)
     # Resolver texts name the resolver.
-    assert re.sub("lookup.*|address 99999.*", "", without_log(ours.stderr)) == re.sub(
-        "lookup.*|address 99999.*", "", without_log(real.stderr)
+    assert re.sub("lookup.*|address 99999.*", "", without_log(quorate.stderr)) == re.sub(
+        "lookup.*|address 99999.*", "", without_log(upstream.stderr)
     )
 
 
@@ -123,7 +123,7 @@ def test_endpoints_take_turns_and_dead_ones_are_left_out() -> None:
     with backends("a", "b") as (a, b):
         seen, logs = [], []
         endpoints = f"--endpoints=127.0.0.1:{a.port},http://127.0.0.1:{dead},127.0.0.1:{b.port}"
-        for kind in ("real", "ours"):
+        for kind in ("upstream", "quorate"):
             proxy = Proxy(kind, "gateway", endpoints, "--retry-delay=300ms")
             try:
                 proxy.wait_log("ready to proxy")
@@ -146,7 +146,7 @@ def test_endpoints_take_turns_and_dead_ones_are_left_out() -> None:
 
 
 def test_nobody_there_means_hung_up() -> None:
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with Proxy(kind, "gateway", f"--endpoints=127.0.0.1:{free_port()}") as proxy:
             assert who(proxy) == ""
             assert who(proxy) == ""
@@ -157,7 +157,7 @@ def test_much_is_carried_both_ways() -> None:
     data = bytes(range(256)) * 40_000
     with (
         backends("echo") as (echo,),
-        Proxy("ours", "gateway", f"--endpoints=127.0.0.1:{echo.port}") as proxy,
+        Proxy("quorate", "gateway", f"--endpoints=127.0.0.1:{echo.port}") as proxy,
         socket.create_connection(("127.0.0.1", proxy.port), 20) as conn,
     ):
         threading.Thread(target=conn.sendall, args=(data,), daemon=True).start()
@@ -166,7 +166,7 @@ def test_much_is_carried_both_ways() -> None:
 
 def test_a_client_that_leaves_a_silent_member_leaves_no_socket_behind() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        proxy = Proxy("ours", "gateway", f"--endpoints=127.0.0.1:{silent.getsockname()[1]}")
+        proxy = Proxy("quorate", "gateway", f"--endpoints=127.0.0.1:{silent.getsockname()[1]}")
         try:
             proxy.wait_log("ready to proxy")
             opened = Path(f"/proc/{proxy.process.pid}/fd")
@@ -259,7 +259,7 @@ def test_it_has_as_many_descriptors_as_the_machine_permits(what: str) -> None:
     kept = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (kept[1] - 1, kept[1]))
     try:
-        proxy = Proxy("ours", what, f"--endpoints=127.0.0.1:{free_port()}")
+        proxy = Proxy("quorate", what, f"--endpoints=127.0.0.1:{free_port()}")
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, kept)
     with proxy:
@@ -267,7 +267,7 @@ def test_it_has_as_many_descriptors_as_the_machine_permits(what: str) -> None:
 
 
 def test_etcdctl_works_through_it() -> None:
-    with running("ours") as member, Proxy("ours", "gateway", f"--endpoints={member.url}") as proxy:
+    with running("quorate") as member, Proxy("quorate", "gateway", f"--endpoints={member.url}") as proxy:
         assert etcdctl(proxy.endpoint, "put", "a", "b").stdout == "OK\n"
         assert etcdctl(member.endpoint, "get", "a").stdout == "a\nb\n"
         assert f"{proxy.endpoint} is healthy" in etcdctl(proxy.endpoint, "endpoint", "health").stdout
@@ -281,7 +281,7 @@ def test_endpoints_from_the_dns_go_by_priority() -> None:
         }
         with dns_server(records) as server:
             words = ("gateway", "--discovery-srv=a.test", "--insecure-discovery", "--retry-delay=30s")
-            with Proxy("ours", *words, QUORATE_NAMESERVER=server.address) as proxy:
+            with Proxy("quorate", *words, QUORATE_NAMESERVER=server.address) as proxy:
                 assert [who(proxy) for _ in range(4)] == ["first"] * 4
                 first.close()
                 until(lambda: who(proxy) == "second")
@@ -289,9 +289,9 @@ def test_endpoints_from_the_dns_go_by_priority() -> None:
 
 
 def test_what_ends_it_is_the_signal() -> None:
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         for number in (signal.SIGTERM, signal.SIGINT):
             with Proxy(kind, "gateway", f"--endpoints=127.0.0.1:{free_port()}") as proxy:
                 proxy.process.send_signal(number)
-                expected = -number if kind == "ours" or number == signal.SIGTERM else proxy.process.wait(10)
+                expected = -number if kind == "quorate" or number == signal.SIGTERM else proxy.process.wait(10)
                 assert proxy.process.wait(10) == expected

@@ -24,7 +24,7 @@ class Behind(Member):
     """A real member behind a proxy; what clients see of it is the proxy."""
 
     def __init__(self, proxy_kind: str, *words: str) -> None:
-        super().__init__("real")
+        super().__init__("upstream")
         self.proxy_kind = proxy_kind
         self.words = words
         self.proxy: Proxy | None = None
@@ -50,8 +50,8 @@ class Behinds(Pair):
     """The real proxy and ours."""
 
     def __init__(self, *words: str) -> None:
-        self.real, self.ours = Side(Behind("real", *words)), Side(Behind("ours", *words))
-        self.sides = (self.real, self.ours)
+        self.upstream, self.quorate = Side(Behind("upstream", *words)), Side(Behind("quorate", *words))
+        self.sides = (self.upstream, self.quorate)
         self.jobs = []
 
 
@@ -77,8 +77,8 @@ def ask(side: Side, path: str, method: str = "GET") -> tuple[int, str, str]:
 
 def revision(pair: Behinds) -> int:
     """Return the present revision, the same one of both."""
-    real, _ = pair.run("get", "none", "-w", "json", code=0)
-    found: int = json.loads(real.stdout)["header"]["revision"]
+    upstream, _ = pair.run("get", "none", "-w", "json", code=0)
+    found: int = json.loads(upstream.stdout)["header"]["revision"]
     return found
 
 
@@ -185,13 +185,13 @@ def test_users(pair: Behinds) -> None:
 
 @pytest.mark.parametrize("namespace", ["", "--namespace=app/"])
 def test_a_range_in_pieces_passes(namespace: str) -> None:
-    with running("ours") as member, BlockingClient(member.endpoint) as direct:
+    with running("quorate") as member, BlockingClient(member.endpoint) as direct:
         for number in range(40):
             direct.put(f"app/k{number:02}", "v" * 1000)
         start = b"k" if namespace else b"app/k"
         ask = pb.RangeRequest(key=start, range_end=start + b"z")
         words = (f"--endpoints={member.endpoint}", *namespace.split())
-        with Proxy("ours", "grpc-proxy", *words) as proxy, grpc.insecure_channel(proxy.endpoint) as channel:
+        with Proxy("quorate", "grpc-proxy", *words) as proxy, grpc.insecure_channel(proxy.endpoint) as channel:
             method = channel.unary_stream(
                 RANGE_STREAM.decode(), pb.RangeRequest.SerializeToString, pb.RangeStreamResponse.FromString
             )
@@ -211,17 +211,17 @@ def test_http(pair: Behinds) -> None:
         ("GET", "/nowhere"),
         ("GET", "/version"),
     ):
-        real, ours = (ask(side, path, method) for side in pair.sides)
-        assert ours == real, path
+        upstream, quorate = (ask(side, path, method) for side in pair.sides)
+        assert quorate == upstream, path
     for path in ("/metrics", "/proxy/metrics"):
-        real, ours = (ask(side, path) for side in pair.sides)
-        assert ours[0] == real[0]
-        assert ours[1].startswith(real[1])  # 3.5's says nothing of escaping
+        upstream, quorate = (ask(side, path) for side in pair.sides)
+        assert quorate[0] == upstream[0]
+        assert quorate[1].startswith(upstream[1])  # 3.5's says nothing of escaping
     names = [sorted(line.split()[0] for line in text.splitlines() if line.startswith("etcd_grpc_proxy"))
              for _, _, text in (ask(side, "/proxy/metrics") for side in pair.sides)]  # fmt: skip
     assert names[1] == names[0]
     assert len(names[0]) == 5
-    assert "etcd_server_has_leader 1" in ask(pair.ours, "/metrics")[2]
+    assert "etcd_server_has_leader 1" in ask(pair.quorate, "/metrics")[2]
 
 
 def test_message_limits(pair: Behinds) -> None:

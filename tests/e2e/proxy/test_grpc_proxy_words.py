@@ -26,9 +26,9 @@ WORDS = [
 
 @pytest.mark.parametrize("words", WORDS)
 def test_words_and_exit_codes(words: str) -> None:
-    real, ours = (once(kind, *words.split()) for kind in ("real", "ours"))
-    assert (ours.returncode, ours.stdout) == (real.returncode, real.stdout)
-    assert without_log(ours.stderr) == without_log(real.stderr)
+    upstream, quorate = (once(kind, *words.split()) for kind in ("upstream", "quorate"))
+    assert (quorate.returncode, quorate.stdout) == (upstream.returncode, upstream.stdout)
+    assert without_log(quorate.stderr) == without_log(upstream.stderr)
 
 
 @pytest.mark.parametrize("scheme", ["https", "HTTPS"])
@@ -39,10 +39,10 @@ def test_metrics_over_tls_need_a_certificate(scheme: str) -> None:
 
 @pytest.mark.parametrize("flag", ["--nope", "-x", "--resolver-ttl=x", "--max-send-bytes", "--debug=maybe"])
 def test_flags_that_do_not_fit(flag: str) -> None:
-    real, ours = (once(kind, "grpc-proxy", "start", flag) for kind in ("real", "ours"))
-    assert (ours.returncode, ours.stdout) == (real.returncode, real.stdout) == (1, "")
-    assert ours.stderr.splitlines()[0] == real.stderr.splitlines()[0]
-    assert ours.stderr.splitlines()[-1] == real.stderr.splitlines()[-1]
+    upstream, quorate = (once(kind, "grpc-proxy", "start", flag) for kind in ("upstream", "quorate"))
+    assert (quorate.returncode, quorate.stdout) == (upstream.returncode, upstream.stdout) == (1, "")
+    assert quorate.stderr.splitlines()[0] == upstream.stderr.splitlines()[0]
+    assert quorate.stderr.splitlines()[-1] == upstream.stderr.splitlines()[-1]
 
 
 def flags_of(text: str) -> dict[str, str]:
@@ -56,9 +56,11 @@ def flags_of(text: str) -> dict[str, str]:
 
 
 def test_every_flag_of_real_etcd_is_there_with_its_words() -> None:
-    real, ours = (flags_of(once(kind, "grpc-proxy", "start", "--help").stdout) for kind in ("real", "ours"))
-    assert len(real) > 30
-    assert {name: ours.get(name) for name in real} == real
+    upstream, quorate = (
+        flags_of(once(kind, "grpc-proxy", "start", "--help").stdout) for kind in ("upstream", "quorate")
+    )
+    assert len(upstream) > 30
+    assert {name: quorate.get(name) for name in upstream} == upstream
     later = {
         "dial-keepalive-time",
         "dial-keepalive-timeout",
@@ -70,18 +72,18 @@ def test_every_flag_of_real_etcd_is_there_with_its_words() -> None:
         "tls-max-version",
         "tls-min-version",
     }
-    assert set(ours) - set(real) == (later if old_real() else set())
+    assert set(quorate) - set(upstream) == (later if old_real() else set())
 
 
 def test_an_endpoint_that_is_none_is_refused() -> None:
     words = ["--endpoints=x", "--listen-addr=127.0.0.1:0"]
-    answer = once("ours", "grpc-proxy", "start", *words)
+    answer = once("quorate", "grpc-proxy", "start", *words)
     assert answer.returncode == 1
     assert answer.stderr.splitlines()[-1] == "address x: missing port in address"
 
 
 @pytest.mark.parametrize("flag", ["--experimental-leasing-prefix=x", "--experimental-enable-grpc-logging"])
 def test_what_is_not_there_is_refused(flag: str) -> None:
-    answer = once("ours", "grpc-proxy", "start", flag)
+    answer = once("quorate", "grpc-proxy", "start", flag)
     assert answer.returncode == 1
     assert "is not supported" in answer.stderr

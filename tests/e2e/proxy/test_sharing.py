@@ -36,7 +36,7 @@ def metric(port: int, name: str, path: str = "/proxy/metrics") -> float:
 
 @pytest.fixture(scope="module")
 def proxy(member: Member) -> Iterator[Proxy]:
-    with Proxy("ours", "grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=") as one:
+    with Proxy("quorate", "grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=") as one:
         yield one
 
 
@@ -110,9 +110,9 @@ def test_a_watch_of_a_long_past_misses_nothing(member: Member, client: BlockingC
 
 def test_watches_leave_room_for_calls() -> None:
     """There are more than a member takes streams on a connection."""
-    with running("ours", flags=["--max-concurrent-streams=4"]) as member:
+    with running("quorate", flags=["--max-concurrent-streams=4"]) as member:
         words = ("grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=")
-        with Proxy("ours", *words) as proxy:
+        with Proxy("quorate", *words) as proxy:
             for endpoint in (member.endpoint, proxy.endpoint):
                 with BlockingClient(endpoint, timeout_s=20) as client:
                     watches = [client.watch(f"{number}") for number in range(9)]
@@ -227,7 +227,7 @@ def test_a_namespace_hides_the_rest(member: Member) -> None:
     words = ("grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=", "--namespace=ns/")
     with BlockingClient(member.endpoint) as direct:
         direct.put("outside", "x")
-        with Proxy("ours", *words) as proxy, BlockingClient(proxy.endpoint) as inside:
+        with Proxy("quorate", *words) as proxy, BlockingClient(proxy.endpoint) as inside:
             with inside.watch("", from_key=True, prev_kv=True) as watch:
                 lease = inside.lease_grant(60).ID
                 inside.put("a", "1", lease=lease)
@@ -256,9 +256,9 @@ def test_a_namespace_hides_the_rest(member: Member) -> None:
 
 def test_what_a_member_s_restart_does_to_watches() -> None:
     """Nothing: every event comes, once, in order."""
-    with running("ours") as member:
+    with running("quorate") as member:
         words = ("grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=")
-        with Proxy("ours", *words) as proxy, BlockingClient(proxy.endpoint, timeout_s=20) as client:
+        with Proxy("quorate", *words) as proxy, BlockingClient(proxy.endpoint, timeout_s=20) as client:
             watches = [client.watch("r", prefix=True) for _ in range(3)]
             for watch in watches:
                 watch.ready()
@@ -278,7 +278,7 @@ def test_an_endpoint_that_is_silent_is_passed_over(member: Member) -> None:
     """One that takes connections and never answers costs its share of a call's time, not the call."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoints = f"--endpoints=127.0.0.1:{silent.getsockname()[1]},127.0.0.1:{free_port()},{member.endpoint}"
-        with Proxy("ours", "grpc-proxy", endpoints, "--advertise-client-url=") as proxy:
+        with Proxy("quorate", "grpc-proxy", endpoints, "--advertise-client-url=") as proxy:
             for _ in range(3):
                 assert etcdctl(proxy.endpoint, "put", "silent", "x").stdout == "OK\n"
 
@@ -288,7 +288,7 @@ def test_proxies_list_each_other(member: Member) -> None:
     ports = [free_port(), free_port()]
     proxies = []
     try:
-        for kind, port in zip(("real", "ours"), ports, strict=True):
+        for kind, port in zip(("upstream", "quorate"), ports, strict=True):
             words = (f"--endpoints={member.endpoint}", f"--advertise-client-url=127.0.0.1:{port}")
             more = ("--resolver-prefix=proxies", "--resolver-ttl=2")
             proxies.append(Proxy(kind, "grpc-proxy", *words, *more, port=port).wait_listening())
@@ -345,7 +345,7 @@ def test_users_get_what_is_theirs(member: Member, proxy: Proxy) -> None:
 
 def test_reads_in_order(member: Member) -> None:
     words = ("grpc-proxy", f"--endpoints={member.endpoint}", "--experimental-serializable-ordering", "--enable-pprof")
-    with Proxy("ours", *words) as proxy:
+    with Proxy("quorate", *words) as proxy:
         with urllib.request.urlopen(f"http://{proxy.endpoint}/debug/pprof/goroutine", timeout=10) as answer:
             assert answer.status == 200
         assert "waiting for linearized read" in proxy.log()
@@ -358,15 +358,15 @@ def test_tls_on_both_sides(tmp_path: Path) -> None:
     server, named = authority.issue("server", "server"), authority.issue("named", "somebody")
     nameless = authority.issue("nameless", "")
     flags = [*server.flags(), f"--trusted-ca-file={authority.cert}", "--client-cert-auth"]
-    with tls_member("real", authority, flags, nameless) as member:
+    with tls_member("upstream", authority, flags, nameless) as member:
         port = free_port()
         words = ["grpc-proxy", f"--endpoints=https://127.0.0.1:{member.client_port}", f"--cacert={authority.cert}"]
         words += [f"--advertise-client-url=https://127.0.0.1:{port}", *server.flags()]
         words.append(f"--trusted-ca-file={authority.cert}")
-        refused = Proxy("ours", *words, f"--cert={named.cert}", f"--key={named.key}")
+        refused = Proxy("quorate", *words, f"--cert={named.cert}", f"--key={named.key}")
         assert refused.process.wait(20) == 1
         assert f"cert has non empty Common Name (somebody): {named.cert}" in refused.log()
-        with Proxy("ours", *words, f"--cert={nameless.cert}", f"--key={nameless.key}", port=port) as proxy:
+        with Proxy("quorate", *words, f"--cert={nameless.cert}", f"--key={nameless.key}", port=port) as proxy:
             tls = TlsOptions(str(authority.cert), str(named.cert), str(named.key))
             with BlockingClient(f"https://{proxy.endpoint}", tls=tls) as client:
                 client.put("a", "b")

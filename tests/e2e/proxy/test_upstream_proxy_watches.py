@@ -25,7 +25,7 @@ PAST_EVENTS, LIVE_EVENTS = 24, 24
 
 @pytest.fixture(scope="module")
 def proxy(member: Member) -> Iterator[Proxy]:
-    proxy = Proxy("real", "grpc-proxy", f"--endpoints={member.endpoint}")
+    proxy = Proxy("upstream", "grpc-proxy", f"--endpoints={member.endpoint}")
     try:
         yield proxy.wait_listening()
     finally:

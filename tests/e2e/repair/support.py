@@ -19,9 +19,9 @@ from tests.e2e.cluster.harness import Cluster
 from tests.support.oracle import Member, run
 
 QUORATE = str(Path(sys.executable).parent / "quorate")
-SLOW_UPSTREAM = pytest.param("real", marks=[pytest.mark.oracle, pytest.mark.slow])
-KINDS = [pytest.param("ours", marks=pytest.mark.long), SLOW_UPSTREAM]
-SLOW_KINDS = [pytest.param("ours", marks=pytest.mark.slow), SLOW_UPSTREAM]
+SLOW_UPSTREAM = pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])
+KINDS = [pytest.param("quorate", marks=pytest.mark.long), SLOW_UPSTREAM]
+SLOW_KINDS = [pytest.param("quorate", marks=pytest.mark.slow), SLOW_UPSTREAM]
 
 
 def quorate(at: Member, *words: str, status: int = 0) -> subprocess.CompletedProcess[str]:

@@ -85,6 +85,6 @@ def test_defragmentation_waits_for_all_members_and_loses_no_write(kind: str) -> 
         down.start()
         output = quorate(at, "maintain", "--keep=5s").stdout
         assert output.count("Defragmented") == 3
-        assert ("Moved leadership" in output) == (kind == "real")
-        done = quorate(at, "maintain", "--keep=1h", status=int(kind == "real"))
+        assert ("Moved leadership" in output) == (kind == "upstream")
+        done = quorate(at, "maintain", "--keep=1h", status=int(kind == "upstream"))
         assert "no revision of that age" in done.stdout + done.stderr

@@ -81,7 +81,7 @@ def test_listener_starts_without_the_keepalive_options_of_linux(monkeypatch: pyt
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("kind", ["ours", pytest.param("real", marks=pytest.mark.oracle)])
+@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
 def test_member_on_a_wildcard_serves_both_families(kind: str) -> None:
     member = Member(kind)
     member.flags = [f"--listen-client-urls=http://0.0.0.0:{member.client_port}"]

@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
-from tests.support.oracle import our_command, run, running
+from tests.support.oracle import quorate_command, run, running
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -35,7 +35,7 @@ def watch_long_keys(channel, count):
 
 def test_a_rejection_names_its_budget_and_spares_other_clients_of_a_unix_socket():
     flags = [f"--max-client-memory-bytes={TOTAL}"]
-    with running("ours", flags=flags) as member:
+    with running("quorate", flags=flags) as member:
         member.stop()
         member.flags.append(f"--listen-client-urls={member.url},unix://socket:0")
         member.start()
@@ -63,6 +63,6 @@ def test_a_rejection_names_its_budget_and_spares_other_clients_of_a_unix_socket(
 
 @pytest.mark.parametrize("total", [-1, TOTAL - 1])
 def test_a_total_that_is_too_small_is_refused(total, tmp_path):
-    ended = run(*our_command(), f"--data-dir={tmp_path}", f"--max-client-memory-bytes={total}")
+    ended = run(*quorate_command(), f"--data-dir={tmp_path}", f"--max-client-memory-bytes={total}")
     assert ended.returncode == 1
     assert f"--max-client-memory-bytes must be 0 or at least {TOTAL} (set to {total})" in ended.stderr

@@ -64,7 +64,7 @@ def small(tmp_path: Path) -> Iterator[SmallDisk]:
 @pytest.fixture
 def member(tmp_path: Path, small: SmallDisk) -> Iterator[Member]:
     """Closed before the disk is unmounted."""
-    found = Member("ours", str(tmp_path / "data"))
+    found = Member("quorate", str(tmp_path / "data"))
     yield found
     found.close()
 

@@ -134,7 +134,7 @@ def test_a_slow_reader_gets_the_last_line_before_exit(monkeypatch: pytest.Monkey
 
 @pytest.mark.process
 def test_a_member_serves_and_stops_while_nobody_reads_its_log(fifo: Path) -> None:
-    with closing(Reader(fifo)), closing(Member("ours")) as member:
+    with closing(Reader(fifo)), closing(Member("quorate")) as member:
         filler = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK)
         with suppress(BlockingIOError):
             while True:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.oracle import OUR_ETCDCTL, environment, free_port, our_command, our_path
+from tests.support.oracle import QUORATE_ETCDCTL, environment, free_port, quorate_command, quorate_path
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -61,10 +61,10 @@ def test_a_signal_ends_pid_1(tmp_path: Path, silent: socket.socket, phase: str, 
         "grpc-proxy": (proxy, "notified init daemon"),
         "etcdctl": ([f"--endpoints={other}", "--dial-timeout=60s", "watch", "k"], ""),
     }[phase]
-    command = [*UNSHARE, *(OUR_ETCDCTL if phase == "etcdctl" else our_command()), *words]
+    command = [*UNSHARE, *(QUORATE_ETCDCTL if phase == "etcdctl" else quorate_command()), *words]
     log = tmp_path / "log"
     with log.open("wb") as out:
-        env = environment({"PYTHONPATH": our_path()})
+        env = environment({"PYTHONPATH": quorate_path()})
         process = subprocess.Popen(command, stdout=out, stderr=out, cwd=tmp_path, env=env)
     try:
         with socket.socket() if line else silent.accept()[0]:

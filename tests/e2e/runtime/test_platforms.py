@@ -21,14 +21,14 @@ from quorate.runtime.process import raise_descriptor_limit
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.world import TlsMember
 from tests.support.oracle import (
-    OUR_ETCDCTL,
-    OUR_ETCDUTL,
-    PATIENCE,
+    LONG_TIMEOUT_FLAGS,
+    QUORATE_ETCDCTL,
+    QUORATE_ETCDUTL,
     Member,
     environment,
     free_port,
-    our_command,
-    our_path,
+    quorate_command,
+    quorate_path,
 )
 from tests.support.waiting import until
 
@@ -39,13 +39,13 @@ class Machine:
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         (folder / "site").mkdir()
         shutil.copy(Path(__file__).with_name("like_macos.py"), folder / "site/sitecustomize.py")
-        path = os.pathsep.join(filter(None, [str(folder / "site"), our_path()]))
+        path = os.pathsep.join(filter(None, [str(folder / "site"), quorate_path()]))
         self.env = {"PYTHONPATH": path, "NOTIFY_SOCKET": str(folder / "no-systemd")}
         self._folder = folder
         self._stack = stack
 
     def member(self, *flags: str, data_dir: str | None = None) -> Member:
-        member = self._stack.enter_context(closing(Member("ours", data_dir, list(flags))))
+        member = self._stack.enter_context(closing(Member("quorate", data_dir, list(flags))))
         member.env = self.env
         return member
 
@@ -56,11 +56,11 @@ class Machine:
         return done.stdout
 
     def etcdctl(self, endpoint: str, *words: str) -> str:
-        return self.run(*OUR_ETCDCTL, f"--endpoints={endpoint}", *PATIENCE, *words)
+        return self.run(*QUORATE_ETCDCTL, f"--endpoints={endpoint}", *LONG_TIMEOUT_FLAGS, *words)
 
     def proxy(self, kind: str, endpoint: str) -> str:
         address, log = f"127.0.0.1:{free_port()}", self._folder / f"{kind}.log"
-        words = [*our_command(), kind, "start", f"--endpoints={endpoint}", f"--listen-addr={address}"]
+        words = [*quorate_command(), kind, "start", f"--endpoints={endpoint}", f"--listen-addr={address}"]
         with log.open("wb") as out:
             process = subprocess.Popen(words, cwd=self._folder, env=environment(self.env), stdout=out, stderr=out)
         self._stack.callback(process.wait)
@@ -92,12 +92,12 @@ def test_a_cluster_its_proxies_and_the_commands(machine: Machine, tmp_path: Path
     machine.etcdctl(first.endpoint, "defrag")
     machine.etcdctl(first.endpoint, "snapshot", "save", "backup")
     assert first.stop() == -signal.SIGTERM
-    machine.run(*OUR_ETCDUTL, "defrag", f"--data-dir={first.data_dir}")
+    machine.run(*QUORATE_ETCDUTL, "defrag", f"--data-dir={first.data_dir}")
 
     restored = machine.member(data_dir=str(tmp_path / "restored"))
     identity = ["--name=m1", f"--initial-cluster=m1={restored.peer_url}"]
     identity.append(f"--initial-advertise-peer-urls={restored.peer_url}")
-    machine.run(*OUR_ETCDUTL, "snapshot", "restore", "backup", "--data-dir=restored", *identity)
+    machine.run(*QUORATE_ETCDUTL, "snapshot", "restore", "backup", "--data-dir=restored", *identity)
     assert machine.etcdctl(restored.start().endpoint, "get", "k") == "k\nv\n"
 
 
@@ -106,7 +106,7 @@ def test_mutual_tls(machine: Machine, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     pair = authority.issue("both")
     flags = [*pair.flags(), f"--trusted-ca-file={authority.cert}"]
-    with closing(TlsMember("ours", authority, flags, client=pair)) as member:
+    with closing(TlsMember("quorate", authority, flags, client=pair)) as member:
         member.env = machine.env
         member.start()
         assert machine.etcdctl(member.url, *member.tls_errors, "put", "k", "v") == "OK\n"

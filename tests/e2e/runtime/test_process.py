@@ -28,14 +28,14 @@ from quorate.runtime.loop import MemberLoop
 from quorate.runtime.process import notify_ready
 from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
-from tests.support.oracle import OUR_ETCDCTL, Member, free_port, our_command, our_path, real_binary, run
+from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, quorate_command, quorate_path, run, upstream_binary
 
 pytestmark = pytest.mark.process
 
 
 @pytest.fixture
 def member() -> Iterator[Member]:
-    found = Member("ours")
+    found = Member("quorate")
     yield found
     found.close()
 
@@ -84,7 +84,7 @@ def test_a_life(member: Member, sig: int, name: str) -> None:
 
 def test_an_open_watch_does_not_hold_up_the_end_for_long(member: Member) -> None:
     member.start()
-    command = [real_binary("etcdctl"), f"--endpoints={member.endpoint}", "watch", "a"]
+    command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", "watch", "a"]
     watch = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         time.sleep(0.5)
@@ -125,10 +125,10 @@ def test_under_a_terminal_with_a_bare_environment_every_line_is_json(tmp_path: P
         "--name=m1", "--data-dir=d", f"--listen-client-urls={urls[0]}", f"--advertise-client-urls={urls[0]}",
         f"--listen-peer-urls={urls[1]}", f"--initial-advertise-peer-urls={urls[1]}", f"--initial-cluster=m1={urls[1]}",
     ]  # fmt: skip
-    ours, theirs = pty.openpty()
-    env = {"PATH": os.environ["PATH"], "PYTHONPATH": our_path()}
+    quorate, theirs = pty.openpty()
+    env = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path()}
     process = subprocess.Popen(
-        [*our_command(), *words], stdin=theirs, stdout=theirs, stderr=theirs, cwd=tmp_path, env=env, close_fds=True
+        [*quorate_command(), *words], stdin=theirs, stdout=theirs, stderr=theirs, cwd=tmp_path, env=env, close_fds=True
     )
     os.close(theirs)
     seen = b""
@@ -136,13 +136,13 @@ def test_under_a_terminal_with_a_bare_environment_every_line_is_json(tmp_path: P
         deadline = time.monotonic() + 20
         while b"ready to serve client requests" not in seen:
             assert time.monotonic() < deadline, seen
-            if select.select([ours], [], [], 0.2)[0]:
-                seen += os.read(ours, 65536)
+            if select.select([quorate], [], [], 0.2)[0]:
+                seen += os.read(quorate, 65536)
         process.terminate()
         while True:
-            assert select.select([ours], [], [], 20)[0], "neither a line nor the end"
+            assert select.select([quorate], [], [], 20)[0], "neither a line nor the end"
             try:
-                more = os.read(ours, 65536)
+                more = os.read(quorate, 65536)
             except OSError:
                 break
             if not more:
@@ -152,7 +152,7 @@ def test_under_a_terminal_with_a_bare_environment_every_line_is_json(tmp_path: P
     finally:
         process.kill()
         process.wait()
-        os.close(ours)
+        os.close(quorate)
     for line in seen.decode().splitlines():
         assert json.loads(line)["msg"]
 
@@ -207,7 +207,7 @@ def test_a_member_with_data_does_not_read_the_initial_cluster_again_and_0_stream
     member.stop()
     member.flags = ["--initial-cluster=m1=", "--max-concurrent-streams=0"]
     member.start()
-    assert run(*OUR_ETCDCTL, f"--endpoints={member.endpoint}", "put", "a", "b").stdout == "OK\n"
+    assert run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "put", "a", "b").stdout == "OK\n"
     with urllib.request.urlopen(f"{member.url}/v3/kv/range", b'{"key": "YQ=="}', timeout=10) as answer:
         assert json.load(answer)["count"] == "1"
 

@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 @pytest.fixture
 def member(tmp_path: Path) -> Member:
     """A member of our kind on a directory of its own, not started; its ports stay the same through restarts."""
-    found = Member("ours", str(tmp_path / "data"))
+    found = Member("quorate", str(tmp_path / "data"))
     yield found  # type: ignore[misc]
     found.close()
 
@@ -136,7 +136,7 @@ def test_damage_stops_the_member_and_is_named(member: Member, tmp_path: Path, pa
 
 def test_a_second_member_does_not_get_the_directory(member: Member) -> None:
     member.start()
-    other = Member("ours", member.data_dir)
+    other = Member("quorate", member.data_dir)
     try:
         other.start(wait=False)
         time.sleep(1.0)

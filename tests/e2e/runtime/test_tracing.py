@@ -15,7 +15,7 @@ from opentelemetry.proto.collector.trace.v1 import trace_service_pb2, trace_serv
 from opentelemetry.proto.trace.v1 import trace_pb2
 
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest
-from tests.support.oracle import ROOT, Member, our_command, running, today_only
+from tests.support.oracle import ROOT, Member, quorate_command, running, today_only
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
@@ -85,7 +85,7 @@ def spans(collector: Collector) -> list[dict[str, Any]]:
 def test_spans_are_those_of_real_etcd(collector: tuple[Collector, str]) -> None:
     taken, address = collector
     said = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         taken.spans.clear()
         flags = [
             "--enable-distributed-tracing",
@@ -95,13 +95,13 @@ def test_spans_are_those_of_real_etcd(collector: tuple[Collector, str]) -> None:
         ]
         with running(kind, flags=flags) as member:
             work(member)
-            if kind == "ours":
+            if kind == "quorate":
                 member.stop(signal.SIGTERM)  # sends what is left
             until(lambda: len(spans(taken)) >= 2, 30, member.log_tail)
         said[kind] = spans(taken)
-    assert [span["name"] for span in said["ours"]] == ["etcdserverpb.KV/Put", "etcdserverpb.KV/Range"]
-    assert {span["parent"] for span in said["ours"]} == {PARENT}
-    assert said["ours"] == said["real"]
+    assert [span["name"] for span in said["quorate"]] == ["etcdserverpb.KV/Put", "etcdserverpb.KV/Range"]
+    assert {span["parent"] for span in said["quorate"]} == {PARENT}
+    assert said["quorate"] == said["upstream"]
 
 
 def test_the_sampling_rate_decides_for_calls_without_a_parent(collector: tuple[Collector, str]) -> None:
@@ -109,7 +109,7 @@ def test_the_sampling_rate_decides_for_calls_without_a_parent(collector: tuple[C
     for rate, seen in (("0", False), ("1000000", True)):
         taken.spans.clear()
         flags = ["--enable-distributed-tracing", f"--distributed-tracing-address={address}"]
-        with running("ours", flags=[*flags, f"--distributed-tracing-sampling-rate={rate}"]) as member:
+        with running("quorate", flags=[*flags, f"--distributed-tracing-sampling-rate={rate}"]) as member:
             assert member.etcdctl("put", "a", "b").returncode == 0
             member.stop(signal.SIGTERM)
         names = {span.name for _, span in taken.spans}
@@ -122,7 +122,9 @@ def test_without_the_packages_the_start_says_so(tmp_path: Any) -> None:
     hidden = tmp_path / "opentelemetry"
     hidden.mkdir()
     (hidden / "__init__.py").write_text("raise ImportError('hidden')\n")
-    command = our_command() if our_command()[0] == sys.executable else [sys.executable, "-m", "quorate.cli.etcd"]
+    command = (
+        quorate_command() if quorate_command()[0] == sys.executable else [sys.executable, "-m", "quorate.cli.etcd"]
+    )
     done = subprocess.run(
         [
             *command,

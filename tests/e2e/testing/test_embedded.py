@@ -15,7 +15,7 @@ from quorate.client import BlockingClient, EtcdError
 from quorate.runtime.bind import ListenError
 from quorate.testing import EmbeddedCluster, EmbeddedMember
 from tests.e2e.tls.certs import Authority
-from tests.support.oracle import ROOT, real_binary
+from tests.support.oracle import ROOT, upstream_binary
 
 pytest_plugins = ["pytester"]
 
@@ -190,7 +190,10 @@ def test_clear(etcd: EmbeddedMember) -> None:
 def test_real_etcdctl_speaks_to_it(etcd: EmbeddedMember, etcd_client: BlockingClient) -> None:
     etcd_client.put("k", "v")
     done = subprocess.run(
-        [real_binary("etcdctl"), f"--endpoints={etcd.endpoint}", "get", "k"], capture_output=True, text=True, check=True
+        [upstream_binary("etcdctl"), f"--endpoints={etcd.endpoint}", "get", "k"],
+        capture_output=True,
+        text=True,
+        check=True,
     )
     assert done.stdout == "k\nv\n"
 

@@ -16,7 +16,15 @@ from quorate.client import BlockingClient, EtcdError, TlsOptions
 from quorate.proto.rpc_pb2 import RangeRequest
 from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.world import TlsMember, client_context, https_get, served, tls_member
-from tests.support.oracle import OUR_ETCDCTL, environment, free_port, our_command, our_path, real_binary, run
+from tests.support.oracle import (
+    QUORATE_ETCDCTL,
+    environment,
+    free_port,
+    quorate_command,
+    quorate_path,
+    run,
+    upstream_binary,
+)
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
@@ -44,7 +52,7 @@ def both(pki: Pki) -> Iterator[list[TlsMember]]:
     """Real etcd and ours, each wanting certificates, with metrics behind TLS too."""
     members = []
     try:
-        for kind in ("real", "ours"):
+        for kind in ("upstream", "quorate"):
             metrics = free_port()
             flags = [*pki.server.flags(), f"--trusted-ca-file={pki.authority.cert}", "--client-cert-auth"]
             flags += [f"--listen-metrics-urls=https://127.0.0.1:{metrics}", "--host-whitelist=only.example.org"]
@@ -166,12 +174,12 @@ def run_ctl(command: list[str], member: TlsMember, words: list[str]) -> tuple[in
 
 
 def test_both_etcdctl_against_both_servers(both: list[TlsMember], pki: Pki) -> None:
-    real, ours = both
+    upstream, quorate = both
     jobs = []
-    for of_real, of_ours in zip(etcdctl_words(real, pki), etcdctl_words(ours, pki), strict=True):
-        jobs.append(([real_binary("etcdctl")], real, of_real))
-        jobs.append(([real_binary("etcdctl")], ours, of_ours))
-        jobs.append((OUR_ETCDCTL, ours, of_ours))
+    for of_real, of_ours in zip(etcdctl_words(upstream, pki), etcdctl_words(quorate, pki), strict=True):
+        jobs.append(([upstream_binary("etcdctl")], upstream, of_real))
+        jobs.append(([upstream_binary("etcdctl")], quorate, of_ours))
+        jobs.append((QUORATE_ETCDCTL, quorate, of_ours))
     answers = [run_ctl(*job) for job in jobs[:3]]  # what the others get must have been put
     with ThreadPoolExecutor(3) as pool:
         answers += pool.map(lambda job: run_ctl(*job), jobs[3:])
@@ -253,7 +261,7 @@ def by_openssl(folder: Path) -> tuple[list[str], Pair, Authority]:
 @pytest.mark.parametrize("layout", [kubeadm, cfssl, by_openssl], ids=lambda each: each.__name__)
 def test_layouts(layout, tmp_path: Path) -> None:
     flags, client, authority = layout(tmp_path)
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with tls_member(kind, authority, flags, client) as member:
             done = member.etcdctl("put", "a", "b")
             assert (done.returncode, done.stdout) == (0, "OK\n"), done.stderr
@@ -263,13 +271,13 @@ def test_layouts(layout, tmp_path: Path) -> None:
 def test_other_keys(key: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair = authority.issue("server", key=key)
-    with tls_member("ours", authority, pair.flags()) as member:
+    with tls_member("quorate", authority, pair.flags()) as member:
         assert member.etcdctl("put", "a", "b").stdout == "OK\n"
 
 
 def test_a_unix_socket(pki: Pki, tmp_path: Path) -> None:
     path = tmp_path / "socket"
-    member = TlsMember("ours", pki.authority, [*pki.server.flags()])
+    member = TlsMember("quorate", pki.authority, [*pki.server.flags()])
     member.flags += [f"--listen-client-urls=unixs://{path},{member.url}", f"--advertise-client-urls={member.url}"]
     try:
         member.start()
@@ -287,7 +295,7 @@ def test_http_on_a_port_of_its_own(pki: Pki) -> None:
     port = free_port()
     flags = [*pki.server.flags(), f"--trusted-ca-file={pki.authority.cert}"]
     crl = pki.authority.revoke([pki.authority.issue("gone").serial])
-    member = TlsMember("ours", pki.authority, [*flags, f"--client-crl-file={crl}"], client=pki.client)
+    member = TlsMember("quorate", pki.authority, [*flags, f"--client-crl-file={crl}"], client=pki.client)
     member.flags.append(f"--listen-client-http-urls=https://127.0.0.1:{port}")
     gone = Pair(pki.authority.folder / "gone.pem", pki.authority.folder / "gone-key.pem", pki.client.certificate, None)
     try:
@@ -324,9 +332,9 @@ def test_the_file_of_settings(pki: Pki, tmp_path: Path) -> None:
     }
     path = tmp_path / "etcd.yaml"
     path.write_text(json.dumps(settings))
-    env = environment({"PYTHONPATH": our_path()})
+    env = environment({"PYTHONPATH": quorate_path()})
     with open(tmp_path / "log", "wb") as log:
-        process = subprocess.Popen([*our_command(), f"--config-file={path}"], stderr=log, env=env, cwd=tmp_path)
+        process = subprocess.Popen([*quorate_command(), f"--config-file={path}"], stderr=log, env=env, cwd=tmp_path)
     try:
         until(lambda: served(port, client_context(pki.authority, pki.client)), 30)
         other = pki.authority.issue("other", "other")

@@ -29,7 +29,9 @@ def client(authority: Authority) -> Pair:
     return authority.issue("client", "client", uses=("client",))
 
 
-@pytest.mark.parametrize("kinds", [["real", "ours", "ours"], ["ours", "real", "real"]], ids="-".join)
+@pytest.mark.parametrize(
+    "kinds", [["upstream", "quorate", "quorate"], ["quorate", "upstream", "upstream"]], ids="-".join
+)
 def test_a_mixed_cluster(kinds: list[str], authority: Authority, server: Pair, client: Pair) -> None:
     with tls_cluster(kinds, authority, server, client, ["--snapshot-count=50"]) as cluster:
         cluster.leader()
@@ -49,7 +51,7 @@ def test_a_mixed_cluster(kinds: list[str], authority: Authority, server: Pair, c
         cluster.leader()
         cluster.puts(cluster.running()[0], [f"away{number}" for number in range(70)])
         away.start()
-        joined = cluster.join("ours" if kinds[0] == "real" else "real")
+        joined = cluster.join("quorate" if kinds[0] == "upstream" else "upstream")
         assert isinstance(joined, TlsMember)
         cluster.agree()
         for member in cluster.members:
@@ -61,16 +63,16 @@ def test_a_mixed_cluster(kinds: list[str], authority: Authority, server: Pair, c
 def test_members_that_trust_each_other_s_names_only(authority: Authority, client: Pair) -> None:
     members = authority.issue("members", "member")
     flags = ["--peer-cert-allowed-cn=nobody,member"]
-    with tls_cluster(["ours", "real"], authority, members, client, []) as cluster:
-        ours = cluster.members[0]
-        cluster.retry(ours, "put", "a", "b")
-        ours.stop()
-        ours.flags = [*ours.flags, *flags]
-        ours.start()
-        cluster.retry(ours, "put", "a", "c")
-        assert isinstance(ours, TlsMember)
-        assert not served(ours.peer_port, client_context(authority, client))
-        (line,) = until(lambda: ours.log_lines("rejected connection on peer endpoint")[-1:])
+    with tls_cluster(["quorate", "upstream"], authority, members, client, []) as cluster:
+        quorate = cluster.members[0]
+        cluster.retry(quorate, "put", "a", "b")
+        quorate.stop()
+        quorate.flags = [*quorate.flags, *flags]
+        quorate.start()
+        cluster.retry(quorate, "put", "a", "c")
+        assert isinstance(quorate, TlsMember)
+        assert not served(quorate.peer_port, client_context(authority, client))
+        (line,) = until(lambda: quorate.log_lines("rejected connection on peer endpoint")[-1:])
         assert line["error"] == "client certificate authentication failed"
 
 
@@ -78,7 +80,7 @@ def test_a_pair_of_its_own_for_where_we_dial(authority: Authority, client: Pair)
     # A certificate for servers alone is no good where clients' are asked for.
     serving, dialing = authority.issue("serving", uses=("server",)), authority.issue("dialing", uses=("client",))
     own = [f"--peer-client-cert-file={dialing.cert}", f"--peer-client-key-file={dialing.key}"]
-    with tls_cluster(["ours", "ours"], authority, serving, client, own) as cluster:
+    with tls_cluster(["quorate", "quorate"], authority, serving, client, own) as cluster:
         cluster.leader()
         for member in cluster.members:
             cluster.retry(member, "put", member.name, "x")
@@ -88,7 +90,7 @@ def test_a_pair_of_its_own_for_where_we_dial(authority: Authority, client: Pair)
 def test_auto_tls_among_members(authority: Authority) -> None:
     first, second = (
         TlsMember(kind, authority, ["--peer-auto-tls"], f"m{at}", peers=True)
-        for at, kind in enumerate(("real", "ours"))
+        for at, kind in enumerate(("upstream", "quorate"))
     )
     both = [first, second]
     server = authority.issue("auto")
@@ -114,8 +116,8 @@ def test_a_member_that_is_not_who_its_url_says_is_not_trusted(authority: Authori
         "--heartbeat-interval=20",
         "--election-timeout=100",
     ]
-    one = TlsMember("ours", authority, [*with_tls, *good.flags("peer-")], "m0", peers=True)
-    two = TlsMember("ours", authority, [*with_tls, *elsewhere.flags("peer-")], "m1", peers=True)
+    one = TlsMember("quorate", authority, [*with_tls, *good.flags("peer-")], "m0", peers=True)
+    two = TlsMember("quorate", authority, [*with_tls, *elsewhere.flags("peer-")], "m1", peers=True)
     both = [one, two]
     try:
         for member in both:
@@ -139,7 +141,7 @@ def says(member: TlsMember, problem: str) -> Callable[[], bool]:
 def test_members_addresses_as_real_etcd_checks_them(authority: Authority, server: Pair) -> None:
     flags = [*server.flags("peer-"), f"--peer-trusted-ca-file={authority.cert}", *server.flags()]
     said: dict[str, list[str]] = {}
-    members = [TlsMember(kind, authority, flags, peers=True) for kind in ("real", "ours")]
+    members = [TlsMember(kind, authority, flags, peers=True) for kind in ("upstream", "quorate")]
     contexts = [
         client_context(authority, authority.issue(f"at{number}", hosts=hosts))
         for number, (hosts, _) in enumerate(ADDRESSES)
@@ -156,4 +158,4 @@ def test_members_addresses_as_real_etcd_checks_them(authority: Authority, server
     finally:
         for member in members:
             member.close()
-    assert said["ours"] == said["real"]
+    assert said["quorate"] == said["upstream"]

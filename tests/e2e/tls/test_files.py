@@ -66,7 +66,7 @@ def test_pem_forms_work_in_member_and_client(form: str, authority: Authority, tm
 
 @pytest.mark.oracle
 @pytest.mark.process
-@pytest.mark.parametrize("kind", ["3.7", "ours"])
+@pytest.mark.parametrize("kind", ["3.7", "quorate"])
 def test_a_disabled_ca_is_not_trusted(kind: str, authority: Authority, tmp_path: Path) -> None:
     edits = [
         lambda text: re.sub(rb"(?m)^(?=.)", b"# ", text),

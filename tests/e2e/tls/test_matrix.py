@@ -23,7 +23,7 @@ from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.forge import pem
 from tests.e2e.tls.matrix import Case, cases
 from tests.e2e.tls.world import raw, tls_member
-from tests.support.oracle import real_release
+from tests.support.oracle import upstream_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -64,8 +64,8 @@ def check_upstream(made: list[Case], upstream: list[str]) -> None:
     assert len(made) / 2 <= rejected <= len(made) - 100
 
 
-def check_same(made: list[Case], upstream: list[str], ours: list[str]) -> None:
-    both = zip(made, upstream, ours, strict=True)
+def check_same(made: list[Case], upstream: list[str], quorate: list[str]) -> None:
+    both = zip(made, upstream, quorate, strict=True)
     # A client withholds a certificate whose algorithms upstream does not offer, so only the outcome is comparable.
     both = [(case, a, b) for case, a, b in both if a not in NO_CERTIFICATE or b == ACCEPTED]
     differences = [f"{case.label}: upstream {a}, Quorate {b}" for case, a, b in both if a != b]
@@ -92,13 +92,16 @@ def test_client_certificates(tmp_path: Path) -> None:
     trusted.write_bytes(trusted.read_bytes() + authority.cert.read_bytes())
     crl = authority.revoke([serial for case in made for serial in case.pki.revoked if 0 < serial < 2**100])
     flags = [*authority.issue("server").flags(), f"--trusted-ca-file={trusted}", f"--client-crl-file={crl}"]
-    with tls_member("3.7", authority, flags, admin) as upstream, tls_member("ours", authority, flags, admin) as ours:
+    with (
+        tls_member("3.7", authority, flags, admin) as upstream,
+        tls_member("quorate", authority, flags, admin) as quorate,
+    ):
         for version in (ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2):
             for context in contexts:
                 context.maximum_version = version
             expected = [ask(upstream.client_port, context) for context in contexts]
             check_upstream(made, expected)
-            check_same(made, expected, [ask(ours.client_port, context) for context in contexts])
+            check_same(made, expected, [ask(quorate.client_port, context) for context in contexts])
 
 
 class Servers:
@@ -148,7 +151,7 @@ def ask_upstream_etcdctl(pairs: list[tuple[Case, ssl.SSLContext]], trusted: Path
         env = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
         env["HTTPS_PROXY"] = f"http://127.0.0.1:{servers.proxy_port}"
         words = [f"--cacert={trusted}", f"--endpoints={','.join(servers.endpoints)}", "--command-timeout=5m"]
-        command = [real_release("3.7", "etcdctl"), *words, "--dial-timeout=5m", "endpoint", "health"]
+        command = [upstream_release("3.7", "etcdctl"), *words, "--dial-timeout=5m", "endpoint", "health"]
         with subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
             try:
                 until(lambda: len(servers.results) == len(pairs), 100)

@@ -74,8 +74,8 @@ class World:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(str(pair.cert), str(pair.key))
         context.num_tickets = tickets
-        self.theirs, self.ours = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self.server = context.wrap_bio(self.theirs, self.ours, server_side=True)
+        self.theirs, self.quorate = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.server = context.wrap_bio(self.theirs, self.quorate, server_side=True)
         self.link, self.socket = Link(), Socket()
         settings = ClientContext(TlsInfo(trusted_ca_file=str(authority.cert)), NullLog())
         self.pipe = ClientPipe(SimpleNamespace(aio=aio), self.link, settings, "localhost", False)  # type: ignore[arg-type]
@@ -90,7 +90,7 @@ class World:
         try:
             self.server.do_handshake()
         except ssl.SSLWantReadError:
-            self.pipe.data_received(self.ours.read())
+            self.pipe.data_received(self.quorate.read())
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ def test_records_that_bring_nothing_end_the_connection(aio: asyncio.AbstractEven
             return read()
 
         world.pipe.tls.records.read = counted
-        world.pipe.data_received(world.ours.read())
+        world.pipe.data_received(world.quorate.read())
         patient = tickets <= 16
         assert world.socket.aborted is not patient
         assert world.link.pieces == ([b"hello"] if patient else [])
@@ -127,7 +127,7 @@ def test_records_come_through_however_they_are_cut(aio: asyncio.AbstractEventLoo
         world.link.pieces.clear()
         for piece in sent:
             world.server.write(piece)
-        data = world.ours.read()
+        data = world.quorate.read()
         for at in range(0, len(data), step):
             world.pipe.data_received(data[at : at + step])
         assert world.link.pieces == sent
@@ -139,7 +139,7 @@ def test_who_stops_reading_gets_no_more_until_he_goes_on(aio: asyncio.AbstractEv
     sent = [b"%d" % number for number in range(35)]
     for piece in sent:
         world.server.write(piece)
-    world.pipe.data_received(world.ours.read())
+    world.pipe.data_received(world.quorate.read())
     for turn in range(1, 4):
         assert world.link.pieces == sent[: 10 * turn]
         world.pipe.resume_reading()
@@ -153,7 +153,7 @@ def test_the_end_of_a_connection_comes_behind_what_has_waited(aio: asyncio.Abstr
     world.socket.on_reading = world.pipe.eof_received
     for piece in (b"a", b"b", b"c"):
         world.server.write(piece)
-    world.pipe.data_received(world.ours.read())
+    world.pipe.data_received(world.quorate.read())
     while b"" not in world.link.pieces:
         world.pipe.resume_reading()
         aio.run_until_complete(asyncio.sleep(0))

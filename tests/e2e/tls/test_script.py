@@ -19,7 +19,7 @@ import pytest
 from tests.e2e.cluster.harness import Cluster
 from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.world import TlsMember, client_context, tls_cluster, tls_member
-from tests.support.oracle import real_binary
+from tests.support.oracle import upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -66,7 +66,7 @@ def without_warnings(text: str) -> str:
 
 def test_users_named_by_certificates(authority: Authority, server: Pair, people: dict[str, Pair]) -> None:
     found = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         with tls_member(kind, authority, strict(authority, server), people["root"]) as member:
             for words in (
                 ["user", "add", "root:pw"],
@@ -93,9 +93,9 @@ def test_users_named_by_certificates(authority: Authority, server: Pair, people:
                 == b"CommonName of client sending a request against gateway will be ignored and not used as expected\n"
             )
             assert gateway(member, client_context(authority, people[""]))[0] == 200
-    for real, ours in zip(found["real"], found["ours"], strict=True):
-        assert ours == real
-    codes = [code for _, _, code, _, _ in found["ours"]]
+    for upstream, quorate in zip(found["upstream"], found["quorate"], strict=True):
+        assert quorate == upstream
+    codes = [code for _, _, code, _, _ in found["quorate"]]
     assert codes == [0, 0, 0, 0, 1, 1, 0, 0, 2, 1, 1, 0]
 
 
@@ -114,7 +114,7 @@ def gateway(member: TlsMember, context: object) -> tuple[int, bytes]:
 def typed(member: TlsMember, words: list[str], answers: list[str]) -> tuple[int, str]:
     """Run the real etcdctl at a terminal, and type an answer each time it asks; return its status and what it shows."""
     main, side = pty.openpty()
-    command = [real_binary("etcdctl"), f"--endpoints={member.endpoint}", *member.tls_errors, *words]
+    command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", *member.tls_errors, *words]
     process = subprocess.Popen(command, stdin=side, stdout=side, stderr=side, close_fds=True, start_new_session=True)
     os.close(side)
     shown, asked, end = "", 0, time.monotonic() + 30
@@ -181,7 +181,7 @@ def operate(cluster: Cluster) -> list[tuple[list[str], int, str]]:
 @pytest.mark.parametrize("count", [1, 3])
 def test_the_operators_script(count: int, authority: Authority, server: Pair, people: dict[str, Pair]) -> None:
     shown = {}
-    for kind, more in (("real", []), ("ours", ["--log-level=debug"])):
+    for kind, more in (("upstream", []), ("quorate", ["--log-level=debug"])):
         with tls_cluster([kind] * count, authority, server, people[""], ["--bcrypt-cost=4", *more]) as cluster:
             cluster.leader()
             shown[kind] = operate(cluster)
@@ -191,6 +191,6 @@ def test_the_operators_script(count: int, authority: Authority, server: Pair, pe
                     assert secret not in log, (kind, secret)
                 assert not re.search(r"\b[A-Za-z]{16}\.[0-9]+", log), "a token"
                 assert "PRIVATE KEY" not in log
-    for real, ours in zip(shown["real"], shown["ours"], strict=True):
-        assert ours == real
-    assert [status for _, status, _ in shown["ours"]] == [0, 0, 128, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1, 0, 1, 0, 2, 0, 1]
+    for upstream, quorate in zip(shown["upstream"], shown["quorate"], strict=True):
+        assert quorate == upstream
+    assert [status for _, status, _ in shown["quorate"]] == [0, 0, 128, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1, 0, 1, 0, 2, 0, 1]

@@ -17,7 +17,14 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.world import TlsMember, client_context, https_get, served
-from tests.support.oracle import PATIENCE, environment, free_port, our_command, our_path, real_binary
+from tests.support.oracle import (
+    LONG_TIMEOUT_FLAGS,
+    environment,
+    free_port,
+    quorate_command,
+    quorate_path,
+    upstream_binary,
+)
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -83,8 +90,8 @@ def run(kind: str, flags: list[str], pki: Path, folder: Path) -> tuple[int | Non
     words = [f"--data-dir={folder}/data", *flags]
     for name, address in ports.items():
         words = [word.replace(name, address) for word in words]
-    command = [real_binary("etcd")] if kind == "real" else our_command()
-    env = environment({"PYTHONPATH": our_path()})
+    command = [upstream_binary("etcd")] if kind == "upstream" else quorate_command()
+    env = environment({"PYTHONPATH": quorate_path()})
     words = [word.replace("=D/", f"={pki}/") for word in words]
     log = folder / "log"
     with open(log, "wb") as file:
@@ -106,27 +113,27 @@ def ending(found: tuple[int | None, list[dict[str, Any]]]) -> tuple[int | None, 
 
 
 def test_what_cannot_be_ends_the_start_in_real_etcd_s_words(pki: Path, tmp_path: Path) -> None:
-    jobs = [(kind, name) for name in CASES for kind in ("real", "ours")]
+    jobs = [(kind, name) for name in CASES for kind in ("upstream", "quorate")]
     with ThreadPoolExecutor(3) as pool:
         results = pool.map(lambda job: ending(run(job[0], CASES[job[1]], pki, tmp_path / "-".join(job))), jobs)
         found = dict(zip(jobs, results, strict=True))
     for name in CASES:
-        assert found["ours", name] == found["real", name], name
-        assert found["ours", name][0] != 0, name
+        assert found["quorate", name] == found["upstream", name], name
+        assert found["quorate", name][0] != 0, name
 
 
 def test_what_3_6_says_otherwise(pki: Path, tmp_path: Path) -> None:
     both = [*PEERS, *PEER_PAIR, "--peer-cert-allowed-cn=a,b", "--peer-cert-allowed-hostname=c"]
     text = 'AllowedCNs and AllowedHostnames are mutually exclusive (cns=["a" "b"], hostnames=["c"])'
-    assert ending(run("ours", both, pki, tmp_path / "a")) == (1, [("discovery failed", text)])
+    assert ending(run("quorate", both, pki, tmp_path / "a")) == (1, [("discovery failed", text)])
     text = "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
     metrics = ["--listen-metrics-urls=https://METRICS"]
-    assert ending(run("ours", metrics, pki, tmp_path / "b")) == (1, [("discovery failed", text)])
+    assert ending(run("quorate", metrics, pki, tmp_path / "b")) == (1, [("discovery failed", text)])
     half = [*CLIENTS, *PAIR, "--client-cert-file=D/o.pem"]
     text = "ClientKeyFile and ClientCertFile must both be present or both absent: key: , cert: D/o.pem]"
-    assert ending(run("ours", half, pki, tmp_path / "c")) == (1, [("listener failed", text)])
+    assert ending(run("quorate", half, pki, tmp_path / "c")) == (1, [("listener failed", text)])
     http2 = [*CLIENTS, *PAIR, "--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA"]
-    status, lines = ending(run("ours", http2, pki, tmp_path / "d"))
+    status, lines = ending(run("quorate", http2, pki, tmp_path / "d"))
     assert status == 1
     assert lines[0][1].startswith("http2: TLSConfig.CipherSuites is missing an HTTP/2-required AES_128_GCM_SHA256")
 
@@ -142,17 +149,17 @@ def test_files_for_plain_urls_are_ignored_with_a_warning(pki: Path, tmp_path: Pa
         ]
 
     client = [("scheme is HTTP while", "scheme is http or unix while")] * 2  # what 3.6 says
-    real = said("real")
-    for at, line in enumerate(real):
+    upstream = said("upstream")
+    for at, line in enumerate(upstream):
         if at > 4 and line[0].startswith("scheme"):
-            real[at] = (line[0].replace(*client[0]), "")
-    assert said("ours") == real
-    assert len(real) == 8
+            upstream[at] = (line[0].replace(*client[0]), "")
+    assert said("quorate") == upstream
+    assert len(upstream) == 8
 
 
 def test_directories_and_files_have_etcd_s_permissions(pki: Path, tmp_path: Path) -> None:
     found = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         data = tmp_path / kind / "data"
         flags = ["--auto-tls", "--peer-auto-tls", "--listen-metrics-urls=https://METRICS"]
         flags += [flag.replace("http://", "https://") for flag in (*CLIENTS, *PEERS)]
@@ -165,29 +172,29 @@ def test_directories_and_files_have_etcd_s_permissions(pki: Path, tmp_path: Path
         modes["."] = oct(data.stat().st_mode)
         found[kind] = modes
         assert modes["fixtures/client/key.pem"].endswith("600"), kind
-    assert found["ours"] == found["real"]
+    assert found["quorate"] == found["upstream"]
 
 
 def test_open_directories_are_warned_about(pki: Path, tmp_path: Path) -> None:
     said = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         for path in ("", "data", "data/member", "data/member/snap"):
             (tmp_path / kind / path).mkdir(mode=0o755)
         status, lines = run(kind, [], pki, tmp_path / kind)
         assert status is None
         said[kind] = [line["error"] for line in lines if line["msg"] == "check file permission"]
-    member = [text for text in said["ours"] if '"T/data/member"' in text]  # 3.6 alone looks at this one always
+    member = [text for text in said["quorate"] if '"T/data/member"' in text]  # 3.6 alone looks at this one always
     assert len(member) == 1
-    assert [text for text in said["ours"] if text not in member] == [
-        text for text in said["real"] if text not in member
+    assert [text for text in said["quorate"] if text not in member] == [
+        text for text in said["upstream"] if text not in member
     ]
-    assert all('"drwxr-xr-x"' in text for text in said["ours"])
+    assert all('"drwxr-xr-x"' in text for text in said["quorate"])
 
 
 def test_auto_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     certificates = {}
-    for kind in ("real", "ours"):
+    for kind in ("upstream", "quorate"):
         member = TlsMember(
             kind, authority, ["--auto-tls", "--peer-auto-tls", "--self-signed-cert-validity=2"], peers=True
         )
@@ -216,17 +223,24 @@ def test_auto_tls(tmp_path: Path) -> None:
             assert len(member.log_lines("created key file")) == 2
         finally:
             member.close()
-    assert certificates["ours"] == certificates["real"]
+    assert certificates["quorate"] == certificates["upstream"]
 
 
-@pytest.mark.parametrize("kind", ["real", "ours"])
+@pytest.mark.parametrize("kind", ["upstream", "quorate"])
 def test_http_and_https_may_have_the_same_port(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     member = TlsMember(kind, authority, authority.issue("server", "m").flags())
     member.flags.append(f"--listen-client-urls=https://{member.endpoint},http://{member.endpoint}")
     try:
         member.start()
-        plain = [real_binary("etcdctl"), f"--endpoints=http://{member.endpoint}", *PATIENCE, "put", "k", "v"]
+        plain = [
+            upstream_binary("etcdctl"),
+            f"--endpoints=http://{member.endpoint}",
+            *LONG_TIMEOUT_FLAGS,
+            "put",
+            "k",
+            "v",
+        ]
         done = subprocess.run(plain, capture_output=True, text=True, timeout=30, check=False)
         assert (done.stdout, done.stderr) == ("OK\n", "")
         assert member.etcdctl("get", "k", "--print-value-only").stdout == "v\n"

@@ -16,7 +16,7 @@ SVG = "{http://www.w3.org/2000/svg}"
 def make_row(name: str, kind: str, title: str, **metrics: tuple[list[float], list[float]]) -> Row:
     """Return a row from each metric's values for Quorate and for etcd."""
     row = Row(name, kind, title)
-    for side, server in enumerate(("ours", "real")):
+    for side, server in enumerate(("quorate", "upstream")):
         for values in zip(*(pair[side] for pair in metrics.values()), strict=True):
             row.add(server, dict(zip(metrics, values, strict=True)))
     return row
@@ -29,14 +29,14 @@ def results() -> Results:
         rate=([200, 900, 400], [100, 300, 400]), cpu_us=([40, 40, 40], [10, 20, 30]),
     )  # fmt: skip
     pause = make_row("pause/9", "pause", "growing to <9> keys", pause_ms=([10], [40]), noise_ms=([2], [1]))
-    pause.samples["ours"][0]["step_ms"] = 7
+    pause.samples["quorate"][0]["step_ms"] = 7
     floor = Row("floor/tls", "floor", "round trip", {"floor": [{"rate": 12345}]})
     return Results({"cores": 2}, {row.name: row for row in (floor, update, pause)})
 
 
 def test_ratios_pair_the_rounds_and_favor_quorate_above_1(results: Results) -> None:
     row = results.rows["leader/update/1"]
-    assert row.spread("ours", "rate") == Spread(400, 200, 900, 3)
+    assert row.spread("quorate", "rate") == Spread(400, 200, 900, 3)
     assert row.ratio("rate") == Spread(2, 1, 3, 3)  # the ratio of the medians would be 1.33
     assert row.ratio("cpu_us") == Spread(0.5, 0.25, 0.75, 3)
 
@@ -49,7 +49,14 @@ def test_numbers_have_three_significant_digits(value: float, text: str) -> None:
 
 
 def test_servers_alternate_in_going_first() -> None:
-    assert [server for _, server in rows.turns(3)] == ["ours", "real", "real", "ours", "ours", "real"]
+    assert [server for _, server in rows.turns(3)] == [
+        "quorate",
+        "upstream",
+        "upstream",
+        "quorate",
+        "quorate",
+        "upstream",
+    ]
 
 
 def test_selection_matches_whole_parts_of_names() -> None:
