@@ -28,7 +28,7 @@ SOURCE = Path(__file__).resolve().parents[2] / "src"
 
 
 def run_plain(target: Target, seconds: float, seed: int) -> tuple[int, str]:
-    """Mutate at random; returns the number of executions and the file of a failing input, "" for none."""
+    """Mutate at random. Return the number of executions and the path of a failing input, or "" if none failed."""
     rng = random.Random(seed)
     corpus = corpus_of(target)
     end = time.process_time() + seconds
@@ -73,16 +73,16 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=5.0)
     parser.add_argument("--engine", choices=["atheris", "plain"])
     parser.add_argument("--seed", type=int, default=int(time.time()))
-    words = parser.parse_args()
+    args = parser.parse_args()
     targets = load()
-    chosen = words.targets or list(targets)
-    engine = words.engine or ("atheris" if importlib.util.find_spec("atheris") else "plain")
+    chosen = args.targets or list(targets)
+    engine = args.engine or ("atheris" if importlib.util.find_spec("atheris") else "plain")
     run = run_atheris if engine == "atheris" else run_plain
     failed = 0
     total = 0
-    print(f"{engine}, seed {words.seed}; kept inputs in {WORK}/, committed ones in {CORPUS}")
+    print(f"{engine}, seed {args.seed}; kept inputs in {WORK}/, committed ones in {CORPUS}")
     for name in chosen:
-        count, path = run(targets[name], words.minutes * 60 / len(chosen), words.seed)
+        count, path = run(targets[name], args.minutes * 60 / len(chosen), args.seed)
         total += count
         failed += bool(path)
         print(f"{name:20} {count:9} executions {f'FAILED: {path}' if path else ''}", flush=True)

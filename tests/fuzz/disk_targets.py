@@ -33,7 +33,7 @@ from quorate.storage.snapfile import decode_snap, encode_snap
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
-from tests.fuzz.target import Cutter, piece, target
+from tests.fuzz.target import InputReader, length_prefixed, target
 from tests.support.fakes.disk import SimDisk
 from tests.unit.storage.bolt.memory import MemoryDisk, MemoryFile
 
@@ -78,7 +78,7 @@ def _open_wal(image: bytes, snapshots: Sequence[WalSnapshot] = ()) -> WalContent
         wal, contents = Wal.open(disk, DIRECTORY, START, LOG, options)
     except CorruptError:
         return None
-    # It can be written to, and what is written then is read next time.
+    # The opened WAL must accept a new entry, and return it when it is opened again.
     term = max([1, contents.hard_state.term, *[entry.term for entry in contents.entries]])
     # A snapshot is committed, so a leader overwrites an entry that contradicts one and never appends after it.
     contradicted = [e.index for e in contents.entries for s in snapshots if s.index == e.index and s.term != e.term]
@@ -96,13 +96,13 @@ def _open_wal(image: bytes, snapshots: Sequence[WalSnapshot] = ()) -> WalContent
     return contents
 
 
-def _edits(cutter: Cutter, image: bytes) -> bytearray:
-    """An image with the changes that an input asks for: (offset, length, bytes) until it ends."""
+def _edits(reader: InputReader, image: bytes) -> bytearray:
+    """Return the file image with the edits that the input encodes as a sequence of (offset, length, bytes)."""
     out = bytearray(image)
-    while cutter:
-        at = cutter.number(2) % (len(out) + 1)
-        size = cutter.byte() % 33
-        data = cutter.take(size)
+    while reader:
+        at = reader.number(2) % (len(out) + 1)
+        size = reader.byte() % 33
+        data = reader.take(size)
         out[at : at + len(data)] = data
     return out
 
@@ -114,8 +114,8 @@ def _base_wal() -> bytes:
 
 @target(lambda: [b"", b"\0\x10\4abcd", b"\x01\0\x20" + bytes(32), b"\0\0\1\xff", b"\x04\0\3\1\2\3" + b"\0\x08\1\x80"])
 def wal_file(data: bytes) -> None:
-    """A damaged log is refused with CorruptError, or opens with a gapless prefix of what was saved and goes on."""
-    contents = _open_wal(bytes(_edits(Cutter(data), _base_wal())))
+    """A corrupt WAL raises CorruptError, or opens with a prefix of the saved entries and accepts more writes."""
+    contents = _open_wal(bytes(_edits(InputReader(data), _base_wal())))
     if contents is not None:
         _check_contents(contents)
         for entry in contents.entries:
@@ -124,24 +124,23 @@ def wal_file(data: bytes) -> None:
 
 def _wal_records() -> list[bytes]:
     entries = [wal_record.ENTRY, b"\x08\x00\x10\x01\x18\x01\x22\x01a"]
-    good = bytes([1]) + piece(b"\x08\x01\x10\x02") + bytes([5]) + piece(b"\x08\x00\x10\x00")
-    good += bytes([2]) + piece(entries[1]) + bytes([3]) + piece(b"\x08\x01\x10\x01\x18\x01")  # type: ignore[arg-type]
-    more = bytes([2]) + piece(b"\x08\x02\x10\x01\x18\x02\x22\x05\x0a\x03\x08\x01\x10")
-    over = bytes([2]) + piece(b"\x08\x00\x10\x02\x18\x01\x22\x01b")
-    joint = bytes([5]) + piece(b"\x08\x01\x10\x01\x1a\x04\x08\x01\x12\x00")
-    return [good, good + more, good + over + more, good + joint + bytes([4]) + piece(b"")]
+    good = bytes([1]) + length_prefixed(b"\x08\x01\x10\x02") + bytes([5]) + length_prefixed(b"\x08\x00\x10\x00")
+    good += bytes([2]) + length_prefixed(entries[1]) + bytes([3]) + length_prefixed(b"\x08\x01\x10\x01\x18\x01")  # type: ignore[arg-type]
+    more = bytes([2]) + length_prefixed(b"\x08\x02\x10\x01\x18\x02\x22\x05\x0a\x03\x08\x01\x10")
+    over = bytes([2]) + length_prefixed(b"\x08\x00\x10\x02\x18\x01\x22\x01b")
+    joint = bytes([5]) + length_prefixed(b"\x08\x01\x10\x01\x1a\x04\x08\x01\x12\x00")
+    return [good, good + more, good + over + more, good + joint + bytes([4]) + length_prefixed(b"")]
 
 
 @target(_wal_records)
 def wal_records(data: bytes) -> None:
-    """Records of any kind and content behind right checksums: CorruptError, or entries without gaps and a log that
-    goes on."""
-    cutter = Cutter(data)
+    """A WAL of arbitrary records with valid checksums raises CorruptError, or opens without gaps and is writable."""
+    reader = InputReader(data)
     framer = wal_record.Framer(0)
     framer.add_crc()
     snapshots = []
-    while cutter:
-        kind, body = cutter.byte() % 7, cutter.piece()
+    while reader:
+        kind, body = reader.byte() % 7, reader.length_prefixed()
         framer.add(kind, body)
         if kind == wal_record.SNAPSHOT:
             with contextlib.suppress(ValueError):
@@ -214,14 +213,16 @@ def _read_tree(tree: Tree, clean: bool) -> int:
 
 @target(lambda: [b"\1", b"\0\x08\0\4abcd", b"\1\x0c\x10\x02\xff\xff", b"\2\0\x20\4\0\0\0\0", b"\1\x10\0\1\2\x14\0\1\2"])
 def database_file(data: bytes) -> None:
-    """A damaged database raises CorruptError on opening, checking or reading, never anything else; if its check finds
-    nothing, all of it can be read, in order, and it takes a write."""
-    cutter = Cutter(data)
-    seal = cutter.byte() % 4
-    image = _edits(cutter, _base_db())
+    """Opening, checking or reading a corrupt database raises no exception other than CorruptError.
+
+    If the check finds no problem, all keys can be read in order and the database accepts a write.
+    """
+    reader = InputReader(data)
+    checksums_to_fix = reader.byte() % 4
+    image = _edits(reader, _base_db())
     for number in (0, 1):
-        # With the checksum made right again, what a meta page says is looked at.
-        if seal & 1 << number:
+        # Recompute the checksum, so that the mutated fields of the meta page are used.
+        if checksums_to_fix & 1 << number:
             at = number * PAGE + 16
             image[at + 56 : at + 64] = fnv1a(bytes(image[at : at + 56])).to_bytes(8, "little")
     disk = MemoryDisk()
@@ -272,8 +273,8 @@ def _snapshots() -> list[Snapshot]:
     )
 )
 def snap_file(data: bytes) -> None:
-    """A .snap file is refused with ValueError or read; so is its content behind a right checksum."""
-    for content in (data, _sealed(data)):
+    """A .snap file raises ValueError or survives a round trip. The input is also tried with a valid checksum added."""
+    for content in (data, _with_checksum(data)):
         try:
             snapshot = decode_snap(content)
         except ValueError:
@@ -281,7 +282,7 @@ def snap_file(data: bytes) -> None:
         assert encode_snapshot(decode_snap(encode_snap(snapshot))) == encode_snapshot(snapshot)
 
 
-def _sealed(data: bytes) -> bytes:
+def _with_checksum(data: bytes) -> bytes:
     import google_crc32c
 
     crc = google_crc32c.extend(0, data)
@@ -334,8 +335,10 @@ def _records() -> list[bytes]:
 
 @target(_records)
 def stored_record(data: bytes) -> None:
-    """A stored KeyValue is refused with ValueError, or has the fields that the protobuf library finds, if it has each
-    only once, as all that we or etcd write."""
+    """Decoding a stored KeyValue raises ValueError, or returns the same fields as the protobuf library.
+
+    Records that repeat a field are not compared, because neither Quorate nor etcd writes them.
+    """
     for read in (record.key_of, record.without_value, record.decode_event):
         with contextlib.suppress(ValueError):
             read(data)
@@ -355,7 +358,7 @@ def stored_record(data: bytes) -> None:
     except DecodeError:
         return
     assert (key, value, lease) == (message.key, message.value, message.lease)
-    # No revision is negative, so nothing is lost by reading them without a sign.
+    # Quorate decodes revisions as unsigned, which is safe because valid revisions are never negative.
     unsigned = [number % 2**64 for number in (message.create_revision, message.mod_revision, message.version)]
     assert [create, mod, version] == unsigned
     bare = KeyValue.FromString(record.without_value(data))
@@ -375,7 +378,7 @@ def _settings() -> list[bytes]:
 
 @target(_settings)
 def config_file(data: bytes) -> None:
-    """A configuration file gives settings, or one of the two errors that the command knows how to tell."""
+    """Reading a configuration file returns settings, or raises SettingError or ExitError."""
     handle, path = tempfile.mkstemp()
     try:
         with os.fdopen(handle, "wb") as file:

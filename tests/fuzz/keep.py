@@ -16,14 +16,14 @@ from typing import Any
 from tests.fuzz import CORPUS, corpus_of, load
 
 WORK = Path(".fuzz")
-MOST = 25
+MAX_NEW_INPUTS = 25
 MAX_BYTES = 2000
 
 Arc = tuple[str, int, int]
 
 
 class Arcs:
-    """Records every step from line to line in our modules."""
+    """Records every line-to-line transition in Quorate's modules."""
 
     def __init__(self) -> None:
         self.seen: set[Arc] = set()
@@ -61,7 +61,7 @@ def main() -> None:
             arcs = Arcs()
             with arcs, contextlib.suppress(Exception):
                 target.check(data)
-            if arcs.seen - known.seen and kept < MOST:
+            if arcs.seen - known.seen and kept < MAX_NEW_INPUTS:
                 known.seen |= arcs.seen
                 kept += 1
                 folder = CORPUS / name

@@ -10,13 +10,13 @@ _NUMBERS += [2**32, 2**56, 2**63 - 1, 2**63, 2**64 - 1]
 _VARINTS = [b"\x00", b"\x7f", b"\xff\x01", b"\xff" * 9 + b"\x01", b"\xff" * 10, b"\x80" * 9 + b"\x00", b"\x80"]
 
 
-def _place(rng: random.Random, data: bytearray) -> int:
+def _random_offset(rng: random.Random, data: bytearray) -> int:
     return rng.randrange(len(data) + 1)
 
 
-def _once(rng: random.Random, data: bytearray, others: list[bytes]) -> None:
+def _mutate_once(rng: random.Random, data: bytearray, others: list[bytes]) -> None:
     kind = rng.randrange(11)
-    at = _place(rng, data)
+    at = _random_offset(rng, data)
     size = min(1 << rng.randrange(9), len(data) - at)
     if kind == 0 and at < len(data):
         data[at] ^= 1 << rng.randrange(8)
@@ -48,8 +48,8 @@ def _once(rng: random.Random, data: bytearray, others: list[bytes]) -> None:
 
 
 def mutate(rng: random.Random, corpus: list[bytes]) -> bytes:
-    """Return one of the corpus, changed at a few places."""
+    """Return a random input from the corpus with a few mutations applied."""
     data = bytearray(rng.choice(corpus))
     for _ in range(1 << rng.randrange(4)):
-        _once(rng, data, corpus)
+        _mutate_once(rng, data, corpus)
     return bytes(data[:MAX_BYTES])

@@ -28,7 +28,7 @@ from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, ConfState, Entr
 from quorate.server.shared import entry
 from quorate.storage.bolt.db import Db
 from quorate.wire.web import HttpReply, HttpRequest
-from tests.fuzz.target import cut, target
+from tests.fuzz.target import split_chunks, target
 from tests.support.fakes.disk import SimDisk
 from tests.unit.storage.loop import FakeLoop
 
@@ -49,7 +49,7 @@ def _messages() -> list[Message]:
 
 @target(lambda: [codec.encode_message(message) for message in _messages()])
 def raft_message(data: bytes) -> None:
-    """A raft message is refused with ValueError, or says what the protobuf library reads, and survives encoding."""
+    """Decoding a Raft message raises ValueError, or agrees with the protobuf library and survives a round trip."""
     try:
         message = codec.decode_message(data)
     except ValueError:
@@ -95,7 +95,7 @@ def _raft_values() -> list[bytes]:
 
 @target(_raft_values)
 def raft_value(data: bytes) -> None:
-    """Each of raft's stored values is refused with ValueError, or survives encoding."""
+    """Decoding an entry, hard state, snapshot or configuration raises ValueError, or survives a round trip."""
     if not data:
         return
     kind = data[0] % len(_DECODERS)
@@ -119,26 +119,26 @@ def _app_streams() -> list[bytes]:
 
 @target(_app_streams)
 def app_stream(data: bytes) -> None:
-    """A msgapp stream gives the same messages however it is cut, then ValueError or nothing more."""
+    """A msgapp stream decodes to the same messages for any chunk size, and raises only ValueError."""
     step = max(1, data[0] if data else 1)
     results = []
-    for pieces in (cut(data[1:], step), [data[1:]]):
+    for pieces in (split_chunks(data[1:], step), [data[1:]]):
         decoder = AppDecoder(1, 2)
         found: list[bytes] = []
         with contextlib.suppress(ValueError):
             for part in pieces:
                 found += [codec.encode_message(message) for message in decoder.feed(part)]
         results.append(found)
-    # A decoder that fails gives nothing of the input it failed in.
+    # A decoder that raises returns no messages from that chunk, so only a prefix is compared.
     assert results[0][: len(results[1])] == results[1]
 
 
 @target(lambda: [b"\3" + b"".join(frame(codec.encode_message(message)) for message in _messages()), b"\1" + b"\0" * 20])
 def message_stream(data: bytes) -> None:
-    """A message stream gives the same messages however it is cut, then ValueError or nothing more."""
+    """A message stream decodes to the same messages for any chunk size, and raises only ValueError."""
     step = max(1, data[0] if data else 1)
     results = []
-    for pieces in (cut(data[1:], step), [data[1:]]):
+    for pieces in (split_chunks(data[1:], step), [data[1:]]):
         decoder = MessageDecoder()
         found: list[bytes] = []
         with contextlib.suppress(ValueError):
@@ -174,10 +174,10 @@ def _responses() -> list[bytes]:
 
 @target(_responses)
 def http1_response(data: bytes) -> None:
-    """A member's response ends exactly once, and says the same however it is cut."""
+    """A peer's HTTP response completes exactly once, and is parsed the same for any chunk size."""
     step = max(1, data[0] if data else 1)
     results = []
-    for pieces in (cut(data[1:], step), [data[1:]] if data[1:] else []):
+    for pieces in (split_chunks(data[1:], step), [data[1:]] if data[1:] else []):
         reply = _Reply()
         exchange = Exchange(lambda: 1, b"", reply, 10**9)
         exchange.take_output()
@@ -189,7 +189,7 @@ def http1_response(data: bytes) -> None:
         assert len(reply.heads) <= 1
         results.append((reply.heads, reply.body, reply.ends))
     assert results[0][0] == results[1][0]
-    # What came before an error may have been handed over in pieces.
+    # With small chunks, more of the body may have been delivered before a parse error.
     if not results[1][2][0]:
         assert results[0] == results[1]
     else:
@@ -204,7 +204,7 @@ class _Request(HttpRequest):
         pass
 
 
-class _Answer(HttpReply):
+class _NullReply(HttpReply):
     def __init__(self) -> None:
         self.on_end = None
         self.on_drain = None
@@ -222,10 +222,10 @@ def _snapshot_streams() -> list[bytes]:
 
 
 class _Inbox(Inbox):
-    """Takes every snapshot, and notes what is answered."""
+    """Accepts every snapshot, and records the HTTP responses."""
 
-    def __init__(self, answers: list[tuple[int, str]]) -> None:
-        self.answers = answers
+    def __init__(self, replies: list[tuple[int, str]]) -> None:
+        self.replies = replies
 
     def check(self, message: Message, database: bool) -> tuple[int, str]:
         return 204, ""
@@ -234,31 +234,31 @@ class _Inbox(Inbox):
         return 204, ""
 
     def respond(self, reply: HttpReply, status: int, text: str) -> None:
-        self.answers.append((status, text))
+        self.replies.append((status, text))
 
 
 @target(_snapshot_streams)
 def snapshot_stream(data: bytes) -> None:
-    """A snapshot that comes in is answered exactly once; a whole one is on the disk, and a bad one leaves nothing."""
+    """An incoming snapshot gets exactly one response. A valid snapshot is saved, and an invalid one leaves no file."""
     step = max(1, data[0] if data else 1)
     disk, loop = SimDisk(), FakeLoop()
     disk.make_dirs("s")
     request = _Request(b"POST", b"/raft/snapshot", [], "1.2.3.4:5", b"1.1")
-    answers: list[tuple[int, str]] = []
+    replies: list[tuple[int, str]] = []
     ends: list[bool] = []
     file = IncomingFile(loop, disk, "s", "tmp1")
-    SnapshotReceive(loop, file, request, _Answer(), _Inbox(answers), lambda receive, ok: ends.append(ok)).start()
+    SnapshotReceive(loop, file, request, _NullReply(), _Inbox(replies), lambda receive, ok: ends.append(ok)).start()
     assert request.on_body is not None
     assert request.on_body_end is not None
-    for part in cut(data[1:], step):
+    for part in split_chunks(data[1:], step):
         request.on_body(part)
         loop.run()
     request.on_body_end()
     loop.run()
-    assert len(answers) == len(ends) == 1
+    assert len(replies) == len(ends) == 1
     names = disk.list_dir("s")
     if ends[0]:
-        assert answers == [(204, "")]
+        assert replies == [(204, "")]
         assert [name[16:] for name in names] == [".snap.db"]
         length = int.from_bytes(data[1:9], "big")
         file = disk.open(f"s/{names[0]}", read_only=True)
@@ -306,8 +306,7 @@ def _length(value: int) -> bytes:
 
 @target(_bodies)
 def request_entry(data: bytes) -> None:
-    """What is wrong with a request can be told; one that our parser and etcd's rules take is read from the log as the
-    same request, however it was written."""
+    """A malformed request gets an error text. A valid request is unchanged by a round trip through a Raft entry."""
     if not data:
         return
     message_type, kind = _REQUESTS[data[0] % len(_REQUESTS)]
@@ -333,7 +332,7 @@ def request_entry(data: bytes) -> None:
     )
 )
 def log_entry(data: bytes) -> None:
-    """An entry of the log is a request that we know, or CorruptError."""
+    """Parsing a Raft entry returns a known request type, or raises CorruptError."""
     with contextlib.suppress(CorruptError):
         parsed = entry.parse_entry(data, 5)
         assert parsed.kind >= 0 or parsed.request is not None or not data

@@ -9,7 +9,7 @@ REGISTRY: Final[dict[str, Target]] = {}
 
 
 class Target:
-    """`check(data)` returns quietly when its invariant holds for this input, and raises whatever is wrong otherwise."""
+    """A fuzz target. `check(data)` raises an exception if the target's invariant does not hold for the input."""
 
     def __init__(self, name: str, check: Callable[[bytes], None], seeds: Callable[[], list[bytes]]) -> None:
         self.name = name
@@ -29,8 +29,8 @@ def target(seeds: Callable[[], list[bytes]]) -> Callable[[Callable[[bytes], None
     return register
 
 
-class Cutter:
-    """Takes numbers and pieces off an input, so that a mutated input is still a program of the same kind."""
+class InputReader:
+    """Reads numbers and byte strings from a fuzz input. It never fails, so every mutated input is usable."""
 
     def __init__(self, data: bytes) -> None:
         self.data = data
@@ -40,35 +40,35 @@ class Cutter:
         return self.at < len(self.data)
 
     def byte(self) -> int:
-        """The next byte, 0 behind the end."""
+        """Return the next byte, or 0 after the end of the input."""
         at = self.at
         self.at += 1
         return self.data[at] if at < len(self.data) else 0
 
     def number(self, width: int) -> int:
-        """The next `width` bytes as a number."""
+        """Return the next `width` bytes as a big-endian number."""
         return int.from_bytes(self.take(width), "big")
 
     def take(self, size: int) -> bytes:
-        """The next bytes, fewer at the end."""
-        piece = self.data[self.at : self.at + size]
+        """Return the next `size` bytes, or fewer at the end of the input."""
+        chunk = self.data[self.at : self.at + size]
         self.at += size
-        return piece
+        return chunk
 
-    def piece(self) -> bytes:
-        """Bytes behind a length of two bytes."""
+    def length_prefixed(self) -> bytes:
+        """Return the next byte string, which has a two-byte length prefix."""
         return self.take(self.number(2))
 
     def rest(self) -> bytes:
-        """All that is left."""
+        """Return the rest of the input."""
         return self.take(len(self.data))
 
 
-def piece(data: bytes) -> bytes:
-    """What `Cutter.piece` takes off again."""
+def length_prefixed(data: bytes) -> bytes:
+    """Add the length prefix that `InputReader.length_prefixed` expects."""
     return len(data).to_bytes(2, "big") + data
 
 
-def cut(data: bytes, step: int) -> list[bytes]:
-    """The data in pieces of `step` bytes."""
+def split_chunks(data: bytes, step: int) -> list[bytes]:
+    """Split the data into chunks of `step` bytes."""
     return [data[at : at + step] for at in range(0, len(data), step)]

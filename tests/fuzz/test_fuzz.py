@@ -11,11 +11,11 @@ from tests.fuzz.mutate import mutate
 
 TARGETS = load()
 MUTATIONS = int(os.environ.get("QUORATE_FUZZ_EXAMPLES", "150"))
-SECONDS = 30  # how long one input may take; a hang is a finding too
+MAX_SECONDS = 30  # time limit for one input, because a hang is also a bug
 
 
 @pytest.mark.parametrize("name", sorted(TARGETS))
-def test_target(name):
+def test_fuzz_target_passes_on_corpus_and_mutations(name):
     target = TARGETS[name]
     corpus = corpus_of(target)
     for data in corpus:
@@ -31,10 +31,10 @@ def run(target, data):
         target.check(data)
     except Exception as error:
         raise AssertionError(f"{target.name} fails on {data[:400]!r} ({len(data)} bytes)") from error
-    assert time.monotonic() - began < SECONDS, data[:400]
+    assert time.monotonic() - began < MAX_SECONDS, data[:400]
 
 
-def test_the_kept_inputs_belong_to_targets_and_are_small():
+def test_every_corpus_directory_has_a_target_and_is_small():
     for folder in CORPUS.iterdir():
         assert folder.name in TARGETS
         assert sum(path.stat().st_size for path in folder.iterdir()) < 200_000

@@ -20,11 +20,11 @@ from quorate.wire.frames import Http2Error
 from quorate.wire.headers import HeaderDecoder, encode_fields
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import STREAMED, FunctionHandler
-from tests.fuzz.target import Cutter, cut, piece, target
+from tests.fuzz.target import InputReader, length_prefixed, split_chunks, target
 from tests.unit.wire.rig import Clock, Server, grpc_message
 
 LIMITS = ("bad integer in a header block", "header list too large", "table size update out of place")
-GREETING = frames.PREFACE + frames.settings_frame([])
+CLIENT_PREFACE = frames.PREFACE + frames.settings_frame([])
 
 
 def _fields(path: bytes, *more: tuple[bytes, bytes]) -> list[tuple[bytes, bytes]]:
@@ -46,24 +46,24 @@ def _blocks() -> list[bytes]:
         for _ in range(2)
     ]
     web = encode_fields([(b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/version"), (b"host", b"h")])
-    answer = encode_fields([(b":status", b"200"), (b"content-type", b"application/grpc")])
+    response = encode_fields([(b":status", b"200"), (b"content-type", b"application/grpc")])
     end = encode_fields([(b"grpc-status", b"0"), (b"grpc-message", b"all%20well")])
-    return [*plain, *coded, web, answer, end]
+    return [*plain, *coded, web, response, end]
 
 
-# Frames as a program: kind, flags, stream, payload behind its length; so a mutation changes what a frame says, and
-# rarely the framing itself. A kind above 200 puts the payload in as it stands.
+# A "program" is a fuzz input that encodes frames as type, flags, stream ID and length-prefixed payload. Mutations
+# therefore change the content of frames and rarely break the framing. A type above 200 inserts the raw payload.
 
 
 def _program_frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
-    return bytes([kind, flags, stream]) + piece(payload)
+    return bytes([kind, flags, stream]) + length_prefixed(payload)
 
 
-def _frames_of(cutter: Cutter) -> list[bytes]:
+def _frames_of(reader: InputReader) -> list[bytes]:
     out = []
-    while cutter:
-        kind, flags, stream = cutter.byte(), cutter.byte(), cutter.byte()
-        payload = cutter.piece()
+    while reader:
+        kind, flags, stream = reader.byte(), reader.byte(), reader.byte()
+        payload = reader.length_prefixed()
         if kind > 200:
             out.append(payload)
         else:
@@ -95,12 +95,12 @@ def _server_programs() -> list[bytes]:
 
 @target(_server_programs)
 def server_frames(data: bytes) -> None:
-    """A server takes any frames in any pieces: no exception, no handler error, each call counted once, nothing kept."""
-    cutter = Cutter(data)
-    step = cutter.byte() + 1
+    """Arbitrary frames cause no exception or handler error in a server. It counts each call once and leaks nothing."""
+    reader = InputReader(data)
+    step = reader.byte() + 1
     server = Server()
     server.conn.http = FunctionHandler(lambda request, reply: reply.respond(200, [], b"hello"))
-    for part in cut(GREETING + b"".join(_frames_of(cutter)), step):
+    for part in split_chunks(CLIENT_PREFACE + b"".join(_frames_of(reader)), step):
         server.conn.receive(part)
         server.clock.now_ns += 3_000_000
         server.conn.tick(server.clock.now_ns)
@@ -117,8 +117,8 @@ def server_frames(data: bytes) -> None:
 
 
 def _client_programs() -> list[bytes]:
-    answer, end = _blocks()[-2:]
-    whole = _program_frame(frames.HEADERS, 4, 1, answer) + _program_frame(frames.DATA, 0, 1, grpc_message(b"hi"))
+    response, end = _blocks()[-2:]
+    whole = _program_frame(frames.HEADERS, 4, 1, response) + _program_frame(frames.DATA, 0, 1, grpc_message(b"hi"))
     whole += _program_frame(frames.HEADERS, 5, 1, end)
     refused = _program_frame(frames.RST_STREAM, 0, 3, b"\0\0\0\7") + _program_frame(
         frames.GOAWAY, 0, 0, bytes(8) + b"x"
@@ -134,15 +134,15 @@ def _client_programs() -> list[bytes]:
 
 @target(_client_programs)
 def client_frames(data: bytes) -> None:
-    """A client takes any frames: no exception, and each of its calls ends exactly once."""
-    cutter = Cutter(data)
-    step = cutter.byte() + 1
+    """Arbitrary frames cause no exception in a client, and each of its calls completes exactly once."""
+    reader = InputReader(data)
+    step = reader.byte() + 1
     conn = ClientConnection(Limits(), Clock(), TransportStats(), b"localhost")
     ends: list[object] = []
     for path in (b"/a", b"/b", b"/c"):
         call = conn.call(path, [], None, lambda message: None, lambda error, trailers: ends.append(error), 10**9)
         call.send(b"request")
-    for part in cut(frames.settings_frame([]) + b"".join(_frames_of(cutter)), step):
+    for part in split_chunks(frames.settings_frame([]) + b"".join(_frames_of(reader)), step):
         conn.receive(part)
     conn.take_output()
     conn.lost()
@@ -155,26 +155,31 @@ def _block_lists() -> list[bytes]:
     encoder = hpack.Encoder()
     long = encoder.encode([("x-long", "value" * 30), ("x-coded", "".join(map(chr, range(32, 127))))])
     resized = b"\x20" + b"\x3f\xe1\x1f" + blocks[0]
-    return [b"".join(map(piece, blocks[:4])), b"".join(map(piece, blocks[10:])), piece(long) * 3, piece(resized)]
+    return [
+        b"".join(map(length_prefixed, blocks[:4])),
+        b"".join(map(length_prefixed, blocks[10:])),
+        length_prefixed(long) * 3,
+        length_prefixed(resized),
+    ]
 
 
 @target(_block_lists)
 def header_blocks(data: bytes) -> None:
-    """Our header decoder and the library's give the same fields; what only ours refuses is a limit of ours."""
-    ours, theirs = HeaderDecoder(1 << 20), hpack.Decoder(1 << 20)
-    theirs.max_allowed_table_size = 4096
-    cutter = Cutter(data)
-    while cutter:
-        block = cutter.piece()
+    """Quorate's header decoder agrees with the hpack library, except that it enforces the additional LIMITS."""
+    decoder, reference = HeaderDecoder(1 << 20), hpack.Decoder(1 << 20)
+    reference.max_allowed_table_size = 4096
+    reader = InputReader(data)
+    while reader:
+        block = reader.length_prefixed()
         found: list[tuple[bytes, bytes]] | None = None
         expected: list[tuple[bytes, bytes]] | None = None
         text = ""
         try:
-            found = ours.decode(block)
+            found = decoder.decode(block)
         except Http2Error as error:
             text = error.text
         try:
-            expected = [(bytes(name), bytes(value)) for name, value in theirs.decode(block, raw=True)]
+            expected = [(bytes(name), bytes(value)) for name, value in reference.decode(block, raw=True)]
         except (hpack.HPACKError, UnicodeDecodeError):
             pass
         if expected is None or found is None:
@@ -187,24 +192,24 @@ def header_blocks(data: bytes) -> None:
 
 @target(lambda: [bytes([1, 0, 5]) + data for data in _block_lists()] + [bytes([0, 9, 1, 2]) * 8])
 def header_cache(data: bytes) -> None:
-    """A connection that keeps decoded header blocks answers exactly as one that decodes each anew."""
-    cutter = Cutter(data)
-    order = cutter.take(cutter.byte() % 24)
+    """A connection that caches decoded header blocks sends the same output as a connection without the cache."""
+    reader = InputReader(data)
+    order = reader.take(reader.byte() % 24)
     blocks = _blocks()
-    while cutter:
-        blocks.append(cutter.piece())
-    kept, anew = Server(), Server()
-    kept.conn.receive(GREETING)
-    anew.conn.receive(GREETING)
+    while reader:
+        blocks.append(reader.length_prefixed())
+    cached, uncached = Server(), Server()
+    cached.conn.receive(CLIENT_PREFACE)
+    uncached.conn.receive(CLIENT_PREFACE)
     for number, choice in enumerate([*order, *range(10, len(blocks)), *range(10, len(blocks))]):
         part = frames.frame(frames.HEADERS, 5, 2 * number + 1, blocks[choice % len(blocks)])
-        anew.conn._heads.clear()
-        anew.conn._reader._known.clear()
-        anew.conn._reader._recent.clear()
-        kept.conn.receive(part)
-        anew.conn.receive(part)
-        assert kept.conn.take_output() == anew.conn.take_output()
-        assert kept.conn.closed == anew.conn.closed
+        uncached.conn._heads.clear()
+        uncached.conn._reader._known.clear()
+        uncached.conn._reader._recent.clear()
+        cached.conn.receive(part)
+        uncached.conn.receive(part)
+        assert cached.conn.take_output() == uncached.conn.take_output()
+        assert cached.conn.closed == uncached.conn.closed
 
 
 # gRPC messages
@@ -224,7 +229,7 @@ def _bodies() -> list[bytes]:
 
 
 def _naive_messages(body: bytes, limit: int) -> tuple[list[bytes], int]:
-    """The messages in a body and how it ends: 0 well, else a status code."""
+    """Return the gRPC messages in a body, and the expected status code (0 if the body is valid)."""
     messages: list[bytes] = []
     at = 0
     while len(body) - at >= 5:
@@ -248,7 +253,7 @@ def _naive_messages(body: bytes, limit: int) -> tuple[list[bytes], int]:
 
 @target(_bodies)
 def grpc_messages(data: bytes) -> None:
-    """However a body is cut into DATA frames, the messages and the status are those of the body as a whole."""
+    """The decoded gRPC messages and the status do not depend on how the body is split into DATA frames."""
     step = max(1, data[0] if data else 1)
     body = data[1:4000]
     limits = Limits(max_receive_bytes=1000)
@@ -256,8 +261,8 @@ def grpc_messages(data: bytes) -> None:
     seen: list[bytes] = []
     server.router.stream("/test.Echo/Take", "bidi_stream", lambda call: setattr(call, "on_message", seen.append))
     block = encode_fields(_fields(b"/test.Echo/Take", (b"grpc-encoding", b"gzip")))
-    server.conn.receive(GREETING + frames.frame(frames.HEADERS, 4, 1, block))
-    parts = cut(body, step)
+    server.conn.receive(CLIENT_PREFACE + frames.frame(frames.HEADERS, 4, 1, block))
+    parts = split_chunks(body, step)
     for number, part in enumerate(parts):
         server.conn.receive(frames.frame(frames.DATA, 1 if number == len(parts) - 1 else 0, 1, part))
     method = server.router.methods[b"/test.Echo/Take"]
@@ -278,7 +283,7 @@ def _records() -> list[bytes]:
 
 @target(_records)
 def scanned_fields(data: bytes) -> None:
-    """The scanner and the protobuf library see the same fields; what it refuses is malformed."""
+    """FieldScanner raises ValueError, or finds the same fields as the protobuf library."""
     scanner = FieldScanner(data)
     seen: dict[tuple[int, int], object] = {}
     try:
@@ -292,7 +297,7 @@ def scanned_fields(data: bytes) -> None:
     try:
         message.ParseFromString(data)
     except DecodeError:
-        return  # tags and lengths of more than five bytes, and lengths beyond 2**31, are refused by the library alone
+        return  # only the library rejects tags and lengths of more than five bytes, and lengths above 2**31
     assert message.key == seen.get((1, BYTES), b"")
     assert message.value == seen.get((5, BYTES), b"")
     assert message.lease == signed(seen.get((6, VARINT), 0))  # type: ignore[arg-type]
@@ -328,12 +333,12 @@ class _Handler(FunctionHandler):
             return
         parts: list[bytes] = []
 
-        def over() -> None:
+        def on_complete() -> None:
             self.bodies.append(b"".join(parts))
             reply.respond(200, [], b"streamed")  # type: ignore[attr-defined]
 
         request.on_body = parts.append  # type: ignore[attr-defined]
-        request.on_body_end = over  # type: ignore[attr-defined]
+        request.on_body_end = on_complete  # type: ignore[attr-defined]
 
 
 def _serve_http1(pieces: list[bytes]) -> tuple[list[bytes], bytes]:
@@ -355,10 +360,10 @@ def _serve_http1(pieces: list[bytes]) -> tuple[list[bytes], bytes]:
 
 @target(_requests)
 def http1_requests(data: bytes) -> None:
-    """Bytes to an HTTP/1 server: no exception, the same bodies and replies however cut, replies well formed."""
+    """An HTTP/1 server never raises, and sends the same well-formed responses for any chunking of arbitrary input."""
     step = max(1, data[0] if data else 1)
     body = data[1:4000]
-    found, output = _serve_http1(cut(body, step))
+    found, output = _serve_http1(split_chunks(body, step))
     whole, whole_output = _serve_http1([body] if body else [])
     assert found == whole
     assert hashlib.sha1(output).digest() == hashlib.sha1(whole_output).digest()

@@ -15,11 +15,11 @@ import dns.rdatatype
 import dns.rrset
 
 Records = dict[tuple[str, str], list[str]]
-"""Values by (name without the last dot, kind), e.g. ("_etcd-server._tcp.a.test", "SRV"): ["0 0 2380 m1.a.test."]."""
+"""Records by name and type, for example ("_etcd-server._tcp.a.test", "SRV"): ["0 0 2380 m1.a.test."]."""
 
 
 class DnsServer:
-    """Answers until it is closed. `broken` makes it refuse everything; `records` may change meanwhile."""
+    """Serves queries until it is closed. If `broken` is set, it returns SERVFAIL. `records` may change at any time."""
 
     def __init__(self, records: Records, address: tuple[str, int] = ("127.0.0.1", 0)) -> None:
         self.records = records

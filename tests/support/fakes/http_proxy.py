@@ -84,19 +84,19 @@ async def _request(reader: asyncio.StreamReader, first: bytes) -> tuple[Seen, by
 
 
 async def _socks5(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> tuple[Seen, bytes]:
-    async def counted() -> bytes:
+    async def read_length_prefixed() -> bytes:
         return await reader.readexactly((await reader.readexactly(1))[0])
 
     credentials = ""
-    if 2 in await counted():
+    if 2 in await read_length_prefixed():
         writer.write(b"\x05\x02")
         await reader.readexactly(1)
-        credentials = (await counted() + b":" + await counted()).decode()
+        credentials = (await read_length_prefixed() + b":" + await read_length_prefixed()).decode()
         writer.write(b"\x01\x00")
     else:
         writer.write(b"\x05\x00")
     is_name = (await reader.readexactly(4))[3] == 3
-    host = (await counted()).decode() if is_name else ".".join(map(str, await reader.readexactly(4)))
+    host = (await read_length_prefixed()).decode() if is_name else ".".join(map(str, await reader.readexactly(4)))
     return Seen("SOCKS5", f"{host}:{int.from_bytes(await reader.readexactly(2), 'big')}", credentials), b""
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from quorate.interfaces import Disk, File
 
-CAPACITY = 256 << 20  # of a file; memory is used only where something was written
+CAPACITY = 256 << 20  # maximum file size; only the written parts use memory
 
 
 class MemoryFile(File):
@@ -40,7 +40,7 @@ class MemoryFile(File):
         pass
 
     def allocate(self, length: int) -> None:
-        pass  # as on a file system that cannot: the file just grows
+        pass  # like a file system without fallocate: the file grows when it is written
 
     def truncate(self, length: int) -> None:
         if length < self.length:
@@ -58,7 +58,7 @@ class MemoryFile(File):
 
 
 class MemoryDisk(Disk):
-    """Files by path. Directories are there when something is in them, or was made."""
+    """In-memory files by path. A directory exists if it contains a file or was created explicitly."""
 
     file = MemoryFile
 

@@ -22,12 +22,12 @@ Rows = list[tuple[bytes, bytes]]
 
 
 class Buckets:
-    """Ordered buckets, as the file and the open batch together show them."""
+    """In-memory buckets with sorted keys. They stand in for the database file plus the uncommitted batch."""
 
     def __init__(self) -> None:
         self.values: dict[bytes, dict[bytes, bytes]] = {}
         self.order: dict[bytes, list[bytes]] = {}
-        self.rows_read = 0  # of the `key` bucket
+        self.rows_read = 0  # number of rows read from the `key` bucket
 
     def put(self, bucket: bytes, key: bytes, value: bytes) -> None:
         values = self.values.setdefault(bucket, {})
@@ -69,7 +69,7 @@ class Buckets:
 
 
 class FakeView(Buckets, ReadView):
-    """What was committed at one moment."""
+    """A read view of the data that was committed when the view was created."""
 
     def __init__(self, content: Buckets) -> None:
         super().__init__()
@@ -80,7 +80,7 @@ class FakeView(Buckets, ReadView):
 
 
 class FakeBackend(Buckets, Backend):
-    """The backend: what was committed, and the calls that wait for the loop."""
+    """An in-memory backend. `committed` holds the data as of the last commit. Callbacks run on the fake loop."""
 
     def __init__(self, loop: FakeLoop, content: Buckets | None = None) -> None:
         super().__init__()
@@ -136,7 +136,7 @@ class FakeTimer(Timer):
 
 
 class FakeLoop(Loop):
-    """Calls happen when the test says `turn` or `run`; the clock moves to the next timer."""
+    """An event loop that runs only when the test calls `turn` or `run`. When idle, it jumps to the next timer."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -146,7 +146,7 @@ class FakeLoop(Loop):
         self.timers: list[FakeTimer] = []
 
     def one_step_per_turn(self) -> None:
-        """Make the clock so fast that one step of a job uses up the scheduler's slice."""
+        """Make the clock so fast that each event-loop iteration has time for only one step of a background job."""
         self.tick_ns = 2_000_000
 
     def monotonic_ns(self) -> int:
@@ -168,7 +168,7 @@ class FakeLoop(Loop):
         raise error
 
     def turn(self) -> bool:
-        """Make the calls that are due, or else those of the next timer. False when there is nothing to do."""
+        """Run one iteration: the pending callbacks, or else the next timer. Return False if there is nothing to run."""
         calls, self.calls = self.calls, []
         if not calls:
             self.timers = [timer for timer in self.timers if timer.call is not None]
@@ -187,7 +187,7 @@ class FakeLoop(Loop):
         for _ in range(turns):
             if not self.turn():
                 return
-        raise AssertionError("the loop does not come to rest")
+        raise AssertionError("the event loop never becomes idle")
 
 
 class FakeLeases(KeyLeases):
@@ -211,7 +211,7 @@ class FakeLeases(KeyLeases):
 
 
 class Member:
-    """A store with its surroundings, which can be restarted."""
+    """An MVCC store with a fake backend, loop and leases. It can be restarted."""
 
     def __init__(
         self, options: StoreOptions | None = None, content: Buckets | None = None, hub: WatchHub | None = None
@@ -225,63 +225,63 @@ class Member:
         self.store.restore()
 
     def receive(self, content: Buckets) -> None:
-        """Go on with the content of another member's backend, as behind a snapshot."""
+        """Replace the store's data with another member's, as installing a snapshot does."""
         backend = FakeBackend(self.loop, content)
         loading = Loading(backend, self.leases)
         loading.run(100)
         self.store.restore_from(backend, loading)
 
     def restart(self) -> Member:
-        """Return the member after a crash that lost nothing of the open batch."""
+        """Return the member as restarted after a crash that lost no writes."""
         return Member(self.options, self.backend.copy())
 
 
 class Sink(WatchSink):
-    """Writes down what it is given. `room` is how many calls it takes before it is not ready; -1 for any number."""
+    """Records watch responses. `capacity` is how many more it accepts before it blocks; -1 means unlimited."""
 
     def __init__(self) -> None:
         self.calls: list[tuple[int, int, list[bytes]]] = []
-        self.parts: list[list[Piece]] = []  # of each call
+        self.parts: list[list[Piece]] = []  # the encoded chunks of each response
         self.ended: list[tuple[int, int]] = []
-        self.room = -1
+        self.capacity = -1
         self.waiting = 0
-        self._overdrawn = False
+        self._over_capacity = False
 
     def ready(self) -> bool:
-        self._overdrawn = self._overdrawn and self.room == 0
-        return self.room != 0
+        self._over_capacity = self._over_capacity and self.capacity == 0
+        return self.capacity != 0
 
-    def _take(self) -> None:
-        """Without room, only the one batch may come that was begun before."""
-        assert self.room != 0 or not self._overdrawn
-        self._overdrawn = self.room == 0
+    def _check_capacity(self) -> None:
+        """Check that a full sink gets at most one more response: the batch that was already being built."""
+        assert self.capacity != 0 or not self._over_capacity
+        self._over_capacity = self.capacity == 0
 
     def waiting_bytes(self) -> int:
         return self.waiting
 
     def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:
-        self._take()
+        self._check_capacity()
         events, fields = [], FieldScanner(b"".join(part.data for part in parts))
         while fields.next():
             events.append(fields.content())
         self.parts.append(parts)
         assert events
-        self.room -= self.room > 0
+        self.capacity -= self.capacity > 0
         self.calls.append((watch_id, rev, events))
 
     def compacted(self, watch_id: int, compact_rev: int) -> None:
-        self._take()
+        self._check_capacity()
         self.ended.append((watch_id, compact_rev))
 
-    def seen(self, watch_id: int) -> list[Seen]:
-        return [see(event) for call in self.calls if call[0] == watch_id for event in call[2]]
+    def seen(self, watch_id: int) -> list[ParsedEvent]:
+        return [parse_event(event) for call in self.calls if call[0] == watch_id for event in call[2]]
 
 
 Fields = tuple[bytes, int, int, int, bytes, int]
-Seen = tuple[str, Fields, Fields | None]
+ParsedEvent = tuple[str, Fields, Fields | None]
 
 
-def see(event: bytes) -> Seen:
+def parse_event(event: bytes) -> ParsedEvent:
     """Return an event as ("put" or "delete", its KeyValue's fields, the previous KeyValue's fields)."""
     deleted, record, prev = decode_event(event)
     fields = key_value_fields(record)

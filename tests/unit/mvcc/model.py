@@ -11,11 +11,11 @@ class Event(NamedTuple):
     main: int
     sub: int
     key: bytes
-    fields: Fields | None  # None: deleted
+    fields: Fields | None  # None if the key was deleted
 
 
 class RefusedError(Exception):
-    """What etcd answers with an error, as one word."""
+    """A request that etcd rejects. The message is "future" or "compacted"."""
 
 
 def in_range(key: bytes, start: bytes, end: bytes) -> bool:
@@ -31,7 +31,7 @@ class Model:
         self.log: list[Event] = []
         self.rev = 1
         self.compact_rev = -1
-        self.sub = 0  # in the transaction under way
+        self.sub = 0  # next sub-revision of the current transaction
         self.leases: dict[bytes, int] = {}
 
     def state(self, rev: int) -> dict[bytes, Fields]:
@@ -88,7 +88,7 @@ class Model:
         self.compact_rev = rev
 
     def kept(self) -> list[Event]:
-        """Return what a finished compaction leaves."""
+        """Return the events that remain after the compaction has finished."""
         latest: dict[bytes, Event] = {}
         for event in self.log:
             if event.main <= self.compact_rev:
@@ -101,7 +101,7 @@ class Model:
         return [event for event in self.log if event.main > self.compact_rev or (event.main, event.sub) in kept]
 
     def events(self, key: bytes, end: bytes, start: int) -> list[tuple[str, Fields, Fields | None]]:
-        """Return what a watcher from `start` sees, with the previous KeyValues (compaction aside)."""
+        """Return the events for a watch from revision `start`, with previous KeyValues. Compaction is ignored."""
         seen: list[tuple[str, Fields, Fields | None]] = []
         for event in self.log:
             if event.main < start or not in_range(event.key, key, end):

@@ -35,8 +35,8 @@ def kept_at(model: Model, rev: int) -> set[tuple[int, int]]:
     return {(event.main, event.sub) for event in latest.values() if event.fields is not None}
 
 
-def slow_hash(model: Model, rev: int) -> int:
-    """The formula, from the list of all changes as if nothing had been deleted yet."""
+def reference_hash(model: Model, rev: int) -> int:
+    """Compute the expected HashKV from the model's complete history."""
     keep = kept_at(model, rev) or kept_at(model, model.compact_rev)
     data = b"key"
     for event in model.log:
@@ -61,7 +61,7 @@ STEP = st.one_of(
 )
 
 
-def play(member: Member, model: Model, steps: list[Any]) -> None:
+def apply_steps(member: Member, model: Model, steps: list[Any]) -> None:
     for step in steps:
         txn = member.store.begin()
         if step[0] == "put":
@@ -76,21 +76,21 @@ def play(member: Member, model: Model, steps: list[Any]) -> None:
 
 @settings(derandomize=True, max_examples=80, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, max_size=20), st.integers(0, 20), st.lists(STEP, max_size=6), st.integers(0, 12), st.booleans())
-def test_hash_is_the_formula_before_while_and_after_compacting(
+def test_hash_matches_reference_before_during_and_after_compaction(
     steps: list[Any], compact_at: int, more: list[Any], turns: int, restart: bool
 ) -> None:
     member = Member(StoreOptions(compaction_batch_limit=2, hash_batch=3))
     model = Model()
-    play(member, model, steps)
+    apply_steps(member, model, steps)
     for rev in range(1, model.rev + 1):
-        assert hash_of(member, rev) == (slow_hash(model, rev), model.rev, -1)
+        assert hash_of(member, rev) == (reference_hash(model, rev), model.rev, -1)
     compact_rev = min(compact_at, model.rev)
     member.store.compact(compact_rev, None)
     model.compact(compact_rev)
-    play(member, model, more)
+    apply_steps(member, model, more)
     for _ in range(turns):
         member.loop.turn()
-    assert hash_of(member, 0) == (slow_hash(model, model.rev), model.rev, member.store.compact_rev)
+    assert hash_of(member, 0) == (reference_hash(model, model.rev), model.rev, member.store.compact_rev)
     if restart:
         member = member.restart()
     member.loop.run()
@@ -98,11 +98,11 @@ def test_hash_is_the_formula_before_while_and_after_compacting(
     for rev in range(max(compact_rev, 1), model.rev + 1):
         if rev in kept_hashes:
             continue
-        assert hash_of(member, rev) == (slow_hash(model, rev), model.rev, member.store.compact_rev)
+        assert hash_of(member, rev) == (reference_hash(model, rev), model.rev, member.store.compact_rev)
 
 
-def test_the_hash_does_not_tell_how_far_a_compaction_is_when_no_key_is_left() -> None:
-    # Else the members' corruption checks would take each other's data for corrupt.
+def test_hash_is_independent_of_compaction_progress_when_all_keys_are_deleted() -> None:
+    # Otherwise the corruption check would report a false mismatch between members.
     member = Member(StoreOptions(compaction_batch_limit=2))
     for n in range(9):
         member.store.put(b"a", b"%d" % n, 0, False)
@@ -116,7 +116,7 @@ def test_the_hash_does_not_tell_how_far_a_compaction_is_when_no_key_is_left() ->
     assert hash_of(member, 0) == before
 
 
-def test_limits_of_the_revision_and_the_hash_of_nothing() -> None:
+def test_hash_handles_negative_zero_future_and_compacted_revisions() -> None:
     member = Member()
     for n in range(9):
         member.store.put(b"a", b"%d" % n, 0, False)
@@ -130,12 +130,12 @@ def test_limits_of_the_revision_and_the_hash_of_nothing() -> None:
     assert hash_of(member, 6)[2] == 5
 
 
-def test_the_hash_of_a_finished_compaction_is_remembered_as_of_the_one_before() -> None:
+def test_compaction_caches_its_hash_with_the_previous_compact_revision() -> None:
     member = Member(StoreOptions(compaction_batch_limit=2))
     model = Model()
-    play(member, model, [("put", b"abc"[n % 3 : n % 3 + 1], b"%d" % n) for n in range(40)])
+    apply_steps(member, model, [("put", b"abc"[n % 3 : n % 3 + 1], b"%d" % n) for n in range(40)])
     for rev in (5, 9):
-        before = slow_hash(model, rev), 41, model.compact_rev
+        before = reference_hash(model, rev), 41, model.compact_rev
         member.store.compact(rev, None)
         model.compact(rev)
         member.loop.run()
@@ -146,18 +146,18 @@ def test_the_hash_of_a_finished_compaction_is_remembered_as_of_the_one_before() 
     assert [known.rev for known in member.store.hashes] == list(range(15, 25))
 
 
-def test_the_hash_of_a_compaction_at_zero_is_not_the_hash_of_now() -> None:
+def test_hash_of_current_revision_ignores_cached_hash_of_compaction_at_zero() -> None:
     member = Member()
     member.store.compact(0, None)
     member.loop.run()
     model = Model()
-    play(member, model, [("put", b"a", b"1")])
-    assert hash_of(member, 0) == hash_of(member, 2) == (slow_hash(model, 2), 2, 0)
+    apply_steps(member, model, [("put", b"a", b"1")])
+    assert hash_of(member, 0) == hash_of(member, 2) == (reference_hash(model, 2), 2, 0)
 
 
-def test_the_hash_of_an_interrupted_compaction_is_not_remembered() -> None:
+def test_hash_of_interrupted_compaction_is_not_cached() -> None:
     member = Member(StoreOptions(compaction_batch_limit=2))
-    play(member, Model(), [("put", b"a", b"%d" % n) for n in range(20)])
+    apply_steps(member, Model(), [("put", b"a", b"%d" % n) for n in range(20)])
     member.store.compact(15, None)
     for _ in range(3):
         member.loop.turn()
@@ -167,24 +167,24 @@ def test_the_hash_of_an_interrupted_compaction_is_not_remembered() -> None:
     assert member.store.hashes == []
 
 
-def test_a_compaction_waits_for_a_hash_under_way() -> None:
+def test_compaction_waits_for_running_hash() -> None:
     member = Member(StoreOptions(compaction_batch_limit=100, hash_batch=1))
     model = Model()
-    play(member, model, [("put", b"ab"[n % 2 : n % 2 + 1], b"%d" % n) for n in range(20)])
+    apply_steps(member, model, [("put", b"ab"[n % 2 : n % 2 + 1], b"%d" % n) for n in range(20)])
     results: list[tuple[int, int, int]] = []
     member.store.hash_by_rev(10, lambda *result: results.append(result))
     member.loop.turn()
     finished: list[int] = []
     member.store.compact(20, lambda: finished.append(len(results)))
     member.loop.run()
-    assert results == [(slow_hash(model, 10), 21, -1)]
+    assert results == [(reference_hash(model, 10), 21, -1)]
     assert finished == [1]
 
 
-def test_hashes_without_end_do_not_keep_a_compaction_from_its_work() -> None:
+def test_continuous_hash_requests_do_not_starve_compaction() -> None:
     member = Member(StoreOptions(compaction_batch_limit=2, hash_batch=1))
     model = Model()
-    play(member, model, [("put", b"ab"[n % 2 : n % 2 + 1], b"%d" % n) for n in range(20)])
+    apply_steps(member, model, [("put", b"ab"[n % 2 : n % 2 + 1], b"%d" % n) for n in range(20)])
     results: list[tuple[int, int, int]] = []
 
     def again(*result: int) -> None:
@@ -197,32 +197,32 @@ def test_hashes_without_end_do_not_keep_a_compaction_from_its_work() -> None:
             member.loop.turn()
     finished: list[int] = []
     member.store.compact(15, lambda: finished.append(len(results)))
-    before = slow_hash(model, 21), 21, -1
+    before = reference_hash(model, 21), 21, -1
     model.compact(15)
     for _ in range(500):
         member.loop.turn()
-        due, member.loop.timers = member.loop.timers, []  # time passes, though there is always something to do
+        due, member.loop.timers = member.loop.timers, []  # fire the timers, although the loop is never idle
         member.loop.calls += [timer.call for timer in due if timer.call is not None]
     assert finished
-    assert set(results) == {before, (slow_hash(model, 21), 21, 15)}
+    assert set(results) == {before, (reference_hash(model, 21), 21, 15)}
 
 
-def test_a_member_that_missed_the_compaction_at_the_deletion_of_the_last_key_is_not_taken_for_corrupt() -> None:
-    away, there = Member(), Member()
-    for member in (away, there):
+def test_member_that_missed_compaction_at_last_keys_deletion_is_not_reported_corrupt() -> None:
+    lagging, compacted = Member(), Member()
+    for member in (lagging, compacted):
         member.store.put(b"a", b"1", 0, False)
         member.store.compact(2, None)
         member.loop.run()
         txn = member.store.begin()
         txn.delete_range(b"a", b"", False)
         txn.end()
-    there.store.compact(3, None)
-    there.loop.run()
-    own, answer = hash_of(away, 0), hash_of(there, 3)
-    assert own == answer or own[2] != answer[2]  # what is of different compact revisions is not compared
+    compacted.store.compact(3, None)
+    compacted.loop.run()
+    local, remote = hash_of(lagging, 0), hash_of(compacted, 3)
+    assert local == remote or local[2] != remote[2]  # hashes with different compact revisions are not compared
 
 
-def test_compactions_at_deletions_of_the_only_key_keep_their_hashes() -> None:
+def test_hash_is_unchanged_by_compaction_at_deletion_of_the_only_key() -> None:
     member = Member()
     for deleted in (3, 5, 7):
         member.store.put(b"a", b"1", 0, False)

@@ -16,7 +16,7 @@ def scanned(store: Store, wanted: int, last_rev: int) -> Reclaimable:
     return scan
 
 
-def test_the_lowest_revision_that_frees_enough_is_found() -> None:
+def test_scan_finds_lowest_compaction_revision_that_frees_enough_space() -> None:
     store = Member().store
     for number in range(500):
         store.put(b"live%d" % number, b"v" * 1000, 0, False)
@@ -28,7 +28,7 @@ def test_the_lowest_revision_that_frees_enough_is_found() -> None:
     assert scanned(store, 10_000, first).size == 0
 
 
-def test_a_small_write_frees_the_large_value_that_it_replaces() -> None:
+def test_overwritten_large_value_counts_as_reclaimable() -> None:
     store = Member().store
     store.put(b"large", b"v" * 50_000, 0, False)
     store.put(b"large", b"", 0, False)
@@ -48,7 +48,7 @@ def test_a_small_write_frees_the_large_value_that_it_replaces() -> None:
         ([], b""),
     ],
 )
-def test_the_prefix_that_is_written_most_is_named(keys: list[bytes], top: bytes) -> None:
+def test_scan_reports_most_written_prefix(keys: list[bytes], top: bytes) -> None:
     store = Member().store
     for key in keys:
         store.put(key, b"v" * 100, 0, False)

@@ -1,4 +1,4 @@
-"""Order statistics against a sorted list; the documented example of etcd's key index; cost of a page."""
+"""The key index, its sorted key list and the value cache: correctness against simple models, and cost."""
 
 from __future__ import annotations
 
@@ -18,79 +18,81 @@ from quorate.mvcc.value_cache import ENTRY_OVERHEAD, ValueCache
 NAME = st.binary(min_size=1, max_size=2)
 
 
-def compare(fast: SortedKeys, slow: list[bytes], start: bytes, end: bytes, limit: int) -> None:
-    low = bisect_left(slow, start)
-    high = bisect_left(slow, end) if end else len(slow)
-    inside = slow[low : max(low, high)]
-    assert fast.length == len(slow)
-    assert fast.rank(start) == low
-    assert fast.count(start, end) == len(inside)
-    assert fast.page(start, end, limit) == (inside[:limit] if limit > 0 else inside)
+def compare(actual: SortedKeys, reference: list[bytes], start: bytes, end: bytes, limit: int) -> None:
+    low = bisect_left(reference, start)
+    high = bisect_left(reference, end) if end else len(reference)
+    inside = reference[low : max(low, high)]
+    assert actual.length == len(reference)
+    assert actual.rank(start) == low
+    assert actual.count(start, end) == len(inside)
+    assert actual.page(start, end, limit) == (inside[:limit] if limit > 0 else inside)
 
 
 @settings(derandomize=True, deadline=None)
 @given(st.sets(NAME, max_size=300), st.lists(st.tuples(NAME, NAME, st.one_of(st.just(b""), NAME), st.integers(-1, 40))))
 def test_sorted_keys_and_a_sorted_list_agree(initial: set[bytes], steps: list[tuple[bytes, bytes, bytes, int]]) -> None:
-    fast = SortedKeys()
-    slow = sorted(initial)
-    fast.load(slow)
-    slow = list(slow)
+    actual = SortedKeys()
+    reference = sorted(initial)
+    actual.load(reference)
+    reference = list(reference)
     for key, start, end, limit in steps:
-        place = bisect_left(slow, key)
-        if place < len(slow) and slow[place] == key:
-            fast.remove(key)
-            del slow[place]
+        place = bisect_left(reference, key)
+        if place < len(reference) and reference[place] == key:
+            actual.remove(key)
+            del reference[place]
         else:
-            fast.add(key)
-            slow.insert(place, key)
-        compare(fast, slow, start, end, limit)
+            actual.add(key)
+            reference.insert(place, key)
+        compare(actual, reference, start, end, limit)
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_many_keys_come_and_go_at_once(seed: int) -> None:
-    dice = random.Random(seed)
+def test_bulk_add_and_remove_match_a_sorted_list(seed: int) -> None:
+    rng = random.Random(seed)
     names = [b"%05d" % number for number in range(10 * sorted_keys.CHUNK_MAX)]
-    fast, slow = SortedKeys(), set[bytes]()
+    actual, reference = SortedKeys(), set[bytes]()
     for _ in range(12):
-        low, high = sorted(dice.sample(range(len(names)), 2))
-        share = dice.choice([0.01, 0.5, 1.0])
-        some = [name for name in names[low:high] if dice.random() < share]
-        if dice.random() < 0.5:
-            fast.add_all([name for name in some if name not in slow])
-            slow.update(some)
+        low, high = sorted(rng.sample(range(len(names)), 2))
+        share = rng.choice([0.01, 0.5, 1.0])
+        some = [name for name in names[low:high] if rng.random() < share]
+        if rng.random() < 0.5:
+            actual.add_all([name for name in some if name not in reference])
+            reference.update(some)
         else:
-            fast.remove_all([name for name in some if name in slow])
-            slow.difference_update(some)
-        compare(fast, sorted(slow), dice.choice(names), dice.choice([b"", dice.choice(names)]), dice.choice([0, 700]))
-        assert max(fast.chunk_lengths()) <= CHUNK_MAX
-    for name in dice.sample(names, 300):  # what is left is as good as before
-        (fast.remove if name in slow else fast.add)(name)
-        slow ^= {name}
-    compare(fast, sorted(slow), b"", b"", 0)
+            actual.remove_all([name for name in some if name in reference])
+            reference.difference_update(some)
+        compare(
+            actual, sorted(reference), rng.choice(names), rng.choice([b"", rng.choice(names)]), rng.choice([0, 700])
+        )
+        assert max(actual.chunk_lengths()) <= CHUNK_MAX
+    for name in rng.sample(names, 300):  # single adds and removes must still work after the bulk operations
+        (actual.remove if name in reference else actual.add)(name)
+        reference ^= {name}
+    compare(actual, sorted(reference), b"", b"", 0)
 
 
 @pytest.mark.parametrize("order", ["ascending", "descending", "mixed"])
-def test_chunks_split_and_vanish(order: str) -> None:
+def test_sorted_keys_stay_correct_when_chunks_are_split_and_emptied(order: str) -> None:
     keys = [b"%06d" % n for n in range(5 * sorted_keys.CHUNK_MAX)]
     arriving = {"ascending": keys, "descending": keys[::-1], "mixed": keys[::3] + keys[1::3] + keys[2::3]}[order]
-    fast = SortedKeys()
+    actual = SortedKeys()
     for key in arriving:
-        fast.add(key)
+        actual.add(key)
     for start, end, limit in ((b"", b"", 0), (b"000900", b"004321", 0), (b"0012345", b"", 2000), (b"9", b"", 0)):
-        compare(fast, keys, start, end, limit)
+        compare(actual, keys, start, end, limit)
     for key in arriving[: len(keys) * 3 // 4]:
-        fast.remove(key)
+        actual.remove(key)
     left = sorted(arriving[len(keys) * 3 // 4 :])
-    compare(fast, left, b"", b"", 0)
-    compare(fast, left, b"0021", b"0044", 7)
+    compare(actual, left, b"", b"", 0)
+    compare(actual, left, b"0021", b"0044", 7)
     for key in left:
-        fast.remove(key)
-    compare(fast, [], b"", b"", 0)
-    fast.add(b"x")
-    compare(fast, [b"x"], b"a", b"y", 1)
+        actual.remove(key)
+    compare(actual, [], b"", b"", 0)
+    actual.add(b"x")
+    compare(actual, [b"x"], b"a", b"y", 1)
 
 
-def test_the_worked_example_of_etcd() -> None:
+def test_index_matches_example_in_etcds_key_index_go() -> None:
     """put(1.0); put(2.0); tombstone(3.0); put(4.0); tombstone(5.0), from the head of etcd's key_index.go."""
     index = KeyIndex()
     assert index.put(b"foo", 1, 0) == (1, 1)
@@ -107,7 +109,7 @@ def test_the_worked_example_of_etcd() -> None:
     assert index.dead.length == 0
 
 
-def test_a_key_that_compaction_reduced_to_its_creation_is_small_again() -> None:
+def test_key_compacted_to_its_create_revision_is_stored_as_plain_integer() -> None:
     index = KeyIndex()
     index.put(b"a", 2, 0)
     index.tombstone(b"a", 3, 0)
@@ -118,8 +120,8 @@ def test_a_key_that_compaction_reduced_to_its_creation_is_small_again() -> None:
     assert index.put(b"a", 5, 0) == (4, 2)
 
 
-def test_to_compact_a_hot_key_again_copies_nothing() -> None:
-    # A compaction does it once for each of the key's old revisions.
+def test_compacting_a_key_again_does_not_copy_its_history() -> None:
+    # A compaction calls `index.compact` once for each of the key's old revisions.
     index = KeyIndex()
     for main in range(2, 100):
         index.put(b"counter", main, 0)
@@ -152,7 +154,7 @@ def test_only_the_last_sub_revision_of_a_transaction_is_readable() -> None:
     st.tuples(st.integers(1, 9), st.integers(1, 9)),
     st.integers(0, 60),
 )
-def test_the_log_of_births_and_deaths_counts_as_a_walk_does(
+def test_key_counts_at_old_revisions_match_a_full_scan(
     steps: list[tuple[bytes, bool]], bounds: tuple[bytes, bytes], key_count_log: tuple[int, int], compacted: int
 ) -> None:
     start, end = bounds
@@ -190,8 +192,8 @@ def test_the_log_of_births_and_deaths_counts_as_a_walk_does(
         assert count == counts[rev]
 
 
-class Bound(bytes):
-    """The end of a range; it knows how often keys are compared with it."""
+class CountingBound(bytes):
+    """A range bound that counts how often keys are compared with it."""
 
     compared = 0
 
@@ -212,7 +214,7 @@ class Bound(bytes):
         return bytes(self) >= other
 
 
-def test_a_count_before_many_births_and_deaths_looks_at_few_of_them() -> None:
+def test_count_at_old_revision_needs_few_comparisons_despite_many_later_writes() -> None:
     index = KeyIndex()
     main = 1
     for number in range(100_000):
@@ -222,13 +224,13 @@ def test_a_count_before_many_births_and_deaths_looks_at_few_of_them() -> None:
             main += 1
             index.tombstone(b"%05d" % (number * 7919 % 100_000), main, 0)
     for rev in (1, 2, 30_000, main - 10):
-        start = Bound(b"20000")
+        start = CountingBound(b"20000")
         wanted = len(index.page_at(b"20000", b"70000", rev, 0))
         assert index.quick_count_at(start, b"70000", rev) == wanted
         assert start.compared < 6_000
 
 
-def test_a_page_at_an_older_revision_looks_at_a_page_of_keys_only() -> None:
+def test_limited_range_at_old_revision_does_not_scan_all_keys() -> None:
     index = KeyIndex()
     for n in range(20_000):
         index.put(b"%05d" % n, 2 + n, 0)
@@ -240,7 +242,7 @@ def test_a_page_at_an_older_revision_looks_at_a_page_of_keys_only() -> None:
     assert 500 <= index.looked < 1_100
 
 
-def test_value_cache_keeps_what_is_used_and_stays_in_its_budget() -> None:
+def test_value_cache_keeps_recently_used_records_within_its_size_limit() -> None:
     entry = 100 + 5 + ENTRY_OVERHEAD
     cache = ValueCache(20 * entry)
     for n in range(1000):
@@ -264,7 +266,7 @@ def test_a_write_adds_no_record_to_the_value_cache() -> None:
     assert cache.get(b"key") is None
 
 
-def test_an_old_record_never_comes_back_through_the_older_generation() -> None:
+def test_value_cache_never_returns_a_stale_record() -> None:
     cache = ValueCache(8 * (ENTRY_OVERHEAD + 6))
     current: dict[bytes, bytes] = {}
     for n in range(500):
@@ -282,7 +284,7 @@ def test_an_old_record_never_comes_back_through_the_older_generation() -> None:
             assert found is None or found == current[known]
 
 
-def test_long_keys_that_are_gone_take_little_memory() -> None:
+def test_deleted_and_compacted_long_keys_use_bounded_memory() -> None:
     index = KeyIndex()
     tracemalloc.start()
     try:
@@ -301,17 +303,17 @@ def test_long_keys_that_are_gone_take_little_memory() -> None:
     assert 0 < index.key_count_log.since < 190
 
 
-def test_a_history_keeps_large_revisions_through_growth_and_compaction() -> None:
-    dice = random.Random(1)
+def test_key_history_preserves_63_bit_revisions_through_puts_and_compactions() -> None:
+    rng = random.Random(1)
     index = KeyIndex()
     wanted: list[tuple[int, int, bool]] = []
-    for main in sorted({dice.getrandbits(dice.randrange(8, 64)) | 2 for _ in range(400)}):
-        sub = dice.getrandbits(dice.choice([0, 8, 63]))
+    for main in sorted({rng.getrandbits(rng.randrange(8, 64)) | 2 for _ in range(400)}):
+        sub = rng.getrandbits(rng.choice([0, 8, 63]))
         index.put(b"k", main, sub)
         wanted.append((main, sub, False))
-        if dice.random() < 0.05:
-            del wanted[: dice.randrange(len(wanted))]
+        if rng.random() < 0.05:
+            del wanted[: rng.randrange(len(wanted))]
             index.compact(b"k", wanted[0][0])
         assert index.revisions(b"k") == wanted
-        some = dice.choice(wanted)
+        some = rng.choice(wanted)
         assert index.at(b"k", some[0]) == some[:2]

@@ -1,4 +1,4 @@
-"""The structures that grow with the number of keys: no large dictionary, and little for the garbage collector."""
+"""Containers that grow with the number of keys avoid large dictionaries and long garbage collections."""
 
 from __future__ import annotations
 
@@ -12,46 +12,46 @@ from quorate.mvcc.untracked import untracked
 
 
 def test_key_map_agrees_with_a_dict() -> None:
-    dice = random.Random(1)
-    fast: KeyMap[int] = KeyMap()
-    slow: dict[bytes, int] = {}
+    rng = random.Random(1)
+    actual: KeyMap[int] = KeyMap()
+    reference: dict[bytes, int] = {}
     for number in range(5_000):
-        key = b"%d" % dice.randrange(2_000)
-        assert fast.get(key) == slow.get(key)
-        if dice.random() < 0.7:
-            fast.shard(key)[key] = slow[key] = number
+        key = b"%d" % rng.randrange(2_000)
+        assert actual.get(key) == reference.get(key)
+        if rng.random() < 0.7:
+            actual.shard(key)[key] = reference[key] = number
         else:
-            assert fast.shard(key).pop(key, None) == slow.pop(key, None)
-    assert {key: fast[key] for key in fast} == slow
-    popped = fast.pop_some(700)
-    assert (len(popped), len(fast)) == (700, len(slow) - 700)
-    assert dict(popped + fast.pop_some(5_000)) == slow
-    assert not fast
+            assert actual.shard(key).pop(key, None) == reference.pop(key, None)
+    assert {key: actual[key] for key in actual} == reference
+    popped = actual.pop_some(700)
+    assert (len(popped), len(actual)) == (700, len(reference) - 700)
+    assert dict(popped + actual.pop_some(5_000)) == reference
+    assert not actual
 
 
 def test_key_set_agrees_with_a_set_before_and_after_it_splits() -> None:
-    dice = random.Random(1)
-    fast, slow = KeySet(), set[bytes]()
-    assert not fast
+    rng = random.Random(1)
+    actual, reference = KeySet(), set[bytes]()
+    assert not actual
     for _ in range(3 * SPLIT_KEYS):
-        key = b"%d" % dice.randrange(2 * SPLIT_KEYS)
-        assert (key in fast) == (key in slow)
-        for each in (fast, slow):
+        key = b"%d" % rng.randrange(2 * SPLIT_KEYS)
+        assert (key in actual) == (key in reference)
+        for each in (actual, reference):
             (each.discard if key.endswith(b"7") and key in each else each.add)(key)
-    assert len(fast) == len(slow) > SPLIT_KEYS
-    assert sorted(fast) == sorted(slow)
-    assert max(map(len, fast._shards)) < len(slow) // 100
+    assert len(actual) == len(reference) > SPLIT_KEYS
+    assert sorted(actual) == sorted(reference)
+    assert max(map(len, actual._shards)) < len(reference) // 100
 
 
 def test_keys_with_a_common_prefix_and_suffix_spread_over_the_shards() -> None:
     keys = [b"/registry/pods/%06d/status" % number for number in range(20_000)]
-    fast: KeyMap[int] = KeyMap()
+    actual: KeyMap[int] = KeyMap()
     for key in keys:
-        fast.shard(key)[key] = 1
-    assert max(len(fast.shard(key)) for key in keys) < len(keys) // 100
+        actual.shard(key)[key] = 1
+    assert max(len(actual.shard(key)) for key in keys) < len(keys) // 100
 
 
-def test_an_untracked_container_still_frees_its_elements() -> None:
+def test_container_hidden_from_garbage_collector_still_frees_its_elements() -> None:
     key = bytes(100)
     before = sys.getrefcount(key)
     containers = [untracked([key]), untracked({key}), untracked(untracked({key: key}))]
@@ -74,7 +74,7 @@ def test_the_garbage_collector_visits_few_of_the_sorted_keys() -> None:
     assert sum(len(each) for each in lists if id(each[-1]) in ids) < 2_000
 
 
-def test_loading_splits_several_runs_into_live_and_deleted_keys() -> None:
+def test_loading_a_large_index_separates_live_and_deleted_keys() -> None:
     keys = [b"%05d" % number for number in range(RUN_KEYS + 10)]
     index = KeyIndex()
     for number, key in enumerate(keys):

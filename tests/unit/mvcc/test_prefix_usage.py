@@ -29,13 +29,13 @@ STEP = st.one_of(
     st.tuples(st.just("steps"), st.integers(1, 4), st.integers(1, 5)),
     st.tuples(st.just("ask"), st.integers(1, 5)),
 )
-Told = dict[bytes, tuple[int, int, int, int]]
+UsageByPrefix = dict[bytes, tuple[int, int, int, int]]
 
 
-def scanned(member: Member, prefix: bytes) -> Told:
-    """Return keys, size, history and the largest value of each level, from all that is stored."""
+def full_scan(member: Member, prefix: bytes) -> UsageByPrefix:
+    """Return the key count, size, history size and largest value of each prefix, computed by a full scan."""
     store = member.store
-    found: Told = {prefix: (0, 0, 0, 0)}
+    found: UsageByPrefix = {prefix: (0, 0, 0, 0)}
     for revision, record in store.backend.range(b"key", revision_key(0, 0), revision_key(store.current_rev + 1, 0)):
         key, value = key_and_value_length(record)
         if not key.startswith(prefix):
@@ -51,35 +51,35 @@ def scanned(member: Member, prefix: bytes) -> Told:
     return found
 
 
-def asked(usage: PrefixUsage, limit: int) -> PrefixUsage:
+def refreshed(usage: PrefixUsage, limit: int) -> PrefixUsage:
     usage.ask()
     while usage.step(limit):
         pass
     return usage
 
 
-def by_name(told: list[Level] | None) -> Told:
-    assert told is not None
-    assert len({each.name for each in told}) == len(told)
-    return {each.name: (each.keys, each.size, each.history, each.largest) for each in told}
+def by_name(reported: list[Level] | None) -> UsageByPrefix:
+    assert reported is not None
+    assert len({each.name for each in reported}) == len(reported)
+    return {each.name: (each.keys, each.size, each.history, each.largest) for each in reported}
 
 
 @settings(derandomize=True, max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, min_size=3, max_size=40))
-def test_it_equals_a_full_scan(steps: list[Any]) -> None:
+def test_prefix_usage_matches_full_scan_after_random_operations(steps: list[Any]) -> None:
     member = Member(StoreOptions(compaction_batch_limit=3, bulk_keys=2))
     usage = PrefixUsage(member.store)
-    for kind, *given_ in [*steps, ("ask", 3)]:
+    for kind, *args in [*steps, ("ask", 3)]:
         store = member.store
         if kind == "put":
-            store.put(given_[0], given_[1], 0, False)
+            store.put(args[0], args[1], 0, False)
         elif kind == "delete":
             txn = store.begin()
-            txn.delete_range(given_[0], given_[1], False)
+            txn.delete_range(args[0], args[1], False)
             txn.end()
         elif kind == "txn":
             txn = store.begin()
-            for operation, key, value in given_[0]:
+            for operation, key, value in args[0]:
                 if operation == "put":
                     txn.put(key, value, 0, False)
                 else:
@@ -87,11 +87,11 @@ def test_it_equals_a_full_scan(steps: list[Any]) -> None:
             txn.end()
         elif kind == "compact":
             try:
-                store.compact(store.current_rev + given_[0], None)
+                store.compact(store.current_rev + args[0], None)
             except RpcError:
                 continue
         elif kind == "turns":
-            for _ in range(given_[0]):
+            for _ in range(args[0]):
                 member.loop.turn()
         elif kind == "restart":
             member = member.restart()
@@ -103,20 +103,20 @@ def test_it_equals_a_full_scan(steps: list[Any]) -> None:
             member.receive(donor.backend.copy())
         elif kind == "steps":
             usage.ask()
-            for _ in range(given_[0]):
-                usage.step(given_[1])
+            for _ in range(args[0]):
+                usage.step(args[1])
         else:
-            asked(usage, given_[0])
+            refreshed(usage, args[0])
             for prefix in (b"", b"a/", b"/", b"b/a/"):
-                assert by_name(usage.levels(prefix, 99)) == scanned(member, prefix)
+                assert by_name(usage.levels(prefix, 99)) == full_scan(member, prefix)
 
 
-def test_a_compaction_waits_for_what_was_not_seen() -> None:
+def test_compaction_waits_until_prefix_usage_has_counted_recent_writes() -> None:
     member = Member()
     store = member.store
     for number in range(50):
         store.put(b"a/%d" % (number % 5), b"x" * number, 0, False)
-    usage = asked(PrefixUsage(store), 1000)
+    usage = refreshed(PrefixUsage(store), 1000)
     assert len(store.pins) == 1
     for number in range(50):
         store.put(b"a/%d" % (number % 7), b"x" * (99 - number), 0, False)
@@ -125,23 +125,23 @@ def test_a_compaction_waits_for_what_was_not_seen() -> None:
     member.loop.run()
     assert done
     assert store.compactor.keys_deleted == 93
-    assert by_name(asked(usage, 1000).levels(b"", 9)) == scanned(member, b"")
+    assert by_name(refreshed(usage, 1000).levels(b"", 9)) == full_scan(member, b"")
 
 
-def test_it_lets_go_when_much_has_happened() -> None:
+def test_prefix_usage_stops_delaying_compaction_when_too_far_behind() -> None:
     member = Member()
     store = member.store
     store.put(b"a/b", b"1", 0, False)
-    usage = asked(PrefixUsage(store, followed_max=3), 1000)
+    usage = refreshed(PrefixUsage(store, followed_max=3), 1000)
     for _ in range(9):
         store.put(b"a/b", b"22", 0, False)
     store.compact(store.current_rev, None)
     member.loop.run()
     assert len(store.pins) == 0
-    assert by_name(asked(usage, 1000).levels(b"", 1)) == {b"": (1, 5, 0, 2), b"a/": (1, 5, 0, 2)}
+    assert by_name(refreshed(usage, 1000).levels(b"", 1)) == {b"": (1, 5, 0, 2), b"a/": (1, 5, 0, 2)}
 
 
-def test_it_keeps_count_while_little_is_written() -> None:
+def test_background_refresh_keeps_up_with_light_writes_and_recovers_after_heavy_writes() -> None:
     member = Member()
     store, loop = member.store, member.loop
     usage = PrefixUsage(store)
@@ -151,32 +151,32 @@ def test_it_keeps_count_while_little_is_written() -> None:
         for number in range(count):
             store.put(b"a/%d" % (number % 500), b"x" * (number % 9), 0, False)
 
-    def turns(until_ns: int) -> None:
+    def run_until(until_ns: int) -> None:
         while loop.now_ns < until_ns:
             loop.turn()
 
     write(BUSY // 2)
-    turns(loop.now_ns + 3 * POLL_INTERVAL_NS)
-    assert by_name(usage.levels(b"", 9)) == scanned(member, b"")
-    turns(loop.now_ns + QUERY_IDLE_NS)
+    run_until(loop.now_ns + 3 * POLL_INTERVAL_NS)
+    assert by_name(usage.levels(b"", 9)) == full_scan(member, b"")
+    run_until(loop.now_ns + QUERY_IDLE_NS)
     while loop.calls:
         loop.turn()
 
     write(2 * BUSY)
-    turns(loop.now_ns + 1)
+    run_until(loop.now_ns + 1)
     store.compact(store.current_rev, None)
     loop.turn()
-    assert len(store.pins) == 0  # so much is not looked at for nobody
-    turns(loop.now_ns + 3 * POLL_INTERVAL_NS)
-    assert by_name(usage.levels(b"", 9)) == scanned(member, b"")
+    assert len(store.pins) == 0  # under heavy writes and without recent queries, no history is retained
+    run_until(loop.now_ns + 3 * POLL_INTERVAL_NS)
+    assert by_name(usage.levels(b"", 9)) == full_scan(member, b"")
 
 
-def test_a_short_burst_before_a_compaction_is_counted_without_a_rebuild() -> None:
+def test_short_write_burst_before_compaction_is_counted_without_a_rebuild() -> None:
     member = Member()
     store, loop = member.store, member.loop
     for number in range(10 * BUSY):
         store.put(b"a/%d" % number, b"x", 0, False)
-    usage = asked(PrefixUsage(store), 1000)
+    usage = refreshed(PrefixUsage(store), 1000)
     loop.now_ns += 2 * QUERY_IDLE_NS
     usage._poll()
     for number in range(2 * BUSY):
@@ -187,14 +187,14 @@ def test_a_short_burst_before_a_compaction_is_counted_without_a_rebuild() -> Non
     while store.compactor.busy():
         loop.turn()
         assert len(store.pins) == 1
-    assert by_name(usage.levels(b"", 9)) == scanned(member, b"")
+    assert by_name(usage.levels(b"", 9)) == full_scan(member, b"")
 
 
 def test_a_compaction_after_a_received_snapshot_does_not_use_the_old_index() -> None:
     member = Member()
     store = member.store
     store.put(b"a/1", b"x", 0, False)
-    usage = asked(PrefixUsage(store), 1000)
+    usage = refreshed(PrefixUsage(store), 1000)
     store.put(b"a/1", b"xx", 0, False)
     old = store.index
     member.receive(store.backend.copy())
@@ -202,7 +202,7 @@ def test_a_compaction_after_a_received_snapshot_does_not_use_the_old_index() -> 
         pass
     store.compact(store.current_rev, None)
     member.loop.run()
-    assert by_name(asked(usage, 1000).levels(b"", 9)) == scanned(member, b"")
+    assert by_name(refreshed(usage, 1000).levels(b"", 9)) == full_scan(member, b"")
 
 
 def test_a_long_scan_releases_the_mapped_pages(monkeypatch) -> None:
@@ -211,16 +211,16 @@ def test_a_long_scan_releases_the_mapped_pages(monkeypatch) -> None:
     monkeypatch.setattr(type(member.store.backend), "evict_map", lambda _: evictions.append(1))
     for number in range(20):
         member.store.put(b"a/%d" % number, bytes(EVICT_BYTES // 8), 0, False)
-    asked(PrefixUsage(member.store), 1)
+    refreshed(PrefixUsage(member.store), 1)
     assert len(evictions) == 2
 
 
-def test_the_deepest_levels_are_given_up_when_there_are_many() -> None:
+def test_deepest_prefixes_are_dropped_when_there_are_too_many() -> None:
     member = Member()
     for number in range(40):
         member.store.put(b"%d/%d/x" % (number % 4, number), b"1" * number, 0, False)
-    usage = asked(PrefixUsage(member.store, levels_max=9), 7)
-    whole = scanned(member, b"")
+    usage = refreshed(PrefixUsage(member.store, levels_max=9), 7)
+    whole = full_scan(member, b"")
     assert by_name(usage.levels(b"", 9)) == {name: whole[name] for name in (b"", b"0/", b"1/", b"2/", b"3/")}
     assert by_name(usage.levels(b"3/", 0)) == {b"3/": whole[b"3/"]}
     assert usage.levels(b"3/", 1) is None
@@ -228,10 +228,10 @@ def test_the_deepest_levels_are_given_up_when_there_are_many() -> None:
     txn = member.store.begin()
     txn.delete_range(b"3/39/", b"zz", False)
     txn.end()
-    assert by_name(asked(usage, 7).levels(b"", 9))[b"3/"] == scanned(member, b"")[b"3/"]
+    assert by_name(refreshed(usage, 7).levels(b"", 9))[b"3/"] == full_scan(member, b"")[b"3/"]
 
 
-def test_no_level_has_a_long_name() -> None:
+def test_prefixes_longer_than_1024_bytes_are_not_tracked() -> None:
     member = Member()
     store = member.store
     deep = b"a/" + b"b" * 1021 + b"/" + b"c/" * 40
@@ -241,20 +241,20 @@ def test_no_level_has_a_long_name() -> None:
     txn = store.begin()
     txn.delete_range(deep + b"3", b"", False)
     txn.end()
-    usage = asked(PrefixUsage(store), 3)
-    usual = (b"", b"a/", b"a/b/", deep[:1024])
-    assert by_name(usage.levels(b"", 99)) == {name: scanned(member, b"")[name] for name in usual}
+    usage = refreshed(PrefixUsage(store), 3)
+    tracked = (b"", b"a/", b"a/b/", deep[:1024])
+    assert by_name(usage.levels(b"", 99)) == {name: full_scan(member, b"")[name] for name in tracked}
     assert usage.levels(deep[:1026], 0) is None
     store.compact(store.current_rev, None)
     member.loop.run()
-    assert by_name(asked(usage, 3).levels(b"", 99)) == {name: scanned(member, b"")[name] for name in usual}
+    assert by_name(refreshed(usage, 3).levels(b"", 99)) == {name: full_scan(member, b"")[name] for name in tracked}
 
 
-def test_following_a_deletion_reads_large_values_one_at_a_time() -> None:
+def test_counting_a_range_deletion_reads_large_values_one_at_a_time() -> None:
     member = Member()
     for number in range(20):
         member.store.put(b"k/%d" % number, bytes(300_000), 0, False)
-    usage = asked(PrefixUsage(member.store), 100)
+    usage = refreshed(PrefixUsage(member.store), 100)
     txn = member.store.begin()
     txn.delete_range(b"k", b"l", False)
     txn.end()
@@ -263,4 +263,4 @@ def test_following_a_deletion_reads_large_values_one_at_a_time() -> None:
     while usage.step(100):
         steps += 1
     assert steps >= 20
-    assert by_name(usage.levels(b"", 9)) == scanned(member, b"")
+    assert by_name(usage.levels(b"", 9)) == full_scan(member, b"")

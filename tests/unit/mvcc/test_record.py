@@ -19,7 +19,7 @@ TEXT = st.one_of(st.binary(max_size=5), st.binary(min_size=120, max_size=140), s
 
 @settings(derandomize=True)
 @given(TEXT.filter(bool), REV, REV, REV, TEXT, I64)
-def test_key_value_is_what_protobuf_writes_and_reads(
+def test_key_value_encoding_matches_protobuf_library(
     key: bytes, create: int, mod: int, version: int, value: bytes, lease: int
 ) -> None:
     message = kv_pb2.KeyValue(
@@ -35,7 +35,7 @@ def test_key_value_is_what_protobuf_writes_and_reads(
 
 @settings(derandomize=True)
 @given(TEXT.filter(bool), REV, st.one_of(st.none(), TEXT))
-def test_events_are_what_protobuf_writes_and_reads(key: bytes, mod: int, before: bytes | None) -> None:
+def test_event_encoding_matches_protobuf_library(key: bytes, mod: int, before: bytes | None) -> None:
     kv = kv_pb2.KeyValue(key=key, create_revision=mod, mod_revision=mod, version=1, value=b"v")
     gone = kv_pb2.KeyValue(key=key, mod_revision=mod)
     prev = None if before is None else kv_pb2.KeyValue(key=key, create_revision=1, mod_revision=1, value=before)
@@ -51,7 +51,7 @@ def test_events_are_what_protobuf_writes_and_reads(key: bytes, mod: int, before:
     assert record.encode_tombstone(key) == kv_pb2.KeyValue(key=key).SerializeToString(deterministic=True)
 
 
-def test_the_examples_of_the_module() -> None:
+def test_records_and_revision_keys_encode_to_documented_bytes() -> None:
     encoded = record.encode_key_value(b"a", 2, 2, 1, b"b", 0)
     assert encoded == bytes.fromhex("0a0161 1002 1802 2001 2a0162")
     assert record.encode_put_event(encoded, None) == bytes.fromhex("120c 0a0161100218022001 2a0162")
@@ -59,7 +59,7 @@ def test_the_examples_of_the_module() -> None:
     assert revision.tombstone_key(3, 1) == bytes.fromhex("0000000000000003 5f 0000000000000001 74")
 
 
-def test_fields_in_any_order_and_unknown_ones() -> None:
+def test_decoder_accepts_reordered_and_unknown_fields() -> None:
     data = bytes.fromhex("3005 2a0162 4201ff 2001 49 0000000000000000 4d 00000000 1802 5005 0a0161 1002")
     assert record.key_value_fields(data) == (b"a", 2, 2, 1, b"b", 5)
     assert record.key_of(data) == b"a"
@@ -69,7 +69,7 @@ def test_fields_in_any_order_and_unknown_ones() -> None:
 
 @settings(derandomize=True)
 @given(st.binary(max_size=40))
-def test_any_bytes_are_a_record_or_a_value_error(data: bytes) -> None:
+def test_decoding_arbitrary_bytes_raises_only_value_error(data: bytes) -> None:
     for read in (record.key_value_fields, record.key_of, record.without_value, record.decode_event):
         try:
             read(data)
@@ -77,7 +77,7 @@ def test_any_bytes_are_a_record_or_a_value_error(data: bytes) -> None:
             pass
 
 
-def test_a_record_cut_at_any_byte_inside_a_field_is_refused() -> None:
+def test_record_truncated_inside_a_field_is_rejected() -> None:
     encoded = record.encode_key_value(b"key", 200, 300, 400, b"value", -1)
     starts = {0, 5, 8, 11, 14, 21}
     for end in range(len(encoded)):
@@ -90,7 +90,7 @@ def test_a_record_cut_at_any_byte_inside_a_field_is_refused() -> None:
 
 @settings(derandomize=True)
 @given(REV, REV)
-def test_revision_keys(main: int, sub: int) -> None:
+def test_revision_keys_round_trip(main: int, sub: int) -> None:
     for key, dead in ((revision.revision_key(main, sub), False), (revision.tombstone_key(main, sub), True)):
         revision.check_key(key)
         assert (revision.main_of(key), revision.sub_of(key), revision.is_tombstone(key)) == (main, sub, dead)
@@ -101,39 +101,39 @@ def test_revision_keys(main: int, sub: int) -> None:
     [b"", bytes(16), bytes(17), bytes(18), bytes(8) + b"_" + bytes(9), b"\x80" + bytes(7) + b"_" + bytes(8),
      bytes(8) + b"_\x80" + bytes(7), bytes(8) + b"_" + bytes(8) + b"tt"],
 )  # fmt: skip
-def test_what_is_no_revision_is_refused(key: bytes) -> None:
+def test_malformed_revision_key_is_rejected(key: bytes) -> None:
     with pytest.raises(CorruptError):
         revision.check_key(key)
 
 
-def test_the_usual_layout_is_decoded_like_any_other() -> None:
+def test_fast_record_decoder_matches_generic_decoder() -> None:
     def outcome(decode: Callable[..., object], *arguments: object) -> object:
         try:
             return decode(*arguments)
         except ValueError as error:
             return str(error)
 
-    dice = random.Random(1)
+    rng = random.Random(1)
     numbers = [1, 127, 128, 1 << 21, (1 << 62) + 1, (1 << 63) - 1]
     for _ in range(10_000):
-        key, value = dice.randbytes(dice.choice([1, 3, 130])), dice.randbytes(dice.choice([0, 2, 130]))
-        create, mod, version = dice.choices(numbers, k=3)
-        data = bytearray(record.encode_key_value(key, create, mod, version, value, dice.choice([0, 0, -1, *numbers])))
-        for _ in range(dice.randrange(3)):
-            at = dice.randrange(len(data) + 1)
-            inserted = dice.choices(b"\x00\x01\x0a\x10\x18\x20\x2a\x30\x80\xff", k=dice.randrange(3))
-            data[at : at + dice.choice([0, 1, 2, 1000])] = bytes(inserted)
+        key, value = rng.randbytes(rng.choice([1, 3, 130])), rng.randbytes(rng.choice([0, 2, 130]))
+        create, mod, version = rng.choices(numbers, k=3)
+        data = bytearray(record.encode_key_value(key, create, mod, version, value, rng.choice([0, 0, -1, *numbers])))
+        for _ in range(rng.randrange(3)):
+            at = rng.randrange(len(data) + 1)
+            inserted = rng.choices(b"\x00\x01\x0a\x10\x18\x20\x2a\x30\x80\xff", k=rng.randrange(3))
+            data[at : at + rng.choice([0, 1, 2, 1000])] = bytes(inserted)
         page = b"\x0a\x01k" + data + b"\x30\x01"
         wanted = outcome(record._scanned_fields, bytes(data))
         assert outcome(record._fields, page, 3, 3 + len(data)) == wanted, data.hex()
 
 
-def test_a_revision_within_a_page_is_decoded_like_a_separate_one() -> None:
-    dice = random.Random(1)
+def test_revision_key_is_decoded_and_validated_in_place_within_a_page() -> None:
+    rng = random.Random(1)
     for _ in range(2_000):
-        main, sub = (dice.getrandbits(dice.choice([1, 20, 63, 64])) for _ in range(2))
-        key = revision.revision_key(main, sub) + dice.choice([b"", b"t", b"x", b"tt"])
-        key = dice.choice([key, key, key[:-1], key[:8] + b"-" + key[9:], b""])
+        main, sub = (rng.getrandbits(rng.choice([1, 20, 63, 64])) for _ in range(2))
+        key = revision.revision_key(main, sub) + rng.choice([b"", b"t", b"x", b"tt"])
+        key = rng.choice([key, key, key[:-1], key[:8] + b"-" + key[9:], b""])
         page = b"abc" + key + b"t" * 20
         if re.fullmatch(rb"[\0-\x7f].{7}_[\0-\x7f].{7}t?", key, re.DOTALL):
             assert revision.revision_in(page, 3, 3 + len(key)) == (main, sub, len(key) == 18)

@@ -14,7 +14,7 @@ ROWS = st.dictionaries(
 
 
 def naive(rows: list[Row], limit: int, order: int, target: int, filters: list[int]) -> tuple[list[Row], bool]:
-    """executeRange of etcd, word for word, over what the store returns for its limit."""
+    """Filter, sort and limit the rows. This is a direct port of etcd's executeRange."""
     min_mod, max_mod, min_create, max_create = filters
     if order != 0 or any(filters):
         fetched = rows
@@ -46,7 +46,7 @@ def naive(rows: list[Row], limit: int, order: int, target: int, filters: list[in
     st.booleans(),
     st.lists(st.sampled_from([0, 0, 0, 2, 3]), min_size=4, max_size=4),
 )
-def test_selection_is_what_etcd_does(
+def test_range_filter_sort_and_limit_match_etcd(
     data: dict[bytes, tuple[int, int, int, bytes, int]],
     limit: int,
     order: int,
@@ -65,7 +65,7 @@ def test_selection_is_what_etcd_does(
     assert ([key_value_fields(record) for record in got], more) == (want, want_more)
 
 
-def test_a_page_in_key_order_asks_the_store_for_one_more() -> None:
+def test_unfiltered_range_in_key_order_fetches_only_limit_plus_one_keys() -> None:
     assert Selection(500, 0, 0, False, 0, 0, 0, 0).fetch_limit() == 501
     assert Selection(500, 1, 0, False, 0, 0, 0, 0).fetch_limit() == 501
     assert Selection(500, 0, 2, False, 0, 0, 0, 0).fetch_limit() == 501
@@ -75,6 +75,6 @@ def test_a_page_in_key_order_asks_the_store_for_one_more() -> None:
 
 
 def test_keys_only_keeps_the_lease() -> None:
-    """etcd issue 22209: an index-only path loses it."""
+    """etcd issue 22209: a keys-only range that is served from the index alone loses the lease ID."""
     record = encode_key_value(b"a", 2, 3, 4, b"value", 5)
     assert Selection(0, 0, 4, True, 0, 0, 0, 0).select([record]) == ([encode_key_value(b"a", 2, 3, 4, b"", 5)], False)

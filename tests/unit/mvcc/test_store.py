@@ -38,8 +38,8 @@ STEP = st.one_of(
 ERRORS = {"future": FUTURE_REV, "compacted": COMPACTED}
 
 
-class Twins:
-    """The store and the model, given the same and compared."""
+class StoreAndModel:
+    """Applies each operation to the store and to the model, and compares the results."""
 
     def __init__(self) -> None:
         self.member = Member(StoreOptions(cache_bytes=600, compaction_batch_limit=3, bulk_keys=2))
@@ -122,7 +122,7 @@ class Twins:
                     self.compare_range(self.member.store, key, end, rev, limit)
 
     def compare_disk(self) -> None:
-        """Once compactions have finished, bucket and index hold what the model keeps, and agree with each other."""
+        """Check that the `key` bucket, the index and the model hold the same revisions after compaction."""
         rows = self.member.backend.range(b"key", b"", b"\xff")
         on_disk = [(main_of(key), sub_of(key), key_value_fields(value)[0], is_tombstone(key)) for key, value in rows]
         index = self.member.store.index
@@ -139,18 +139,18 @@ class Twins:
 
 @settings(derandomize=True, max_examples=120, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, min_size=3, max_size=40))
-def test_store_and_slow_twin_agree_at_every_revision(steps: list[Any]) -> None:
-    twins = Twins()
+def test_store_matches_model_at_every_revision(steps: list[Any]) -> None:
+    pair = StoreAndModel()
     for step in steps:
-        twins.do(step)
-    twins.compare_all()
-    twins.member.loop.run()
-    twins.compare_all()
-    twins.compare_disk()
-    twins.member = twins.member.restart()
-    twins.member.loop.run()
-    twins.compare_all()
-    twins.compare_disk()
+        pair.do(step)
+    pair.compare_all()
+    pair.member.loop.run()
+    pair.compare_all()
+    pair.compare_disk()
+    pair.member = pair.member.restart()
+    pair.member.loop.run()
+    pair.compare_all()
+    pair.compare_disk()
 
 
 def fill(member: Member, count: int) -> None:
@@ -158,21 +158,21 @@ def fill(member: Member, count: int) -> None:
         member.store.put(b"k%03d" % (n % 10), b"v%d" % n, 0, False)
 
 
-def test_a_crash_in_each_slice_of_a_compaction_changes_nothing_that_may_be_read() -> None:
+def test_crash_at_any_compaction_step_leaves_readable_revisions_unchanged() -> None:
     for turns in range(12):
-        twins = Twins()
+        pair = StoreAndModel()
         for n in range(20):
-            twins.do(("put", b"abcd"[n % 4 : n % 4 + 1], b"%d" % n, 0))
+            pair.do(("put", b"abcd"[n % 4 : n % 4 + 1], b"%d" % n, 0))
             if n % 5 == 4:
-                twins.do(("delete", b"a", b""))
-        twins.do(("compact", -4))
-        twins.do(("turns", turns + 1))
-        twins.compare_all()
-        twins.do(("restart",))
-        twins.compare_all()
-        twins.member.loop.run()
-        twins.compare_all()
-        twins.compare_disk()
+                pair.do(("delete", b"a", b""))
+        pair.do(("compact", -4))
+        pair.do(("turns", turns + 1))
+        pair.compare_all()
+        pair.do(("restart",))
+        pair.compare_all()
+        pair.member.loop.run()
+        pair.compare_all()
+        pair.compare_disk()
 
 
 def test_first_write_is_revision_2_and_nothing_is_compacted() -> None:
@@ -218,14 +218,14 @@ def test_revision_does_not_go_backwards_after_a_crash_before_finished_compact() 
     txn.end()
     content = Buckets()
     content.put(b"meta", b"scheduledCompactRev", revision_key(5, 0))
-    reopened = Member(content=content)  # as members before 3.5.16 leave it: even the tombstone at 5 is gone
+    reopened = Member(content=content)  # etcd before 3.5.16 also removes the tombstone at revision 5
     assert reopened.store.current_rev == 5
     reopened.loop.run()
     assert reopened.store.compact_rev == 5
     assert reopened.restart().store.current_rev == 5
 
 
-def test_bumped_revision_of_a_restored_snapshot_is_taken_over() -> None:
+def test_store_starts_at_bumped_revision_of_restored_snapshot() -> None:
     """etcdutl snapshot restore --bump-revision --mark-compacted writes an empty record and schedules its compaction."""
     member = Member()
     fill(member, 10)
@@ -263,7 +263,7 @@ def test_two_compactions_run_one_after_the_other() -> None:
     assert member.store.compact_rev == 30
 
 
-def test_a_snapshot_replaces_the_store_and_ends_the_wait_for_a_compaction() -> None:
+def test_snapshot_replaces_the_store_and_completes_pending_compaction() -> None:
     donor = Member()
     fill(donor, 50)
     member = Member(StoreOptions(compaction_batch_limit=4))
@@ -279,7 +279,7 @@ def test_a_snapshot_replaces_the_store_and_ends_the_wait_for_a_compaction() -> N
 
 
 @pytest.mark.parametrize("limit", [1, 7, 1000])
-def test_what_was_loaded_in_steps_is_what_a_start_loads(limit: int) -> None:
+def test_incremental_snapshot_load_matches_load_at_startup(limit: int) -> None:
     donor = Member()
     for number in range(60):
         donor.store.put(b"k%02d" % (number % 23), b"%d" % number, 7 if number % 5 == 0 else 0, False)
@@ -302,13 +302,13 @@ def test_what_was_loaded_in_steps_is_what_a_start_loads(limit: int) -> None:
     member.store.restore_from(received, loading)
     for rev in range(started.store.compact_rev, started.store.current_rev + 1):
         for query in ((b"k", b"l", rev, 0, False), (b"k", b"l", rev, 0, True), (b"k03", b"k11", rev, 4, False)):
-            ours, theirs = member.store.range(*query), started.store.range(*query)
-            assert (ours.kvs, ours.count, ours.rev) == (theirs.kvs, theirs.count, theirs.rev)
+            actual, reference = member.store.range(*query), started.store.range(*query)
+            assert (actual.kvs, actual.count, actual.rev) == (reference.kvs, reference.count, reference.rev)
     assert member.leases.by_key == started.leases.by_key != {}
     assert member.store.range(b"old", b"", 0, 0, False).count == 0
 
 
-def test_leases_are_attached_again_and_unknown_ones_left_out() -> None:
+def test_restart_reattaches_keys_to_leases_and_skips_unknown_leases() -> None:
     member = Member()
     member.store.put(b"a", b"", 7, False)
     member.store.put(b"b", b"", 8, False)
@@ -323,7 +323,7 @@ def test_leases_are_attached_again_and_unknown_ones_left_out() -> None:
     assert reopened.leases.by_key == {b"a": 7}
 
 
-def test_a_record_that_is_none_stops_the_member() -> None:
+def test_malformed_record_raises_corrupt_error_at_startup() -> None:
     content = Buckets()
     content.put(b"key", revision_key(2, 0), b"\x0a\x7fabc")
     with pytest.raises(CorruptError, match="00000000000000025f0000000000000000"):
@@ -348,7 +348,7 @@ def test_a_revision_missing_on_disk_is_corruption() -> None:
         member.store.range(b"a", b"", 0, 0, False)
 
 
-def test_counts_for_the_metrics() -> None:
+def test_store_counts_operations_for_metrics() -> None:
     member = Member()
     member.store.put(b"ab", b"123", 0, False)
     txn = member.store.begin()
@@ -361,7 +361,7 @@ def test_counts_for_the_metrics() -> None:
 
 
 def history() -> Buckets:
-    """Revisions 2 to 7: a written twice and deleted, b and c in one transaction, a again."""
+    """Return a backend with revisions 2 to 7: put a, put a, put b and c together, delete a, put a, put b."""
     member = Member()
     for value in (b"1", b"2"):
         member.store.put(b"a", value, 0, False)
@@ -377,16 +377,18 @@ def history() -> Buckets:
     return member.backend.copy()
 
 
-LOST = [
-    ("all", 2, 0, False),
-    ("the first of two", 4, 0, False),
+MISSING_REVISIONS = [
+    ("first revision", 2, 0, False),
+    ("first put of a transaction", 4, 0, False),
     ("a deletion", 5, 0, True),
-    ("one between", 6, 0, False),
+    ("middle revision", 6, 0, False),
 ]
 
 
-@pytest.mark.parametrize(("main", "sub", "dead"), [each[1:] for each in LOST], ids=[each[0] for each in LOST])
-def test_a_lost_revision_stops_the_member(main: int, sub: int, dead: bool) -> None:
+@pytest.mark.parametrize(
+    ("main", "sub", "dead"), [each[1:] for each in MISSING_REVISIONS], ids=[each[0] for each in MISSING_REVISIONS]
+)
+def test_missing_revision_raises_corrupt_error_at_startup(main: int, sub: int, dead: bool) -> None:
     content = history()
     Member(content=content.copy())
     content.delete(b"key", (tombstone_key if dead else revision_key)(main, sub))
@@ -394,12 +396,12 @@ def test_a_lost_revision_stops_the_member(main: int, sub: int, dead: bool) -> No
         Member(content=content)
 
 
-def test_a_record_that_does_not_follow_stops_the_member() -> None:
+def test_record_inconsistent_with_key_history_raises_corrupt_error_at_startup() -> None:
     for main, record in (
-        (2, encode_key_value(b"a", 2, 3, 1, b"1", 0)),  # of another revision
-        (3, encode_key_value(b"a", 2, 3, 3, b"2", 0)),  # another version
-        (3, encode_key_value(b"x", 2, 3, 2, b"2", 0)),  # of another key
-        (6, encode_key_value(b"a", 2, 6, 3, b"3", 0)),  # as if it had not been deleted
+        (2, encode_key_value(b"a", 2, 3, 1, b"1", 0)),  # wrong mod_revision
+        (3, encode_key_value(b"a", 2, 3, 3, b"2", 0)),  # wrong version
+        (3, encode_key_value(b"x", 2, 3, 2, b"2", 0)),  # wrong key
+        (6, encode_key_value(b"a", 2, 6, 3, b"3", 0)),  # ignores the key's deletion at revision 5
     ):
         content = history()
         content.put(b"key", revision_key(main, 0), record)

@@ -14,12 +14,12 @@ MAINS = st.builds(
 
 @settings(derandomize=True, deadline=None)
 @given(st.lists(MAINS, max_size=40), MAINS, st.randoms(use_true_random=False))
-def test_contains_what_remains_and_nothing_that_was_never_added(added, other, dice):
+def test_bitmap_tracks_added_and_removed_revisions(added, other, rng):
     bitmap = Superseded()
     for main in added:
         bitmap.add(main)
     assert bitmap.may_contain(other) == (other in added)
-    left = dice.sample(added, len(added))
+    left = rng.sample(added, len(added))
     while left:
         assert len(bitmap) == len(left)
         assert all(map(bitmap.may_contain, left))

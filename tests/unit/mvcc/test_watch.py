@@ -1,7 +1,7 @@
 """The watch hub against a replay of the history: the rules of etcd's robustness suite (tests/robustness/validate).
 
 Ordered, Unique, Atomic, Reliable, Resumable and PrevKV are checked on random histories with slow readers and
-compactions; the bugs of etcd's past have a test each.
+compactions; past etcd bugs have regression tests.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import WatchResponse
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import COMPACTION_WAIT_NS, STALLED_WATCH_NS, WATCH_BATCH_BYTES, WATCH_BATCH_REVISIONS
-from tests.unit.mvcc.fakes import Buckets, FakeBackend, Member, Seen, Sink, see
+from tests.unit.mvcc.fakes import Buckets, FakeBackend, Member, ParsedEvent, Sink, parse_event
 from tests.unit.mvcc.model import Model
 
 KEYS = st.sampled_from([b"a", b"aa", b"ab", b"b", b"b\xff", b"c"])
@@ -42,15 +42,15 @@ STEP = st.one_of(
     CHANGE,
     st.tuples(st.just("watch"), RANGE, st.integers(-6, 3), st.booleans(), st.sets(st.integers(0, 2), max_size=1)),
     st.tuples(st.just("cancel"), st.integers(0, 5)),
-    st.tuples(st.just("room"), st.integers(-1, 2)),
+    st.tuples(st.just("capacity"), st.integers(-1, 2)),
     st.tuples(st.just("turns"), st.integers(1, 3)),
     st.tuples(st.just("compact"), st.integers(-4, 0)),
     st.tuples(st.just("restore")),
 )
 
 
-class Watched:
-    """What one watcher was promised."""
+class WatchSpec:
+    """The parameters of one watch, from which its expected events are computed."""
 
     def __init__(self, key: bytes, end: bytes, first: int, prev_kv: bool, filters: set[int]) -> None:
         self.key = key
@@ -59,7 +59,7 @@ class Watched:
         self.prev_kv = prev_kv
         self.filters = filters
 
-    def expected(self, model: Model) -> list[Seen]:
+    def expected(self, model: Model) -> list[ParsedEvent]:
         hidden = {0: "put", 1: "delete"}
         kinds = {hidden[number] for number in self.filters if number in hidden}
         return [
@@ -70,9 +70,9 @@ class Watched:
 
 
 def compact(member: Member, model: Model, rev: int) -> None:
-    """Compact both, where the model can tell what is left.
+    """Compact the store and the model, unless a key changed more than once in revision `rev`.
 
-    Of a key's several changes in the transaction at the compact revision only the last survives, as in etcd.
+    As in etcd, only the last of those changes would survive, and the model's watch events do not reflect that.
     """
     changed = [event.key for event in model.log if event.main == rev]
     if rev > member.store.compact_rev and len(set(changed)) == len(changed):
@@ -81,14 +81,14 @@ def compact(member: Member, model: Model, rev: int) -> None:
 
 
 def content(member: Member) -> Buckets:
-    """Return a copy of what the member stores, as a snapshot has it."""
+    """Return a copy of the member's data, for use as a snapshot."""
     backend = member.store.backend
     assert isinstance(backend, FakeBackend)
     return backend.copy()
 
 
-class Watching:
-    """A store under watch beside the model that knows what should be seen."""
+class WatchScenario:
+    """A store with watchers, and a model that predicts their events."""
 
     def __init__(self, window: int, part_bytes: int) -> None:
         self.member = Member(
@@ -97,7 +97,7 @@ class Watching:
         self.model = Model()
         self.sink = Sink()
         self.stream = WatchStream(self.member.hub, self.sink, "client")
-        self.watched: dict[int, Watched] = {}
+        self.watched: dict[int, WatchSpec] = {}
         self.next_id = 1
 
     def do(self, step: Any) -> None:
@@ -117,13 +117,13 @@ class Watching:
             (key, end), start, prev_kv, filters = step[1:]
             start = 0 if start == 3 else max(1, store.current_rev + start)
             self.stream.watch(key, end, start, self.next_id, sorted(filters), prev_kv)
-            self.watched[self.next_id] = Watched(key, end, start or store.current_rev + 1, prev_kv, filters)
+            self.watched[self.next_id] = WatchSpec(key, end, start or store.current_rev + 1, prev_kv, filters)
             self.next_id += 1
         elif step[0] == "cancel":
             assert self.stream.cancel(step[1]) == (step[1] in self.watched)
             self.watched.pop(step[1], None)
-        elif step[0] == "room":
-            self.sink.room = step[1]
+        elif step[0] == "capacity":
+            self.sink.capacity = step[1]
         elif step[0] == "turns":
             for _ in range(step[1]):
                 self.member.loop.turn()
@@ -135,19 +135,19 @@ class Watching:
 
     def check(self, complete: bool) -> None:
         ended = dict(self.sink.ended)
-        assert len(ended) == len(self.sink.ended), "compacted is told once"
+        assert len(ended) == len(self.sink.ended), "a watch must be canceled as compacted only once"
         for watch_id, watched in self.watched.items():
             calls = [call for call in self.sink.calls if call[0] == watch_id]
             want = watched.expected(self.model)
-            got = [see(event) for call in calls for event in call[2]]
+            got = [parse_event(event) for call in calls for event in call[2]]
             assert len(got) <= len(want)
             for (kind, kv, prev), (want_kind, want_kv, want_prev) in zip(got, want, strict=False):
                 assert (kind, kv) == (want_kind, want_kv)
-                # PrevKV: nil is tolerated once the revision before is compacted.
+                # prev_kv may be missing if the previous revision was compacted.
                 assert prev == want_prev or (prev is None and kv[2] - 1 < self.model.compact_rev)
             last = 0
             for _, rev, events in calls:
-                mods = [see(event)[1][2] for event in events]
+                mods = [parse_event(event)[1][2] for event in events]
                 assert last < mods[0], "a revision is never split over two responses"
                 last = mods[-1]
                 assert last <= rev <= self.model.rev
@@ -158,19 +158,19 @@ class Watching:
                 assert last < ended[watch_id]
                 assert watched.first < ended[watch_id]
             elif complete:
-                assert len(got) == len(want), "every event, to the last"
+                assert len(got) == len(want), "all events must be delivered"
                 assert self.stream.in_sync(watch_id) == (self.stream.watchers[watch_id].start_rev <= self.model.rev)
 
 
 @settings(derandomize=True, max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, min_size=5, max_size=40), st.sampled_from([2, 5, 30, 5000]), st.sampled_from([10, 60, 1 << 20]))
-def test_what_watchers_see_is_the_history(steps: list[Any], window: int, part_bytes: int) -> None:
-    watching = Watching(window, part_bytes)
+def test_watch_events_match_model_for_random_histories(steps: list[Any], window: int, part_bytes: int) -> None:
+    scenario = WatchScenario(window, part_bytes)
     for step in steps:
-        watching.do(step)
-    watching.sink.room = -1
-    watching.member.loop.run()
-    watching.check(complete=True)
+        scenario.do(step)
+    scenario.sink.capacity = -1
+    scenario.member.loop.run()
+    scenario.check(complete=True)
 
 
 def start(member: Member) -> tuple[Sink, WatchStream]:
@@ -190,7 +190,7 @@ def delete(member: Member, key: bytes, end: bytes = b"") -> None:
     txn.end()
 
 
-def test_ids_are_the_lowest_free_at_a_counter_and_any_other_is_taken_as_is() -> None:
+def test_watch_ids_are_assigned_in_order_and_duplicate_ids_or_empty_ranges_are_rejected() -> None:
     _, stream = start(Member())
     assert [watch(stream, b"a", watch_id=n) for n in (0, 1, 2, 0, -7)] == [0, 1, 2, 3, -7]
     with pytest.raises(WatchError, match="mvcc: duplicate watch ID provided on the WatchStream"):
@@ -205,7 +205,7 @@ def test_ids_are_the_lowest_free_at_a_counter_and_any_other_is_taken_as_is() -> 
             watch(stream, key, end)
 
 
-def test_a_live_response_carries_its_own_revision_and_a_late_one_the_current() -> None:
+def test_header_has_event_revision_when_synced_and_current_revision_when_catching_up() -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a", prev_kv=True)
@@ -219,7 +219,7 @@ def test_a_live_response_carries_its_own_revision_and_a_late_one_the_current() -
     assert [(call[0], call[1], len(call[2])) for call in sink.calls[2:]] == [(1, 3, 2)]
 
 
-def test_several_changes_of_a_key_in_one_transaction_are_all_seen_and_have_the_value_before_it() -> None:
+def test_each_change_of_a_key_in_one_txn_is_sent_with_prev_kv_from_before_the_txn() -> None:
     member = Member()
     sink, stream = start(member)
     member.store.put(b"a", b"0", 0, False)
@@ -232,8 +232,8 @@ def test_several_changes_of_a_key_in_one_transaction_are_all_seen_and_have_the_v
     txn.delete_range(b"a", b"", False)
     txn.end()
     before = (b"a", 2, 2, 1, b"0", 0)
-    gone = ("delete", (b"a", 0, 3, 0, b"", 0), before)
-    live = [("put", (b"a", 2, 3, 2, b"1", 0), before), gone, ("put", (b"a", 3, 3, 1, b"2", 0), None), gone]
+    removed = ("delete", (b"a", 0, 3, 0, b"", 0), before)
+    live = [("put", (b"a", 2, 3, 2, b"1", 0), before), removed, ("put", (b"a", 3, 3, 1, b"2", 0), None), removed]
     assert sink.seen(0) == live
     watch(stream, b"a", rev=3, prev_kv=True)
     member.loop.run()
@@ -241,7 +241,7 @@ def test_several_changes_of_a_key_in_one_transaction_are_all_seen_and_have_the_v
     assert len(sink.calls) == 2
 
 
-def test_an_event_is_encoded_once_for_all_who_share_its_shape() -> None:
+def test_event_is_encoded_once_for_all_watchers_with_the_same_options() -> None:
     member = Member()
     sink, stream = start(member)
     for key, end in ((b"a", b""), (b"a", b"b"), (b"\x00", b"\x00"), (b"A", b"aa")):
@@ -252,7 +252,7 @@ def test_an_event_is_encoded_once_for_all_who_share_its_shape() -> None:
     assert all(parts[0] is first for parts in sink.parts)
 
 
-def test_revisions_of_one_applied_batch_are_merged_and_shared() -> None:
+def test_revisions_applied_together_are_sent_in_one_response_and_encoded_once() -> None:
     member = Member()
     sink, stream = start(member)
     for key, end in ((b"a", b"c"), (b"a", b"c"), (b"a", b"")):
@@ -270,7 +270,7 @@ def test_revisions_of_one_applied_batch_are_merged_and_shared() -> None:
 @pytest.mark.parametrize(
     "sizes", [[100_000] * 30, [10, WATCH_BATCH_BYTES - 20, 10], [200_000, 900_000, 1_500_000], [1] * 1100]
 )
-def test_merged_revisions_stay_within_the_limits_of_a_batch(sizes: list[int]) -> None:
+def test_merged_watch_responses_respect_size_and_revision_limits(sizes: list[int]) -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a")
@@ -300,14 +300,14 @@ def test_long_batch_of_small_writes_keeps_watchers_synced(keys: int) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 100, 120, 2040, 16_370, 20_000])
-def test_encoded_event_equals_protobufs(size: int) -> None:
+def test_encoded_event_matches_protobuf_library(size: int) -> None:
     record = encode_key_value(b"k", 2, 3, 2, bytes(size), 0)
     for prev in (None, encode_key_value(b"k", 2, 2, 1, bytes(size // 2), 7)):
         event = Event(kv=KeyValue.FromString(record), prev_kv=KeyValue.FromString(prev) if prev else None)
         assert encode_event(b"k", record, 3, prev) == WatchResponse(events=[event]).SerializeToString()
 
 
-def test_a_watch_from_the_compacted_past_is_ended_and_keeps_its_id() -> None:
+def test_watch_from_compacted_revision_is_canceled_and_keeps_its_id() -> None:
     member = Member()
     sink, stream = start(member)
     for n in range(5):
@@ -341,12 +341,12 @@ def test_a_watch_from_the_compact_revision_sees_the_deletion_there() -> None:
     assert [(kind, fields[0], fields[2]) for kind, fields, _ in sink.seen(0)] == [("delete", b"a", 3), ("put", b"b", 4)]
 
 
-def test_a_starved_watcher_loses_nothing_when_a_compaction_is_not_past_it() -> None:
-    """etcd issues 17529, 17612: victims lost events when a compaction came while they waited."""
+def test_blocked_watcher_loses_no_events_when_only_delivered_revisions_are_compacted() -> None:
+    """etcd issues 17529, 17612: blocked watchers ("victims") lost events during a compaction."""
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a")
-    sink.room = 1
+    sink.capacity = 1
     for n in range(6):
         member.store.put(b"a", b"%d" % n, 0, False)
         member.loop.turn()
@@ -355,17 +355,17 @@ def test_a_starved_watcher_loses_nothing_when_a_compaction_is_not_past_it() -> N
         member.loop.turn()
     assert member.hub.slow_watchers() == 1
     assert len(sink.calls) == 1
-    sink.room = -1
+    sink.capacity = -1
     member.loop.run()
     assert [fields[2] for _, fields, _ in sink.seen(0)] == [2, 3, 4, 5, 6, 7]
     assert sink.ended == []
 
 
-def test_a_starved_watcher_that_a_compaction_overtook_is_told_when_it_can_hear() -> None:
+def test_blocked_watcher_overtaken_by_compaction_is_canceled_when_unblocked() -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a")
-    sink.room = 0
+    sink.capacity = 0
     for n in range(6):
         member.store.put(b"a", b"%d" % n, 0, False)
     member.store.compact(6, None)
@@ -374,25 +374,25 @@ def test_a_starved_watcher_that_a_compaction_overtook_is_told_when_it_can_hear()
         member.loop.turn()
     assert STALLED_WATCH_NS <= member.loop.monotonic_ns() - begun_ns < 2 * STALLED_WATCH_NS
     assert sink.ended == []
-    sink.room = -1
+    sink.capacity = -1
     member.loop.run()
     assert sink.ended == [(0, 6)]
     assert sink.calls == []
 
 
-def test_a_compaction_waits_for_a_watcher_that_is_only_late() -> None:
+def test_compaction_waits_for_lagging_watcher() -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a", prev_kv=True)
-    sink.room = 1
+    sink.capacity = 1
     for n in range(6):
         member.store.put(b"a", b"%d" % n, 0, False)
     member.store.compact(7, None)
-    watch(stream, b"a", rev=6)  # which begins too late
+    watch(stream, b"a", rev=6)  # this watch is created after its start revision was compacted
     for _ in range(20):
         member.loop.turn()
     assert member.store.compactor.busy()
-    sink.room = -1
+    sink.capacity = -1
     member.loop.run()
     assert sink.ended == [(1, 7)]
     assert [(fields[2], prev and prev[2]) for _, fields, prev in sink.seen(0)] == [
@@ -402,13 +402,13 @@ def test_a_compaction_waits_for_a_watcher_that_is_only_late() -> None:
     assert not len(member.store.pins)
 
 
-def test_who_takes_something_does_not_speak_for_who_takes_nothing() -> None:
+def test_active_stream_does_not_extend_compactions_wait_for_stalled_stream() -> None:
     member = Member()
-    asleep, awake = Sink(), Sink()
-    streams = [WatchStream(member.hub, asleep, "client"), WatchStream(member.hub, awake, "client")]
+    stalled, active = Sink(), Sink()
+    streams = [WatchStream(member.hub, stalled, "client"), WatchStream(member.hub, active, "client")]
     for stream in streams:
         watch(stream, b"a")
-    asleep.room = 0
+    stalled.capacity = 0
     for n in range(6):
         member.store.put(b"a", b"%d" % n, 0, False)
     member.store.compact(6, None)
@@ -421,19 +421,19 @@ def test_who_takes_something_does_not_speak_for_who_takes_nothing() -> None:
     late = watch(streams[0], b"a", rev=8)
     for _ in range(5):
         member.loop.turn()
-    asleep.room = -1
+    stalled.capacity = -1
     member.loop.run()
-    assert asleep.ended == [(0, 8)]
-    assert asleep.calls
-    assert {call[0] for call in asleep.calls} == {late}
-    assert awake.ended == []
+    assert stalled.ended == [(0, 8)]
+    assert stalled.calls
+    assert {call[0] for call in stalled.calls} == {late}
+    assert active.ended == []
 
 
-def test_a_compaction_waits_for_who_reads_slowly() -> None:
+def test_compaction_waits_for_watcher_whose_client_reads_slowly() -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a")
-    sink.room = 0
+    sink.capacity = 0
     sink.waiting = 10
     for n in range(6):
         member.store.put(b"a", b"%d" % n, 0, False)
@@ -443,13 +443,13 @@ def test_a_compaction_waits_for_who_reads_slowly() -> None:
         sink.waiting = 10 - (member.loop.monotonic_ns() // (STALLED_WATCH_NS // 2)) % 10
         member.loop.turn()
     assert member.store.compactor.busy()
-    sink.room = -1
+    sink.capacity = -1
     stream.wake()
     member.loop.run()
     assert len(sink.seen(0)) == 6
 
 
-def test_compactions_wait_for_readers_together() -> None:
+def test_queued_compactions_share_one_timeout_when_waiting_for_readers() -> None:
     member = Member()
     done: list[int] = []
     for n in range(6):
@@ -463,7 +463,7 @@ def test_compactions_wait_for_readers_together() -> None:
     assert COMPACTION_WAIT_NS <= done[0] <= done[-1] < COMPACTION_WAIT_NS * 1.1
 
 
-def test_watches_that_a_client_creates_one_by_one_read_the_history_together() -> None:
+def test_watches_created_in_quick_succession_share_history_scans() -> None:
     member = Member()
     for n in range(500):
         member.store.put(b"a", b"%d" % n, 0, False)
@@ -480,8 +480,8 @@ def test_watches_that_a_client_creates_one_by_one_read_the_history_together() ->
 
 
 @pytest.mark.parametrize("step", [-1, 0, 1])
-def test_many_who_come_late_wait_for_no_one_else(step: int) -> None:
-    """Whether each needs an older revision than the one before it, the same, or a newer one."""
+def test_many_unsynced_watchers_catch_up_quickly_with_few_scans(step: int) -> None:
+    """`step` makes the watchers' start revisions descending, equal or ascending."""
     member = Member()
     for n in range(600):
         member.store.put(b"%d" % (n % 300), b"", 0, False)
@@ -500,11 +500,11 @@ def test_many_who_come_late_wait_for_no_one_else(step: int) -> None:
     assert len(sink.calls) == 300
 
 
-def test_who_does_not_read_makes_nobody_else_read_the_history() -> None:
+def test_blocked_watcher_does_not_lengthen_history_scans_of_other_watchers() -> None:
     member = Member()
     blocked, stream = start(member)
     watch(stream, b"a")
-    blocked.room = 0
+    blocked.capacity = 0
     for _ in range(1000):
         member.store.put(b"a", b"", 0, False)
     sink, other = start(member)
@@ -518,7 +518,7 @@ def test_who_does_not_read_makes_nobody_else_read_the_history() -> None:
     assert len(sink.calls) == 5
 
 
-def test_late_watches_that_are_cancelled_at_once_leave_nothing_behind() -> None:
+def test_canceled_unsynced_watches_do_not_leak_callbacks_or_timers() -> None:
     member = Member()
     for _ in range(500):
         member.store.put(b"a", b"", 0, False)
@@ -528,11 +528,11 @@ def test_late_watches_that_are_cancelled_at_once_leave_nothing_behind() -> None:
     assert len(member.loop.calls) + len(member.loop.timers) <= 2
 
 
-def test_nothing_is_kept_for_a_late_watcher_that_is_gone() -> None:
+def test_closing_a_stream_releases_history_retained_for_its_lagging_watcher() -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a")
-    sink.room = 0
+    sink.capacity = 0
     member.store.put(b"a", b"", 0, False)
     member.loop.turn()
     assert len(member.store.pins) == 1
@@ -541,7 +541,7 @@ def test_nothing_is_kept_for_a_late_watcher_that_is_gone() -> None:
 
 
 def test_progress_is_announced_only_when_every_watcher_has_seen_everything() -> None:
-    """etcd issue 15220: progress ahead of events."""
+    """etcd issue 15220: a progress notification was sent before the events that it covered."""
     member = Member()
     sink, stream = start(member)
     assert not stream.progress_all()
@@ -557,13 +557,13 @@ def test_progress_is_announced_only_when_every_watcher_has_seen_everything() -> 
     assert not stream.in_sync(2)
     member.loop.run()
     assert stream.progress_all()
-    sink.room = 0
+    sink.capacity = 0
     member.store.put(b"a", b"", 0, False)
     assert not stream.progress_all()
 
 
-def test_a_snapshot_under_watch_brings_no_event_twice_nor_an_old_one_to_a_watch_of_the_future() -> None:
-    """etcd issues 15271, 20221: restoring the store made watchers travel in time."""
+def test_snapshot_install_sends_no_duplicate_events_and_none_before_start_revision() -> None:
+    """etcd issues 15271, 20221: after a store restore, watchers received events of old revisions."""
     donor = Member()
     member = Member()
     sink, stream = start(member)
@@ -582,7 +582,7 @@ def test_a_snapshot_under_watch_brings_no_event_twice_nor_an_old_one_to_a_watch_
     assert [fields[2] for _, fields, _ in sink.seen(1)] == [7, 8]
 
 
-def test_an_idle_watcher_survives_a_snapshot_that_is_compacted_below_what_it_has_seen() -> None:
+def test_idle_synced_watcher_survives_install_of_compacted_snapshot() -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"idle")
@@ -597,7 +597,7 @@ def test_an_idle_watcher_survives_a_snapshot_that_is_compacted_below_what_it_has
     assert len(sink.seen(0)) == 1
 
 
-def test_a_transaction_larger_than_a_batch_is_not_split() -> None:
+def test_txn_larger_than_response_size_limit_is_sent_in_one_response() -> None:
     member = Member(hub=WatchHub(Budgets(), part_bytes=30_000))
     txn = member.store.begin()
     for n in range(2500):
@@ -624,7 +624,7 @@ def test_reading_a_large_revision_releases_the_mapped_pages(monkeypatch) -> None
     assert (len(sink.seen(0)), len(evictions)) == (40, 2)
 
 
-def test_a_large_transaction_is_read_in_several_turns() -> None:
+def test_large_txn_is_read_over_several_loop_iterations() -> None:
     member = Member()
     member.loop.one_step_per_turn()
     txn = member.store.begin()
@@ -634,14 +634,14 @@ def test_a_large_transaction_is_read_in_several_turns() -> None:
     delete(member, b"0", b"1")
     sink, stream = start(member)
     watch(stream, b"0", b"\x00", rev=3, prev_kv=True)
-    gone = watch(stream, b"0", b"\x00", rev=3)
+    removed = watch(stream, b"0", b"\x00", rev=3)
     turns = []
     while not sink.calls:
         before = member.backend.rows_read
         assert member.loop.turn()
         turns.append(member.backend.rows_read - before)
         if len(turns) == 3:
-            assert stream.cancel(gone)
+            assert stream.cancel(removed)
     assert max(turns) <= 1100
     assert [(call[0], len(call[2])) for call in sink.calls] == [(0, 9000)]
     assert all(prev is not None for _, _, prev in sink.seen(0))
@@ -665,7 +665,7 @@ def test_a_large_transaction_that_is_compacted_while_it_is_read_is_not_sent_in_p
     assert (sink.calls, sink.ended) == ([], [(0, 3)])
 
 
-def test_a_paused_transaction_is_read_once_and_only_by_the_watchers_of_its_keys() -> None:
+def test_paused_txn_is_read_once_and_leaves_unrelated_watchers_synced() -> None:
     member = Member()
     sink, stream = start(member)
     early = watch(stream, b"0", b"\x00")
@@ -674,10 +674,10 @@ def test_a_paused_transaction_is_read_once_and_only_by_the_watchers_of_its_keys(
     txn.put(b"1", b"", 0, False)
     txn.pause()
     late = watch(stream, b"0", b"\x00")
-    gone = watch(stream, b"0", b"\x00")
+    removed = watch(stream, b"0", b"\x00")
     txn.put(b"2", b"", 0, False)
     txn.pause()
-    stream.cancel(gone)
+    stream.cancel(removed)
     member.loop.turn()
     assert stream.progress_all()
     txn.put(b"3", b"", 0, False)
@@ -690,7 +690,7 @@ def test_a_paused_transaction_is_read_once_and_only_by_the_watchers_of_its_keys(
     assert [call[0] for call in sink.calls[2:]] == [early, late]
 
 
-def test_who_comes_while_much_is_paused_for_many_hears_of_it_once() -> None:
+def test_watch_created_during_paused_txn_gets_each_event_once() -> None:
     member = Member()
     sink, stream = start(member)
     watchers = [watch(stream, b"0", b"\x00") for _ in range(4)]
@@ -707,7 +707,7 @@ def test_who_comes_while_much_is_paused_for_many_hears_of_it_once() -> None:
         assert [fields[0] for _, fields, _ in sink.seen(watch_id)] == [b"%05d" % n for n in range(4000)]
 
 
-def test_much_for_many_is_sent_in_steps_and_a_compaction_takes_none_of_it() -> None:
+def test_large_txn_reaches_many_watchers_incrementally_despite_compaction() -> None:
     member = Member()
     member.loop.one_step_per_turn()
     sink, stream = start(member)
@@ -733,43 +733,43 @@ def test_much_for_many_is_sent_in_steps_and_a_compaction_takes_none_of_it() -> N
     assert sink.ended == []
 
 
-@pytest.mark.parametrize(("size", "most"), [(1, 500), (1_000_000, 6)])
-def test_many_hear_of_one_write_in_steps(size: int, most: int) -> None:
+@pytest.mark.parametrize(("size", "max_per_iteration"), [(1, 500), (1_000_000, 6)])
+def test_write_is_sent_to_many_watchers_over_several_loop_iterations(size: int, max_per_iteration: int) -> None:
     member = Member()
     member.loop.one_step_per_turn()
     sink, stream = start(member)
-    watchers = [watch(stream, b"a") for _ in range(4 * most)]
-    told = [0]
+    watchers = [watch(stream, b"a") for _ in range(4 * max_per_iteration)]
+    delivered = [0]
     for _ in range(2):
         member.store.put(b"a", bytes(size), 0, False)
-        told.append(len(sink.calls))
+        delivered.append(len(sink.calls))
         assert stream.cancel(watchers.pop())
     while member.hub.slow_watchers():
         assert member.loop.turn()
-        told.append(len(sink.calls))
-    assert max(after - before for before, after in pairwise(told)) <= most
+        delivered.append(len(sink.calls))
+    assert max(after - before for before, after in pairwise(delivered)) <= max_per_iteration
     for watch_id in watchers:
         assert [fields[2] for _, fields, _ in sink.seen(watch_id)] == [2, 3]
 
 
 class CountingSink(Sink):
-    """Counts how often it is asked for room."""
+    """Counts the calls of `ready`."""
 
-    asked = 0
+    ready_calls = 0
 
     def ready(self) -> bool:
-        self.asked += 1
+        self.ready_calls += 1
         return super().ready()
 
 
-def test_many_whose_client_does_not_read_cost_nothing_while_they_wait() -> None:
+def test_watchers_of_a_blocked_stream_are_not_polled_individually() -> None:
     member = Member(hub=WatchHub(Budgets(), 100))
     member.loop.one_step_per_turn()
     sink = CountingSink()
     stream = WatchStream(member.hub, sink, "client")
     watchers = [watch(stream, b"a") for _ in range(1000)]
-    sink.room = 0
-    asked = [0]
+    sink.capacity = 0
+    ready_calls = [0]
     for turn in range(500):
         if turn % 5:
             assert member.loop.turn()
@@ -777,11 +777,11 @@ def test_many_whose_client_does_not_read_cost_nothing_while_they_wait() -> None:
             member.store.put(b"a", b"", 0, False)
             assert stream.cancel(watchers.pop(turn))
             assert stream.cancel(watchers.pop())
-        asked.append(sink.asked)
-    assert max(after - before for before, after in pairwise(asked)) <= 30
+        ready_calls.append(sink.ready_calls)
+    assert max(after - before for before, after in pairwise(ready_calls)) <= 30
     assert member.hub.synced.size == 0
     assert member.hub.slow_watchers() == member.hub.watchers() == len(watchers) == 800
-    sink.room = -1
+    sink.capacity = -1
     member.loop.run()
     assert {call[0] for call in sink.calls} == set(watchers)
     for watch_id in watchers:
@@ -789,7 +789,7 @@ def test_many_whose_client_does_not_read_cost_nothing_while_they_wait() -> None:
     assert (member.hub.slow_watchers(), member.hub.synced.size) == (0, 800)
 
 
-def test_deleting_keys_that_many_watch_buffers_nothing_for_them() -> None:
+def test_range_deletion_with_many_watchers_buffers_no_events() -> None:
     member = Member()
     sink, stream = start(member)
     txn = member.store.begin()
@@ -807,7 +807,7 @@ def test_deleting_keys_that_many_watch_buffers_nothing_for_them() -> None:
     assert [len(call[2]) for call in sink.calls] == [300] * 500
 
 
-def test_a_compaction_that_spares_a_large_transaction_does_not_interrupt_who_reads_it() -> None:
+def test_compaction_up_to_a_large_txn_does_not_interrupt_watcher_reading_it() -> None:
     member = Member()
     txn = member.store.begin()
     for n in range(9000):
@@ -827,7 +827,7 @@ def test_a_compaction_that_spares_a_large_transaction_does_not_interrupt_who_rea
 
 
 @pytest.mark.parametrize("sizes", [[1 << 18], [10, 1_500_000], [400_000, 1_500_000, 1_500_000, 10]])
-def test_revisions_are_never_merged_beyond_the_batch_limit(sizes: list[int]) -> None:
+def test_catch_up_response_with_several_revisions_respects_size_limit(sizes: list[int]) -> None:
     member = Member()
     for n in range(40):
         member.store.put(b"a", bytes(sizes[n % len(sizes)]), 0, False)
@@ -838,7 +838,7 @@ def test_revisions_are_never_merged_beyond_the_batch_limit(sizes: list[int]) -> 
     assert all(len(events) == 1 or sum(map(len, events)) <= WATCH_BATCH_BYTES for _, _, events in sink.calls)
 
 
-def test_a_response_has_at_most_1000_revisions_and_names_the_last_one_that_it_covers() -> None:
+def test_response_has_at_most_1000_revisions_and_header_has_last_revision_covered() -> None:
     member = Member()
     for _ in range(1500):
         member.store.put(b"a", b"", 0, False)
@@ -861,7 +861,7 @@ def test_a_deletion_reads_only_the_previous_values_that_a_watcher_wants(watched:
     assert member.backend.rows_read - before == len(sink.seen(0)) == (watched == b"k007")
 
 
-def test_a_deletion_does_not_hold_the_previous_values_of_a_large_range() -> None:
+def test_large_range_deletion_does_not_load_all_previous_values_at_once() -> None:
     member = Member(StoreOptions(cache_bytes=0))
     for n in range(100):
         member.store.put(b"k%03d" % n, bytes(500_000), 0, False)
@@ -874,12 +874,12 @@ def test_a_deletion_does_not_hold_the_previous_values_of_a_large_range() -> None
     assert [len(call[2]) for call in sink.calls] == [100]
 
 
-def test_a_quiet_watcher_does_not_wait_for_a_lagging_crowd() -> None:
+def test_watcher_of_rarely_written_key_is_not_delayed_by_many_lagging_watchers() -> None:
     member = Member()
     member.loop.one_step_per_turn()
-    crowd = WatchStream(member.hub, Sink(), "crowd")
+    busy_stream = WatchStream(member.hub, Sink(), "crowd")
     for _ in range(3000):
-        watch(crowd, b"busy")
+        watch(busy_stream, b"busy")
     for _ in range(100):
         member.store.put(b"busy", b"", 0, False)
     sink, stream = start(member)
@@ -922,7 +922,7 @@ def test_a_watcher_gets_in_sync_while_writes_continue(keys: int) -> None:
 
 
 @pytest.mark.parametrize("step_cost", [3, 5000])
-def test_no_event_is_repeated_when_a_scan_continues_by_the_index(step_cost: int) -> None:
+def test_no_event_is_repeated_when_catch_up_switches_from_scan_to_key_index(step_cost: int) -> None:
     member = Member(hub=WatchHub(Budgets(), step_cost))
     for n in range(1500):
         member.store.put(b"k%03d" % (n % 600), b"", 0, False)
@@ -935,7 +935,7 @@ def test_no_event_is_repeated_when_a_scan_continues_by_the_index(step_cost: int)
         assert [fields[2] for _, fields, _ in sink.seen(first)] == list(range(first + first % 2, 3001, 2))
 
 
-def test_a_long_batch_is_finished_although_other_events_keep_filling_the_stream() -> None:
+def test_large_response_is_delivered_although_stream_is_repeatedly_blocked() -> None:
     member = Member()
     member.loop.one_step_per_turn()
     txn = member.store.begin()
@@ -945,7 +945,7 @@ def test_a_long_batch_is_finished_although_other_events_keep_filling_the_stream(
     sink, stream = start(member)
     watch(stream, b"k", b"l", rev=2)
     for turn in range(100):
-        sink.room = 0 if turn % 3 == 2 else -1
+        sink.capacity = 0 if turn % 3 == 2 else -1
         member.loop.turn()
     assert len(sink.seen(0)) == 5000
 
@@ -964,24 +964,24 @@ def test_watchers_of_small_ranges_do_not_each_scan_a_large_revision() -> None:
     assert member.backend.rows_read < 3 * 5000
 
 
-def test_one_pass_stops_at_a_sink_that_fills_up() -> None:
+def test_catch_up_pauses_when_the_stream_is_full() -> None:
     member = Member()
     for n in range(10):
         member.store.put(b"a", b"%d" % n, 0, False)
     sink, stream = start(member)
     for _ in range(5):
         watch(stream, b"a", rev=2)
-    sink.room = 2
+    sink.capacity = 2
     member.loop.turn()
-    assert not member.loop.calls, "there is nothing more that could be done now"
+    assert not member.loop.calls, "no work may be scheduled while the stream is full"
     assert len(sink.calls) == 2
     assert member.hub.slow_watchers() == 3
-    sink.room = -1
+    sink.capacity = -1
     member.loop.run()
     assert sorted(call[0] for call in sink.calls) == [0, 1, 2, 3, 4]
 
 
-def test_closing_a_stream_ends_its_watchers_wherever_they_are() -> None:
+def test_closing_a_stream_removes_synced_unsynced_and_future_watchers() -> None:
     member = Member()
     member.store.put(b"a", b"", 0, False)
     sink, stream = start(member)
@@ -1003,7 +1003,7 @@ def test_closing_a_stream_ends_its_watchers_wherever_they_are() -> None:
 
 
 class ClosingSink(Sink):
-    """Closes its stream at the first event, as one whose connection breaks does."""
+    """Closes its stream at the first event, as happens when the connection breaks."""
 
     stream: WatchStream
 
@@ -1013,8 +1013,8 @@ class ClosingSink(Sink):
 
 
 @pytest.mark.parametrize("late", [False, True])
-@pytest.mark.parametrize("room", [-1, 1])
-def test_a_sink_may_close_its_stream_when_it_is_told(late: bool, room: int) -> None:
+@pytest.mark.parametrize("capacity", [-1, 1])
+def test_stream_can_be_closed_during_event_delivery(late: bool, capacity: int) -> None:
     member = Member()
     sink = ClosingSink()
     sink.stream = WatchStream(member.hub, sink, "client")
@@ -1023,7 +1023,7 @@ def test_a_sink_may_close_its_stream_when_it_is_told(late: bool, room: int) -> N
         watch(sink.stream, b"a", rev=1 if late else 0)
     other, stream = start(member)
     watch(stream, b"a", rev=1 if late else 0)
-    sink.room = room
+    sink.capacity = capacity
     member.store.put(b"a", b"", 0, False)
     member.loop.run()
     assert len(sink.calls) == 1
@@ -1031,7 +1031,7 @@ def test_a_sink_may_close_its_stream_when_it_is_told(late: bool, room: int) -> N
     assert (member.hub.watchers(), member.hub.slow_watchers(), member.hub.synced.size) == (1, 0, 1)
 
 
-def test_nobody_watching_costs_no_event() -> None:
+def test_put_without_watchers_creates_no_event() -> None:
     member = Member()
     member.store.put(b"a", b"", 0, False)
     assert member.hub.events == 0

@@ -19,31 +19,31 @@ from quorate.peer.codec import (
 from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_VOTE, Entry, Message
 
-# As etcd 3.5.1 writes it between two members.
-REAL_HEARTBEAT = bytes.fromhex("000000000000001e08081000180020002800300040004a0a12080a0228001000180050005800")
+# A link heartbeat as etcd 3.5.1 sends it between members.
+UPSTREAM_HEARTBEAT = bytes.fromhex("000000000000001e08081000180020002800300040004a0a12080a0228001000180050005800")
 
 
 def same(one: Message, other: Message) -> bool:
     return encode_message(one) == encode_message(other)
 
 
-def test_the_example_of_the_module_docstring() -> None:
+def test_msgapp_encodes_to_documented_bytes() -> None:
     encoder = AppEncoder(EntryRun())
     encoder.encode(Message(MSG_APP, 1, 2, 2, 2, 5, [], 4))
     data = encoder.encode(Message(MSG_APP, 1, 2, 2, 2, 5, [Entry(0, 2, 6, b"a")], 5))
     assert data.hex() == "01" + "0000000000000001" + "0000000000000009" + "080010021806220161" + "0000000000000005"
 
 
-def test_link_heartbeats() -> None:
+def test_decoders_drop_link_heartbeats_but_deliver_raft_heartbeats() -> None:
     decoder = MessageDecoder()
-    assert decoder.feed(REAL_HEARTBEAT + MESSAGE_HEARTBEAT) == []
-    assert is_link_heartbeat(decode_message(REAL_HEARTBEAT[8:]))
+    assert decoder.feed(UPSTREAM_HEARTBEAT + MESSAGE_HEARTBEAT) == []
+    assert is_link_heartbeat(decode_message(UPSTREAM_HEARTBEAT[8:]))
     assert AppDecoder(1, 2).feed(LINK_HEARTBEAT * 3) == []
-    real = Message(MSG_HEARTBEAT, 1, 2, 3)
-    assert same(decoder.feed(frame(encode_message(real)))[0], real)
+    raft_heartbeat = Message(MSG_HEARTBEAT, 1, 2, 3)
+    assert same(decoder.feed(frame(encode_message(raft_heartbeat)))[0], raft_heartbeat)
 
 
-def test_appends_that_continue_each_other_are_short() -> None:
+def test_consecutive_appends_use_the_compact_encoding() -> None:
     encoder = AppEncoder(EntryRun())
     first = encoder.encode(Message(MSG_APP, 1, 2, 3, 3, 10, [Entry(0, 3, 11, b"x")], 10))
     second = encoder.encode(Message(MSG_APP, 1, 2, 3, 3, 11, [Entry(0, 3, 12, b"y")], 11))
@@ -53,10 +53,10 @@ def test_appends_that_continue_each_other_are_short() -> None:
     later_term = encoder.encode(Message(MSG_APP, 1, 2, 4, 3, 12, [Entry(0, 4, 13, b"z")], 12))
     assert later_term[0] == 2
     assert encoder.encode(Message(MSG_APP, 1, 2, 4, 4, 13, [], 13))[0] == 1
-    assert encoder.encode(Message(MSG_APP, 1, 2, 4, 3, 12, [], 13))[0] == 2, "a probe further back"
+    assert encoder.encode(Message(MSG_APP, 1, 2, 4, 3, 12, [], 13))[0] == 2, "an older index needs the full form"
 
 
-def test_a_run_of_entries_is_encoded_once_for_all_followers() -> None:
+def test_entries_are_encoded_once_for_all_followers() -> None:
     runs = EntryRun()
     entries = [Entry(0, 1, index, b"v" * 10) for index in range(1, 6)]
     encoded = runs.encode(entries, 3)
@@ -72,7 +72,7 @@ small = st.integers(0, 2**40)
 
 @st.composite
 def appends(draw: st.DrawFn) -> list[Message]:
-    """A leader's appends to one follower: mostly one continues the other."""
+    """Generate a leader's MsgApp messages to one follower. Most of them are consecutive."""
     found = []
     term, index = draw(st.integers(1, 5)), draw(small)
     log_term = term
@@ -102,7 +102,7 @@ def pieces(data: bytes, sizes: list[int]) -> list[bytes]:
 
 @settings(max_examples=200, deadline=None)
 @given(appends(), st.lists(st.integers(1, 30), max_size=60))
-def test_appends_arrive_as_they_were_sent(messages: list[Message], sizes: list[int]) -> None:
+def test_appends_round_trip_with_any_chunking(messages: list[Message], sizes: list[int]) -> None:
     encoder, decoder = AppEncoder(EntryRun()), AppDecoder(7, 9)
     data = LINK_HEARTBEAT.join(encoder.encode(message) for message in messages)
     arrived = [message for piece in pieces(data, sizes) for message in decoder.feed(piece)]
@@ -114,7 +114,7 @@ def test_appends_arrive_as_they_were_sent(messages: list[Message], sizes: list[i
     st.lists(st.builds(Message, st.just(MSG_VOTE), ids, ids, small, small, small, commit=small), max_size=6),
     st.lists(st.integers(1, 30), max_size=30),
 )
-def test_messages_arrive_as_they_were_sent(messages: list[Message], sizes: list[int]) -> None:
+def test_messages_round_trip_with_any_chunking(messages: list[Message], sizes: list[int]) -> None:
     decoder = MessageDecoder()
     data = MESSAGE_HEARTBEAT.join(frame(encode_message(message)) for message in messages)
     arrived = [message for piece in pieces(data, sizes) for message in decoder.feed(piece)]
@@ -142,12 +142,14 @@ def test_malformed_input_raises_value_error_or_waits_for_more(data: bytes, sizes
         (AppDecoder(1, 2), b"\x01" + (1).to_bytes(8, "big") + b"\x7f" + b"\xff" * 7),
     ],
 )
-def test_absurd_lengths_are_refused_at_once(decoder: MessageDecoder | AppDecoder, data: bytes) -> None:
+def test_oversized_length_or_unknown_type_is_rejected_immediately(
+    decoder: MessageDecoder | AppDecoder, data: bytes
+) -> None:
     with pytest.raises(ValueError, match=r"exceeds the limit|unexpected"):
         decoder.feed(data)
 
 
-def test_input_byte_by_byte_costs_linear_time() -> None:
+def test_decoding_byte_by_byte_takes_linear_time() -> None:
     encoder, decoder = AppEncoder(EntryRun()), AppDecoder(1, 2)
     data = encoder.encode(Message(MSG_APP, 1, 2, 3, 3, 0, [Entry(0, 3, 1, b"v" * 200_000)], 0))
     arrived = []

@@ -16,7 +16,7 @@ class Clock:
         return self.now
 
 
-class Heard(Reply):
+class RecordingReply(Reply):
     def __init__(self) -> None:
         self.status = 0
         self.headers: list[Field] = []
@@ -34,7 +34,7 @@ class Heard(Reply):
         self.ends.append(error)
 
 
-class Pieces(Source):
+class ListSource(Source):
     def __init__(self, pieces: list[bytes]) -> None:
         self.pieces = pieces
         self.closes = 0
@@ -46,27 +46,27 @@ class Pieces(Source):
         self.closes += 1
 
 
-def exchange(source: Source | None = None) -> tuple[Exchange, Heard, Clock]:
-    clock, heard = Clock(), Heard()
+def exchange(source: Source | None = None) -> tuple[Exchange, RecordingReply, Clock]:
+    clock, recorded = Clock(), RecordingReply()
     request = request_of(b"GET", "http://h:1", "/x", [(b"A", b"b")], None if source else b"")
-    made = Exchange(clock, request, heard, 5, source)
-    made.wants_write = lambda _: None
-    return made, heard, clock
+    client = Exchange(clock, request, recorded, 5, source)
+    client.wants_write = lambda _: None
+    return client, recorded, clock
 
 
-def test_the_request() -> None:
-    made, _, _ = exchange()
-    assert made.take_output() == b"GET /x HTTP/1.1\r\nHost: h:1\r\nA: b\r\n\r\n"
-    assert not made.has_output()
+def test_request_line_and_headers_are_serialized() -> None:
+    client, _, _ = exchange()
+    assert client.take_output() == b"GET /x HTTP/1.1\r\nHost: h:1\r\nA: b\r\n\r\n"
+    assert not client.has_output()
     assert request_of(b"POST", "http://h", "/", []).endswith(b"Content-Length: 0\r\n\r\n")
 
 
-def test_a_source_is_pulled_piece_by_piece() -> None:
-    source = Pieces([b"one", b"three"])
-    made, _, _ = exchange(source)
+def test_streamed_request_body_is_sent_with_chunked_encoding() -> None:
+    source = ListSource([b"one", b"three"])
+    client, _, _ = exchange(source)
     sent = b""
-    while made.has_output():
-        sent += made.take_output()
+    while client.has_output():
+        sent += client.take_output()
     assert sent.endswith(b"Transfer-Encoding: chunked\r\n\r\n3\r\none\r\n5\r\nthree\r\n0\r\n\r\n")
     assert source.closes == 1
 
@@ -83,25 +83,25 @@ def test_a_source_is_pulled_piece_by_piece() -> None:
         (b"HTTP/1.1 200 OK\r\ncontent-length:0\r\n\r\n", b""),
     ],
 )
-def test_framings_in_pieces_of_any_size(data: bytes, body: bytes) -> None:
+def test_response_is_parsed_with_any_chunking(data: bytes, body: bytes) -> None:
     for size in (1, 2, 3, 7, len(data)):
-        made, heard, _ = exchange()
+        client, recorded, _ = exchange()
         for start in range(0, len(data), size):
-            made.receive(data[start : start + size])
-        assert (heard.body, heard.ends) == (body, [""])
-        assert made.closed
-        made.receive(b"more")
-        made.lost()
-        assert heard.ends == [""]
+            client.receive(data[start : start + size])
+        assert (recorded.body, recorded.ends) == (body, [""])
+        assert client.closed
+        client.receive(b"more")
+        client.lost()
+        assert recorded.ends == [""]
 
 
-def test_a_body_up_to_the_end_of_the_connection() -> None:
-    made, heard, _ = exchange()
-    made.receive(b"HTTP/1.0 200 OK\r\n\r\nhel")
-    made.receive(b"lo")
-    assert heard.ends == []
-    made.receive_eof()
-    assert (heard.body, heard.ends) == (b"hello", [""])
+def test_response_body_without_length_ends_at_eof() -> None:
+    client, recorded, _ = exchange()
+    client.receive(b"HTTP/1.0 200 OK\r\n\r\nhel")
+    client.receive(b"lo")
+    assert recorded.ends == []
+    client.receive_eof()
+    assert (recorded.body, recorded.ends) == (b"hello", [""])
 
 
 @pytest.mark.parametrize(
@@ -119,49 +119,49 @@ def test_a_body_up_to_the_end_of_the_connection() -> None:
         (b"x" * 70_000, "header is too long"),
     ],
 )
-def test_an_error_is_reported_once(data: bytes, error: str) -> None:
-    source = Pieces([b"never"])
-    made, heard, _ = exchange(source)
+def test_malformed_or_truncated_response_is_reported_once(data: bytes, error: str) -> None:
+    source = ListSource([b"never"])
+    client, recorded, _ = exchange(source)
     if data:
-        made.receive(data)
-    made.lost()
-    assert heard.ends == [error]
+        client.receive(data)
+    client.lost()
+    assert recorded.ends == [error]
     assert source.closes == 1
 
 
-def test_silence_ends_it_and_progress_does_not() -> None:
-    made, heard, clock = exchange()
-    made.tick(1000)
-    assert not made.closed, "nothing is due before there is a connection"
-    made.take_output()
+def test_request_times_out_only_after_inactivity() -> None:
+    client, recorded, clock = exchange()
+    client.tick(1000)
+    assert not client.closed, "the timeout must not start before the connection is established"
+    client.take_output()
     clock.now = 5
-    made.receive(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
-    made.tick(10)
-    assert not made.closed
-    made.tick(11)
-    assert heard.ends == ["i/o timeout"]
+    client.receive(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+    client.tick(10)
+    assert not client.closed
+    client.tick(11)
+    assert recorded.ends == ["i/o timeout"]
 
 
-def test_a_cancelled_exchange_says_nothing() -> None:
-    source = Pieces([b"never"])
-    made, heard, _ = exchange(source)
-    made.cancel()
-    made.refused("no")
-    assert (heard.ends, source.closes, made.closed) == ([], 1, True)
+def test_canceled_request_reports_no_result() -> None:
+    source = ListSource([b"never"])
+    client, recorded, _ = exchange(source)
+    client.cancel()
+    client.refused("no")
+    assert (recorded.ends, source.closes, client.closed) == ([], 1, True)
 
 
-def test_a_response_beyond_its_limit_is_an_error() -> None:
+def test_response_over_size_limit_is_an_error() -> None:
     got: list[tuple[int, bytes, str]] = []
     reply = WholeReply(4, lambda status, body, error: got.append((status, body, error)))
-    made = Exchange(Clock(), b"", reply, 5)
-    made.receive(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello")
+    client = Exchange(Clock(), b"", reply, 5)
+    client.receive(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello")
     assert got == [(0, b"", "response is too long")]
 
 
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=100), st.booleans())
-def test_nothing_that_arrives_raises(data: bytes, sensible: bool) -> None:
-    made, heard, _ = exchange()
-    made.receive((b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" if sensible else b"HTTP/1.1 ") + data)
-    made.lost()
-    assert len(heard.ends) == 1
+def test_arbitrary_response_bytes_raise_no_exception(data: bytes, valid_head: bool) -> None:
+    client, recorded, _ = exchange()
+    client.receive((b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" if valid_head else b"HTTP/1.1 ") + data)
+    client.lost()
+    assert len(recorded.ends) == 1

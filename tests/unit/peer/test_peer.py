@@ -18,11 +18,11 @@ from quorate.wire.web import HttpReply
 from tests.unit.server.world import MS, SECOND, FakeLoop
 from tests.unit.storage.loop import Lines
 
-STANDS = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n"
-OURS, THEIRS = 1, 2
+STREAM_HEAD = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n"
+LOCAL_ID, REMOTE_ID = 1, 2
 
 
-class Sockets(Dialer):
+class FakeDialer(Dialer):
     """Records each dial. Every connection is established at once."""
 
     def __init__(self) -> None:
@@ -39,9 +39,9 @@ class Network(PeerOwner):
 
     def __init__(self) -> None:
         self.fake_loop = FakeLoop(1)
-        self.sockets = Sockets()
+        self.sockets = FakeDialer()
         self.lines = Lines()
-        super().__init__(self.fake_loop, self.lines, self.sockets, Identity(OURS, 7, []))
+        super().__init__(self.fake_loop, self.lines, self.sockets, Identity(LOCAL_ID, 7, []))
         self.messages: list[Message] = []
         self.unreachable_peers: list[int] = []
 
@@ -71,10 +71,10 @@ class Stream(HttpReply):
 
 
 def peer_in(network: Network) -> Peer:
-    return Peer(network, THEIRS, ["http://a:1", "http://b:1"], PeerStats(), False)
+    return Peer(network, REMOTE_ID, ["http://a:1", "http://b:1"], PeerStats(), False)
 
 
-def reading(network: Network) -> tuple[Peer, list[tuple[str, Dialled]]]:
+def started_peer(network: Network) -> tuple[Peer, list[tuple[str, Dialled]]]:
     """Return a peer that has dialled its two streams, the msgapp one first."""
     peer = peer_in(network)
     peer.start()
@@ -83,15 +83,15 @@ def reading(network: Network) -> tuple[Peer, list[tuple[str, Dialled]]]:
 
 
 @pytest.mark.parametrize(
-    "said", [b"", STANDS, STANDS + b"40\r\n\1\0\0\0\0", STANDS + b"9\r\n\1" + (1).to_bytes(8, "big")]
+    "data", [b"", STREAM_HEAD, STREAM_HEAD + b"40\r\n\1\0\0\0\0", STREAM_HEAD + b"9\r\n\1" + (1).to_bytes(8, "big")]
 )
-def test_a_peer_that_hangs_anywhere_in_a_stream_is_dialled_again_at_its_next_url(said: bytes) -> None:
+def test_hung_stream_times_out_and_is_redialed_at_the_next_url(data: bytes) -> None:
     network = Network()
-    peer, dialled = reading(network)
+    peer, dialled = started_peer(network)
     url, first = dialled[0]
-    if said:
-        first.receive(said)
-    assert (peer.active_since_ns > 0) == bool(said)
+    if data:
+        first.receive(data)
+    assert (peer.active_since_ns > 0) == bool(data)
     network.fake_loop.advance(network.identity.read_timeout_ns - MS)
     first.tick(network.fake_loop.now_ns)
     assert not first.closed
@@ -102,41 +102,41 @@ def test_a_peer_that_hangs_anywhere_in_a_stream_is_dialled_again_at_its_next_url
     network.fake_loop.advance(REDIAL_NS)
     assert len(dialled) == 3
     assert dialled[2][0] != url
-    dialled[2][1].receive(STANDS + b"1\r\n" + LINK_HEARTBEAT + b"\r\n")
+    dialled[2][1].receive(STREAM_HEAD + b"1\r\n" + LINK_HEARTBEAT + b"\r\n")
     assert peer.active_since_ns > 0
     assert network.messages == []
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n<html>",
-        STANDS.replace(b"3.7.4", b"2.0.0"),
-        STANDS.replace(b"3.7.4", b"x"),
+        STREAM_HEAD.replace(b"3.7.4", b"2.0.0"),
+        STREAM_HEAD.replace(b"3.7.4", b"x"),
         b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n",
         b"HTTP/1.1 412 Precondition Failed\r\nX-Etcd-Cluster-ID: 8\r\nContent-Length: 0\r\n\r\n",
         b"HTTP/1.1 410 Gone\r\nX-Etcd-Cluster-ID: 8\r\nContent-Length: 0\r\n\r\n",
         b"220 mail.example.com ESMTP\r\n\r\n",
-        STANDS + b"1\r\n\7\r\n",
-        STANDS + b"9\r\n\2" + b"\xff" * 8 + b"\r\n",
-        STANDS + b"b\r\n\2" + (2).to_bytes(8, "big") + b"\xff\xff\r\n",
-        STANDS + b"0\r\n\r\n",
+        STREAM_HEAD + b"1\r\n\7\r\n",
+        STREAM_HEAD + b"9\r\n\2" + b"\xff" * 8 + b"\r\n",
+        STREAM_HEAD + b"b\r\n\2" + (2).to_bytes(8, "big") + b"\xff\xff\r\n",
+        STREAM_HEAD + b"0\r\n\r\n",
     ],
 )
-def test_malformed_data_closes_the_stream_and_is_not_delivered(answer: bytes) -> None:
+def test_malformed_data_closes_the_stream_and_is_not_delivered(response: bytes) -> None:
     network = Network()
-    peer, dialled = reading(network)
-    dialled[0][1].receive(answer)
+    peer, dialled = started_peer(network)
+    dialled[0][1].receive(response)
     assert dialled[0][1].closed
     assert (network.messages, peer.active_since_ns) == ([], 0)
     network.fake_loop.advance(REDIAL_NS)
     assert len(dialled) == 3
 
 
-def test_the_log_says_which_stream_was_lost_and_which_could_not_be_had() -> None:
+def test_log_names_the_stream_that_failed_to_dial_or_read() -> None:
     network = Network()
-    _, dialled = reading(network)
-    dialled[1][1].receive(STANDS)
+    _, dialled = started_peer(network)
+    dialled[1][1].receive(STREAM_HEAD)
     dialled[0][1].refused("connection refused")
     dialled[1][1].lost()
     failed = [(msg, fields["error"]) for msg, fields in network.lines.lines if "error" in fields]
@@ -150,18 +150,18 @@ def test_the_log_says_which_stream_was_lost_and_which_could_not_be_had() -> None
     ]
 
 
-def test_a_stream_gives_its_messages_in_whatever_pieces_they_come() -> None:
+def test_stream_delivers_messages_that_arrive_byte_by_byte() -> None:
     network = Network()
-    _, dialled = reading(network)
-    vote = frame(encode_message(Message(MSG_VOTE, OURS, THEIRS, 3)))
-    said = STANDS + b"%x\r\n" % (2 * len(vote)) + vote + vote + b"\r\n"
-    for byte in said:
+    _, dialled = started_peer(network)
+    vote = frame(encode_message(Message(MSG_VOTE, LOCAL_ID, REMOTE_ID, 3)))
+    data = STREAM_HEAD + b"%x\r\n" % (2 * len(vote)) + vote + vote + b"\r\n"
+    for byte in data:
         dialled[1][1].receive(bytes([byte]))
     assert [(message.type, message.term) for message in network.messages] == [(MSG_VOTE, 3)] * 2
 
 
 def append(index: int) -> Message:
-    return Message(MSG_APP, THEIRS, OURS, 3, 3, index - 1, [Entry(0, 3, index, b"data")])
+    return Message(MSG_APP, REMOTE_ID, LOCAL_ID, 3, 3, index - 1, [Entry(0, 3, index, b"data")])
 
 
 def sent_on(stream: Stream) -> list[int]:
@@ -169,31 +169,31 @@ def sent_on(stream: Stream) -> list[int]:
     return [message.type for message in MessageDecoder().feed(stream.written)]
 
 
-def test_data_take_the_stream_that_is_left_when_theirs_is_lost() -> None:
+def test_appends_fall_back_to_message_stream_when_msgapp_stream_is_lost() -> None:
     network = Network()
     peer, apps, messages = peer_in(network), Stream(), Stream()
     peer.attach(MSGAPP, apps)
     peer.attach(MESSAGE, messages)
     peer.send(append(1))
-    peer.send(Message(MSG_HEARTBEAT, THEIRS, OURS, 3))
+    peer.send(Message(MSG_HEARTBEAT, REMOTE_ID, LOCAL_ID, 3))
     peer.flush()
     assert b"data" in apps.written
     assert sent_on(messages) == [MSG_HEARTBEAT]
     assert apps.on_end is not None
     apps.on_end()
-    assert network.unreachable_peers == [THEIRS], "what was on its way is lost, and raft must send it again"
+    assert network.unreachable_peers == [REMOTE_ID], "Raft must resend the messages that were in flight"
     peer.send(append(2))
     peer.flush()
     assert sent_on(messages) == [MSG_HEARTBEAT, MSG_APP]
 
 
-def test_raft_hears_of_what_was_lost_with_a_stream_that_another_replaces() -> None:
+def test_replacing_a_stream_with_unsent_messages_reports_peer_unreachable() -> None:
     network = Network()
     peer, first, second = peer_in(network), Stream(), Stream()
     peer.attach(MESSAGE, first)
     peer.send(append(1))
-    peer.attach(MESSAGE, second)  # before the message has left
-    assert network.unreachable_peers == [THEIRS]
+    peer.attach(MESSAGE, second)  # replace the stream before the message is flushed
+    assert network.unreachable_peers == [REMOTE_ID]
     peer.flush()
     assert sent_on(second) == []
     assert first.ended
@@ -208,31 +208,31 @@ def test_raft_hears_of_what_was_lost_with_a_stream_that_another_replaces() -> No
         lambda post: post.receive(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"),
     ],
 )
-def test_a_post_that_is_not_answered_as_it_should_be_counts_as_lost(end: Callable[[Dialled], None]) -> None:
+def test_failed_pipeline_post_reports_peer_unreachable_and_switches_url(end: Callable[[Dialled], None]) -> None:
     network = Network()
     peer = peer_in(network)
     peer.send(append(1))
     url, post = network.sockets.dialled[0]
     end(post)
-    assert network.unreachable_peers == [THEIRS]
+    assert network.unreachable_peers == [REMOTE_ID]
     assert peer.stats.sent_failures == 1
     peer.send(append(1))
     assert network.sockets.dialled[1][0] != url
 
 
-def test_a_peer_that_answers_nothing_is_sent_no_more_than_fits() -> None:
+def test_pipeline_to_unresponsive_peer_drops_messages_when_queue_is_full() -> None:
     network = Network()
     peer = peer_in(network)
     for index in range(WORKERS + QUEUE + 3):
         peer.send(append(index + 1))
     assert len(network.sockets.dialled) == WORKERS
-    assert network.unreachable_peers == [THEIRS] * 3
-    told: list[bool] = []
-    assert not peer.has_capacity(lambda: told.append(True))
+    assert network.unreachable_peers == [REMOTE_ID] * 3
+    notified: list[bool] = []
+    assert not peer.has_capacity(lambda: notified.append(True))
     network.fake_loop.advance(6 * SECOND)
     for _, post in list(network.sockets.dialled):
         post.tick(network.fake_loop.now_ns)
     assert len(network.sockets.dialled) == 2 * WORKERS
-    assert not told
+    assert not notified
     peer.stop()
-    assert told == [True], "a stopped peer must release the waiter"
+    assert notified == [True], "a stopped peer must release the waiter"

@@ -18,7 +18,7 @@ from tests.unit.server.world import MS, SECOND, FakeLoop
 
 
 class Socket(HttpReply):
-    """A response whose socket takes nothing while it is stuck."""
+    """A fake HTTP response. While `stuck` is set, its send buffer never drains."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -27,7 +27,7 @@ class Socket(HttpReply):
         self.aborted = False
 
     def start(self, status: int, headers: list[Field]) -> None:
-        """The writer's owner has done it."""
+        """Do nothing, because the response headers are sent before the writer is attached."""
 
     def write(self, data: bytes) -> None:
         self.written += data
@@ -39,8 +39,8 @@ class Socket(HttpReply):
         self.aborted = True
 
 
-class Down(Owner):
-    """Notes why streams end."""
+class RecordingOwner(Owner):
+    """Records the reasons why streams are closed."""
 
     def __init__(self) -> None:
         self.reasons: list[str] = []
@@ -52,8 +52,8 @@ class Down(Owner):
         pass
 
 
-def test_timeouts_longer_than_usual() -> None:
-    loop, owner, reply = FakeLoop(1), Down(), Socket()
+def test_heartbeat_interval_and_write_timeout_follow_configured_timeouts() -> None:
+    loop, owner, reply = FakeLoop(1), RecordingOwner(), Socket()
     identity = Identity(1, 2, [], 12 * SECOND, 9 * SECOND)
     writer = StreamWriter(loop, identity, MESSAGE, owner, EntryRun())
     writer.attach(reply)
@@ -62,7 +62,7 @@ def test_timeouts_longer_than_usual() -> None:
         loop.advance(100 * MS)
         writer.tick(loop.now_ns)
         beats.append(reply.written.count(MESSAGE_HEARTBEAT))
-    # One at once, then three in a reader's timeout.
+    # The first heartbeat is sent immediately, and then three per read timeout.
     assert (beats[0], beats[38], beats[40], beats[80]) == (1, 1, 2, 3)
     reply.stuck = True
     writer.tick(loop.now_ns)
@@ -76,8 +76,8 @@ def test_timeouts_longer_than_usual() -> None:
     assert owner.reasons == ["i/o timeout"]
 
 
-class Read(Reply):
-    """What the other member reads of a stream."""
+class Receiver(Reply):
+    """Collects the messages that the receiving member decodes from a stream."""
 
     def __init__(self) -> None:
         self.decoder = MessageDecoder()
@@ -90,9 +90,11 @@ class Read(Reply):
         raise AssertionError(error)
 
 
-@pytest.mark.parametrize(("count", "size", "bytes_a_second"), [(20, 700_000, 200_000), (4, 500_000, 30_000)])
-def test_a_slow_line_is_not_given_up_while_it_takes_something(count: int, size: int, bytes_a_second: int) -> None:
-    loop, owner, read = FakeLoop(1), Down(), Read()
+@pytest.mark.parametrize(("count", "size", "bytes_per_second"), [(20, 700_000, 200_000), (4, 500_000, 30_000)])
+def test_stream_on_slow_link_does_not_time_out_while_it_makes_progress(
+    count: int, size: int, bytes_per_second: int
+) -> None:
+    loop, owner, receiver = FakeLoop(1), RecordingOwner(), Receiver()
     began_ns = loop.now_ns
     writer = StreamWriter(loop, Identity(1, 2, []), MESSAGE, owner, EntryRun())
 
@@ -103,21 +105,21 @@ def test_a_slow_line_is_not_given_up_while_it_takes_something(count: int, size: 
     limits = Limits()
     limits.output_high_bytes = OUTPUT_BYTES
     server = Http1Connection(FunctionHandler(attach), limits, loop.monotonic_ns, "m2", TransportStats())
-    client = Exchange(loop.monotonic_ns, request_of(b"GET", "http://m1", "/", []), read, 5 * SECOND)
+    client = Exchange(loop.monotonic_ns, request_of(b"GET", "http://m1", "/", []), receiver, 5 * SECOND)
     server.receive(client.take_output())
     sent = [Message(MSG_APP, 2, 1, index=index, entries=[Entry(0, 1, index, bytes(size))]) for index in range(count)]
     for message in sent:
         writer.add(message)
         writer.flush()
-    on_the_way = b""
-    while len(read.messages) < len(sent):
+    in_flight = b""
+    while len(receiver.messages) < len(sent):
         loop.advance(100 * MS)
         writer.tick(loop.now_ns)
-        client.receive(on_the_way[: bytes_a_second // 10])
-        on_the_way = on_the_way[bytes_a_second // 10 :]
-        if len(on_the_way) < 65_536:  # as a socket's transport: it asks for more when little is left
-            on_the_way += server.take_output()
+        client.receive(in_flight[: bytes_per_second // 10])
+        in_flight = in_flight[bytes_per_second // 10 :]
+        if len(in_flight) < 65_536:  # like a socket, accept more data when the buffer is nearly empty
+            in_flight += server.take_output()
         assert owner.reasons == []
         client.tick(loop.now_ns)
-    assert [message.index for message in read.messages] == list(range(count))
+    assert [message.index for message in receiver.messages] == list(range(count))
     assert loop.now_ns - began_ns > 60 * SECOND

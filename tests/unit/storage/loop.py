@@ -20,7 +20,7 @@ class FakeTimer(Timer):
 
 
 class FakeLoop(Loop):
-    """`step` does one thing; `run` all that can be done without waiting; `advance` lets time pass."""
+    """An event loop driven by the test: `step` runs one item, `run` all ready items, and `advance` moves the clock."""
 
     def __init__(self, seed: int = 0) -> None:
         super().__init__()
@@ -58,14 +58,14 @@ class FakeLoop(Loop):
         self.fatal_error = error
 
     def turn(self) -> bool:
-        """Make the calls that are due now, without any job. False when there was none."""
+        """Run the pending callbacks, but no storage job. Return False if there were none."""
         calls, self._soon = self._soon, deque()
         for call in calls:
             call()
         return bool(calls)
 
     def job(self) -> bool:
-        """Do the next job of the storage thread and tell its outcome. False when there is none."""
+        """Run the next storage-thread job and its completion callback. Return False if there is no job."""
         if not self.jobs:
             return False
         job, done = self.jobs.popleft()
@@ -83,12 +83,12 @@ class FakeLoop(Loop):
         return getattr(self.jobs[0][0], "__name__", "") if self.jobs else ""
 
     def step(self) -> bool:
-        """Do one thing, drawn: a turn, a job, or waiting for the next timer. False when there is nothing to do."""
+        """Run the pending callbacks, a storage job or the next timer, chosen at random. Return False if idle."""
         choices = [self.turn] * bool(self._soon) + [self.job] * bool(self.jobs) + [self.wait] * bool(self._timers)
         return bool(choices) and bool(self.rng.choice(choices)())
 
     def wait(self) -> bool:
-        """Go to the next timer and call it."""
+        """Advance the clock to the next timer and fire it."""
         when, _, timer, call = heapq.heappop(self._timers)
         self.now_ns = max(self.now_ns, when)
         if not timer.cancelled:
@@ -96,12 +96,12 @@ class FakeLoop(Loop):
         return True
 
     def run(self) -> None:
-        """Do all that needs no waiting."""
+        """Run callbacks and storage jobs until only timers remain."""
         while self.turn() or self.job():
             pass
 
     def advance(self, delay_ns: int) -> None:
-        """Let time pass, doing what falls due."""
+        """Advance the clock by `delay_ns`, and run everything that becomes due."""
         until = self.now_ns + delay_ns
         self.run()
         while self._timers and self._timers[0][0] <= until:
@@ -110,17 +110,17 @@ class FakeLoop(Loop):
         self.now_ns = until
 
     def run_until(self, ready: Callable[[], object]) -> None:
-        """Let time pass until something is so."""
+        """Run the loop and advance the clock until `ready()` is true."""
         for _ in range(100_000):
             if ready():
                 return
             if not self.turn() and not self.job():
                 self.wait()
-        raise AssertionError("it never happened")
+        raise AssertionError("the condition never became true")
 
 
 class Lines(Log):
-    """A log that keeps its lines."""
+    """A logger that records its messages."""
 
     def __init__(self) -> None:
         self.lines: list[tuple[str, dict[str, object]]] = []

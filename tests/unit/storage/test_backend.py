@@ -49,7 +49,7 @@ def dump(view: ReadView) -> dict[bytes, dict[bytes, bytes]]:
     return {name: dict(view.range(name, b"", b"")) for name in view.buckets()}
 
 
-def test_reads_see_the_open_batch_the_one_in_flight_and_the_file() -> None:
+def test_reads_merge_open_batch_committing_batch_and_file() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     for main in range(2, 8):
@@ -59,7 +59,7 @@ def test_reads_see_the_open_batch_the_one_in_flight_and_the_file() -> None:
     backend.put(KEY, rev(4), b"flight")
     backend.append_revision(rev(8), b"flight")
     backend.commit()
-    loop.turn()  # the batch is frozen, and not yet written
+    loop.turn()  # the commit has started, but the batch is not written yet
     backend.delete(KEY, rev(4))
     backend.put(KEY, rev(5), b"open")
     backend.append_revision(rev(9), b"open")
@@ -81,10 +81,10 @@ def test_reads_see_the_open_batch_the_one_in_flight_and_the_file() -> None:
 
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 1 << 30))
-def test_all_parts_of_a_range_are_the_range(seed: int) -> None:
+def test_paginated_range_matches_single_range_read(seed: int) -> None:
     rng, disk, loop = random.Random(seed), SimDisk(), FakeLoop()
     backend = start(disk, loop)
-    for _ in range(3):  # in the file, in flight, in the open batch
+    for _ in range(3):  # spread the changes over the file, the committing batch and the open batch
         for _ in range(rng.randrange(60)):
             main = rng.randrange(2, 100)
             if rng.random() < 0.4:
@@ -105,7 +105,7 @@ def test_all_parts_of_a_range_are_the_range(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_many_values_at_once_are_those_one_by_one(seed: int) -> None:
+def test_get_many_matches_individual_gets(seed: int) -> None:
     disk, loop, rng = SimDisk(), FakeLoop(), random.Random(seed)
     backend = start(disk, loop, BackendOptions(batch_limit=1 << 30))
     for main in range(2, 3000):
@@ -123,7 +123,7 @@ def test_many_values_at_once_are_those_one_by_one(seed: int) -> None:
     assert backend.get_many(META, [b"a", CONSISTENT_INDEX]) == [None, backend.get(META, CONSISTENT_INDEX)]
 
 
-def test_a_part_of_large_values_is_small() -> None:
+def test_paginated_range_returns_few_rows_when_values_are_large() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     for main in range(2, 22):
@@ -134,7 +134,7 @@ def test_a_part_of_large_values_is_small() -> None:
     assert rest == rows[-1][0] + b"\0"
 
 
-def test_a_commit_comes_after_the_interval_or_at_the_limit() -> None:
+def test_batch_is_committed_after_batch_interval_or_at_batch_limit() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop, BackendOptions(batch_limit=50))
     committed(backend, loop)
@@ -148,7 +148,7 @@ def test_a_commit_comes_after_the_interval_or_at_the_limit() -> None:
     assert backend.commits == before + 1
     for main in range(3, 53):
         backend.append_revision(rev(main), b"x")
-        assert backend.commits == before + 1, "never within a turn: the entry may be half applied"
+        assert backend.commits == before + 1, "no commit may start while an entry may be half applied"
     loop.run()
     assert backend.commits == before + 2
     loop.advance(BATCH_INTERVAL_NS * 2)
@@ -156,32 +156,32 @@ def test_a_commit_comes_after_the_interval_or_at_the_limit() -> None:
     assert sum(backend.commit_seconds.counts) == backend.commits
 
 
-def test_commits_join_and_tell_when_durable() -> None:
+def test_commit_requests_are_merged_and_call_back_when_durable() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     committed(backend, loop)
     before = backend.commits
-    told: list[str] = []
+    notified: list[str] = []
     backend.append_revision(rev(2), b"x")
-    backend.commit(lambda: told.append("a"))
-    backend.commit(lambda: told.append("b"))
+    backend.commit(lambda: notified.append("a"))
+    backend.commit(lambda: notified.append("b"))
     loop.turn()
     backend.append_revision(rev(3), b"x")
-    backend.commit(lambda: told.append("c"))
+    backend.commit(lambda: notified.append("c"))
     loop.turn()
-    assert told == []
+    assert notified == []
     loop.job()
-    assert told == ["a", "b"]
+    assert notified == ["a", "b"]
     loop.run()
-    assert told == ["a", "b", "c"]
+    assert notified == ["a", "b", "c"]
     assert backend.commits == before + 2
-    backend.commit(lambda: told.append("nothing to do"))
+    backend.commit(lambda: notified.append("nothing to do"))
     loop.run()
-    assert told[-1] == "nothing to do"
+    assert notified[-1] == "nothing to do"
     assert backend.commits == before + 2
 
 
-def test_a_large_commit_is_built_in_slices_while_reads_and_writes_go_on() -> None:
+def test_large_commit_is_built_incrementally_while_reads_and_writes_continue() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop, BackendOptions(batch_limit=1 << 30, build_steps=1))
     for main in range(20_000):
@@ -211,7 +211,7 @@ def test_a_large_commit_is_built_in_slices_while_reads_and_writes_go_on() -> Non
     assert len(again.range(LEASE, b"", b"")) == 20_000
 
 
-def test_a_snapshot_s_database_comes_after_a_commit_whose_pages_are_being_built() -> None:
+def test_snapshot_install_waits_for_commit_in_progress() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop, BackendOptions(build_steps=1))
     committed(backend, loop)
@@ -220,15 +220,15 @@ def test_a_snapshot_s_database_comes_after_a_commit_whose_pages_are_being_built(
     other.append_revision(rev(7), b"received")
     other.commit_blocking()
     other.close()
-    told: list[int] = []
+    notified: list[int] = []
     for main in range(1000):
         backend.append_revision(rev(main), b"x" * 100)
-    backend.commit(lambda: told.append(1))
+    backend.commit(lambda: notified.append(1))
     loop.turn()
     assert not loop.next_job()
-    backend.adopt("d/other", lambda: told.append(2))
+    backend.adopt("d/other", lambda: notified.append(2))
     loop.run()
-    assert told == [1, 2]
+    assert notified == [1, 2]
     assert backend.range(KEY, b"", b"") == [(rev(7), b"received")]
     backend.append_revision(rev(8), b"later")
     committed(backend, loop)
@@ -236,8 +236,8 @@ def test_a_snapshot_s_database_comes_after_a_commit_whose_pages_are_being_built(
     check(disk)
 
 
-def test_the_consistent_index_moves_with_the_effects_of_its_entries() -> None:
-    """etcd issue 13766: the hook runs when the batch is complete, in its transaction, at every kind of commit."""
+def test_consistent_index_is_committed_atomically_with_applied_entries() -> None:
+    """etcd issue 13766: every kind of commit must save the consistent index in the same transaction as the data."""
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop, BackendOptions(batch_limit=7))
     index = 0
@@ -261,7 +261,7 @@ def test_the_consistent_index_moves_with_the_effects_of_its_entries() -> None:
         assert [key for key, _ in keys.range(b"", None)] == [rev(i, s) for i in range(1, stored + 1) for s in range(3)]
 
 
-def test_the_end_of_the_bucket_and_limits() -> None:
+def test_range_with_limit_or_end_key_skips_uncommitted_deletes() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     for i in range(10):
@@ -280,8 +280,8 @@ def test_a_failed_commit_is_fatal_and_never_tried_again(kind: str) -> None:
     committed(backend, loop)
     disk.fail(kind, path="db")
     backend.append_revision(rev(2), b"x")
-    told: list[int] = []
-    backend.commit(lambda: told.append(1))
+    notified: list[int] = []
+    backend.commit(lambda: notified.append(1))
     loop.run()
     assert isinstance(loop.fatal_error, OSError)
     operations = disk.operations
@@ -290,7 +290,7 @@ def test_a_failed_commit_is_fatal_and_never_tried_again(kind: str) -> None:
     loop.advance(BATCH_INTERVAL_NS * 3)
     backend.commit_blocking()
     assert disk.operations == operations
-    assert told == []
+    assert notified == []
     backend.close()
 
 
@@ -304,14 +304,14 @@ def test_a_put_into_a_bucket_that_does_not_exist_is_fatal() -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_state_that_was_never_synced_is_durable_once_it_was_opened(seed: int) -> None:
-    """Else the commit after it overwrites pages of the only state that the disk knows."""
+def test_opening_the_database_makes_an_unsynced_commit_durable(seed: int) -> None:
+    """Otherwise the next commit would overwrite pages of the last durable state."""
     disk, loop = SimDisk(seed), FakeLoop()
     backend = start(disk, loop)
     disk.sync_dir("")
     for value in (b"1", b"2", b"3", b"4"):
         if value == b"4":
-            disk.fail("sync", path="d/db", after=1)  # the one behind the meta page
+            disk.fail("sync", path="d/db", after=1)  # fail the fsync that follows the meta page write
         for main in range(2, 60):
             backend.put(KEY, rev(main), value * 100)
         backend.commit()
@@ -330,8 +330,8 @@ def test_a_state_that_was_never_synced_is_durable_once_it_was_opened(seed: int) 
     assert values in ({b"4"}, {b"5"})
 
 
-class Overtaken(SimDisk):
-    """Between the opening of the database and its lock, somebody else puts another file in its place."""
+class ReplacingDisk(SimDisk):
+    """A disk on which the database file is replaced after it is opened and before it is locked."""
 
     def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
         file = super().open(path, create, read_only, mode)
@@ -340,8 +340,8 @@ class Overtaken(SimDisk):
         return file
 
 
-def test_a_database_that_was_replaced_before_it_was_locked_is_opened_anew() -> None:
-    disk, loop = Overtaken(), FakeLoop()
+def test_database_replaced_before_it_was_locked_is_reopened() -> None:
+    disk, loop = ReplacingDisk(), FakeLoop()
     backend = start(disk, loop)
     committed(backend, loop)
     backend.close()
@@ -353,7 +353,7 @@ def test_a_database_that_was_replaced_before_it_was_locked_is_opened_anew() -> N
     assert start(disk, loop).get(KEY, rev(2)) == b"x"
 
 
-def test_close_drops_what_was_not_committed_and_waits_for_the_commit_in_flight() -> None:
+def test_close_drops_uncommitted_writes_and_waits_for_commit_in_flight() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     committed(backend, loop)
@@ -370,7 +370,7 @@ def test_close_drops_what_was_not_committed_and_waits_for_the_commit_in_flight()
     assert backend.range(KEY, b"", b"") == [(rev(2), b"in flight")]
 
 
-def test_without_fsync_nothing_is_synced() -> None:
+def test_unsafe_no_fsync_disables_fsync() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop, BackendOptions(unsafe_no_fsync=True))
     committed(backend, loop)
@@ -387,7 +387,7 @@ def view_of(backend: Backend, loop: FakeLoop) -> ReadView:
     return views[0]
 
 
-def test_a_view_stays_as_it_is_and_streams_a_whole_database() -> None:
+def test_read_view_ignores_later_writes_and_streams_a_valid_database() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     for main in range(2, 300):
@@ -416,7 +416,7 @@ def test_a_view_stays_as_it_is_and_streams_a_whole_database() -> None:
     assert backend.open_read_txs == 1
 
 
-def test_hash_is_etcds_and_leaves_out_what_may_differ() -> None:
+def test_hash_uses_etcds_algorithm_and_excludes_consistent_index() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     backend.put(META, CONSISTENT_INDEX, b"\0" * 7 + b"\x09")
@@ -446,14 +446,14 @@ def test_hash_is_etcds_and_leaves_out_what_may_differ() -> None:
     assert hashes == [expected, expected]
 
 
-def test_damage_found_while_hashing_is_fatal() -> None:
+def test_corruption_found_while_hashing_is_fatal() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     for main in range(2, 2000):
         backend.append_revision(rev(main), b"x" * 50)
     committed(backend, loop)
     size = len(disk.content("d/db"))
-    # Turn the flags of all data pages into nonsense.
+    # Corrupt the flags of all data pages.
     for page in range(4, backend.size() // 4096):
         disk.flip("d/db", page * 4096 + 9, 5)
     assert size
@@ -484,7 +484,7 @@ operations = st.lists(
 
 
 class Model:
-    """A backend beside plain dicts."""
+    """Applies each operation to a backend and to plain dicts, and compares the results."""
 
     def __init__(self) -> None:
         self.disk = SimDisk()
@@ -566,7 +566,7 @@ class Model:
 
 @given(operations)
 @settings(max_examples=150, deadline=None)
-def test_against_dicts(run: list[tuple]) -> None:
+def test_backend_matches_dict_model_after_random_operations(run: list[tuple]) -> None:
     model = Model()
     for operation in run:
         model.do(operation)
@@ -580,7 +580,7 @@ def test_against_dicts(run: list[tuple]) -> None:
 
 @pytest.mark.parametrize("seed", range(60))
 def test_after_a_power_cut_the_file_is_one_of_the_committed_states(seed: int) -> None:
-    """Commits, defragmentations, and the power going at any operation: the file is whole, and has what was told."""
+    """After a power failure during commits or defragmentation, the file is intact and has all acknowledged writes."""
     rng = random.Random(seed)
     disk = SimDisk(seed)
     disk.make_dirs("d")

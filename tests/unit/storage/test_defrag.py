@@ -24,7 +24,7 @@ from tests.unit.storage.test_backend import LOG, check, committed, dump, rev, st
 def fragmented(
     disk: SimDisk, loop: FakeLoop, count: int = 3000, options: BackendOptions | None = None, log: Log = LOG
 ) -> Backend:
-    """Return a backend most of whose file is free."""
+    """Return a backend whose file consists mostly of free pages."""
     backend = start(disk, loop, options, log)
     for main in range(2, count):
         backend.append_revision(rev(main), b"v" * 200)
@@ -44,7 +44,7 @@ def content(backend: Backend) -> dict[bytes, list[tuple[bytes, bytes]]]:
     return {name: backend.range(name, b"", b"") for name in BUCKETS}
 
 
-def test_it_shrinks_and_keeps_everything() -> None:
+def test_defrag_shrinks_the_file_and_keeps_all_data() -> None:
     disk, loop, log = SimDisk(), FakeLoop(), Lines()
     backend = fragmented(disk, loop, log=log)
     before, size, in_use = content(backend), backend.size(), backend.size_in_use()
@@ -64,7 +64,7 @@ def test_it_shrinks_and_keeps_everything() -> None:
     assert backend.defrag_seconds.counts[0] == 1
     assert [msg for msg, _ in log.lines] == ["defragmenting", "finished defragmenting directory"]
     assert log.lines[1][1]["current-db-size-bytes-diff"] == backend.size() - size
-    # The old file serves its views until they are closed.
+    # Open read views keep using the old file until they are closed.
     assert dump(view) == seen
     backend.append_revision(rev(9999), b"after")
     committed(backend, loop)
@@ -77,7 +77,7 @@ def test_it_shrinks_and_keeps_everything() -> None:
     assert Backend(loop, disk, "d/db", LOG).get(KEY, rev(9999)) == b"after"
 
 
-def test_a_backup_made_of_hard_links_stays_whole() -> None:
+def test_defrag_leaves_hard_linked_backup_intact() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop, 40_000)
     disk.link("d/db", "d/backup")
@@ -91,8 +91,8 @@ def test_a_backup_made_of_hard_links_stays_whole() -> None:
     check(disk, "d/backup")
 
 
-class NoSpace(OsDisk):
-    """A real disk that is full as soon as a copy of the database is to be synced."""
+class FullDisk(OsDisk):
+    """An OS disk on which the fsync of defragmentation's temporary file fails with ENOSPC."""
 
     def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
         file = super().open(path, create, read_only, mode)
@@ -105,17 +105,17 @@ class NoSpace(OsDisk):
         return file
 
 
-@pytest.mark.skipif(not os.path.exists("/proc/self/fd"), reason="asks the kernel what is open")
+@pytest.mark.skipif(not os.path.exists("/proc/self/fd"), reason="needs /proc to list open files")
 @pytest.mark.parametrize("end", ["done", "failed", "replaced"])
-def test_the_space_of_what_it_leaves_behind_is_given_back(end: str, tmp_path: Path) -> None:
-    disk, loop = NoSpace() if end == "failed" else OsDisk(), FakeLoop()
+def test_defrag_releases_disk_space_of_deleted_files(end: str, tmp_path: Path) -> None:
+    disk, loop = FullDisk() if end == "failed" else OsDisk(), FakeLoop()
     backend = Backend(loop, disk, f"{tmp_path}/db", LOG)
     backend.create_bucket(KEY)
     backend.append_revision(rev(2), b"x" * 10_000_000)
     committed(backend, loop)
     shutil.copy(f"{tmp_path}/db", f"{tmp_path}/received")
     outcome: list[object] = []
-    gc.disable()  # what is left must not wait for the collector, which runs seldom
+    gc.disable()  # space must be released without the garbage collector, which rarely runs
     try:
         backend.defragment(outcome.append)
         if end == "replaced":
@@ -124,14 +124,14 @@ def test_the_space_of_what_it_leaves_behind_is_given_back(end: str, tmp_path: Pa
             loop.run_until(lambda: "adopted" in outcome)
         loop.run_until(lambda: outcome)
         loop.advance(10**9)
-        assert nameless_bytes(tmp_path) == 0
+        assert deleted_file_bytes(tmp_path) == 0
     finally:
         gc.enable()
     assert os.listdir(tmp_path) == ["db"] or end != "replaced"
     backend.close()
 
 
-def test_one_that_is_asked_for_while_a_snapshot_is_put_in_place_keeps_what_is_written_after() -> None:
+def test_defrag_requested_during_snapshot_install_keeps_later_writes() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop)
     disk.make_dirs("received")
@@ -159,8 +159,8 @@ def test_one_that_is_asked_for_while_a_snapshot_is_put_in_place_keeps_what_is_wr
     assert backend.range(KEY, b"", b"", 1) == [(rev(2 + index), b"received")]
 
 
-def test_a_large_snapshot_is_put_in_place_in_steps() -> None:
-    # The storage thread keeps the loop from running while it looks at pages.
+def test_large_snapshot_is_installed_in_many_short_jobs() -> None:
+    # The storage thread blocks the event loop while it scans pages, so each job must be short.
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     disk.make_dirs("received")
@@ -182,8 +182,8 @@ def test_a_large_snapshot_is_put_in_place_in_steps() -> None:
     assert len(backend.range(KEY, b"", b"")) == 1998
 
 
-class PartsOnly(SimDisk):
-    """Notes how much of a defragmentation's copy each sync had to write."""
+class SyncRecordingDisk(SimDisk):
+    """Records how many bytes each fsync of defragmentation's temporary file flushes."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -202,8 +202,8 @@ class PartsOnly(SimDisk):
         return file
 
 
-def test_the_copy_is_never_synced_much_at_once() -> None:
-    disk, loop = PartsOnly(), FakeLoop()
+def test_defrag_limits_bytes_per_fsync() -> None:
+    disk, loop = SyncRecordingDisk(), FakeLoop()
     backend = start(disk, loop)
     for main in range(2, 2000):
         backend.append_revision(rev(main), b"v" * 10_000)
@@ -216,42 +216,42 @@ def test_the_copy_is_never_synced_much_at_once() -> None:
     assert max(disk.synced) < 2 * SYNC_BYTES
 
 
-class Name(bytes):
+class CountingKey(bytes):
     """A key that counts how often it is compared."""
 
     compared = 0
 
     def __lt__(self, other: bytes) -> bool:
-        Name.compared += 1
+        CountingKey.compared += 1
         return bytes(self) < bytes(other)
 
 
-def test_many_keys_that_change_meanwhile_are_not_sorted_at_once() -> None:
+def test_keys_changed_during_defrag_are_sorted_incrementally() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop)
     outcome: list[object] = []
     backend.defragment(outcome.append)
     loop.run_until(lambda: loop.next_job() == "_compact")
     slow = loop.jobs.popleft()
-    names = [Name(b"%05d" % number) for number in range(10_000)]
+    names = [CountingKey(b"%05d" % number) for number in range(10_000)]
     random.Random(1).shuffle(names)
     for first in range(0, len(names), 1000):
         for name in names[first : first + 1000]:
             backend.put(LEASE, name, b"changed")
         committed(backend, loop)
     loop.jobs.append(slow)
-    most = 0
+    max_comparisons = 0
     while not outcome:
-        before = Name.compared
+        before = CountingKey.compared
         assert loop.turn() or loop.job() or loop.wait()
-        most = max(most, Name.compared - before)
+        max_comparisons = max(max_comparisons, CountingKey.compared - before)
     assert outcome == [None]
-    assert most < 50_000
+    assert max_comparisons < 50_000
     assert backend.range(LEASE, b"", b"") == [(b"%05d" % number, b"changed") for number in range(10_000)]
 
 
-def nameless_bytes(directory: Path) -> int:
-    """Return how much space is taken by files of a directory that this process has open, and that have no name."""
+def deleted_file_bytes(directory: Path) -> int:
+    """Return the disk space used by deleted files of a directory that this process still has open."""
     held = 0
     for link in Path("/proc/self/fd").iterdir():
         with suppress(OSError):
@@ -274,7 +274,7 @@ def test_an_empty_database_can_be_defragmented() -> None:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_writes_go_on_meanwhile(seed: int) -> None:
+def test_writes_during_defrag_are_preserved(seed: int) -> None:
     rng = random.Random(seed)
     disk, loop = SimDisk(), FakeLoop(seed)
     backend = fragmented(disk, loop, 800, BackendOptions(defrag_slice_pairs=40, defrag_short_pass_pairs=20))
@@ -315,18 +315,18 @@ def test_writes_go_on_meanwhile(seed: int) -> None:
     check(disk)
 
 
-class TightDisk(SimDisk):
-    """Notes how little room there ever was."""
+class SpaceRecordingDisk(SimDisk):
+    """A simulated disk that records its minimum free space."""
 
-    least = 1 << 60
+    min_free = 1 << 60
 
     def need(self, more: int, path: str) -> None:
         super().need(more, path)
-        self.least = min(self.least, self.free_space(path) - max(more, 0))
+        self.min_free = min(self.min_free, self.free_space(path) - max(more, 0))
 
 
-def test_it_leaves_room_for_the_member() -> None:
-    disk, loop = TightDisk(), FakeLoop()
+def test_defrag_aborts_before_it_fills_the_disk() -> None:
+    disk, loop = SpaceRecordingDisk(), FakeLoop()
     backend = fragmented(disk, loop, 40_000)
     free = backend.size_in_use()
     disk.capacity = disk.used() + free
@@ -335,12 +335,12 @@ def test_it_leaves_room_for_the_member() -> None:
     loop.run_until(lambda: outcome)
     assert isinstance(outcome[0], OSError)
     assert outcome[0].errno == errno.ENOSPC
-    assert disk.least > free // 2 - (2 << 20)
+    assert disk.min_free > free // 2 - (2 << 20)
     loop.advance(10**9)
     assert disk.list_dir("d") == ["db"]
 
 
-def test_it_is_the_way_out_of_a_disk_that_is_nearly_full() -> None:
+def test_defrag_succeeds_on_a_nearly_full_disk() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop)
     disk.capacity = disk.used() + 3 * backend.size_in_use()
@@ -352,7 +352,7 @@ def test_it_is_the_way_out_of_a_disk_that_is_nearly_full() -> None:
 
 
 @pytest.mark.parametrize("kind", ["open", "write", "sync", "truncate"])
-def test_an_error_on_the_copy_ends_it_and_not_the_member(kind: str) -> None:
+def test_io_error_on_temporary_file_fails_defrag_but_is_not_fatal(kind: str) -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop)
     before = content(backend)
@@ -375,7 +375,7 @@ def test_an_error_on_the_copy_ends_it_and_not_the_member(kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["rename", "sync_dir"])
-def test_a_swap_that_may_or_may_not_have_happened_is_fatal(kind: str) -> None:
+def test_io_error_while_replacing_the_database_file_is_fatal(kind: str) -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop)
     backend.defragment(lambda error: None)
@@ -390,7 +390,7 @@ def test_a_swap_that_may_or_may_not_have_happened_is_fatal(kind: str) -> None:
 
 
 @pytest.mark.parametrize("steps", range(22))
-def test_closing_in_the_middle_leaves_the_old_file(steps: int) -> None:
+def test_closing_during_defrag_keeps_the_old_file(steps: int) -> None:
     disk, loop = SimDisk(), FakeLoop(steps)
     backend = fragmented(disk, loop)
     before = content(backend)
@@ -408,8 +408,8 @@ def test_closing_in_the_middle_leaves_the_old_file(steps: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_a_crash_at_any_operation_leaves_a_whole_file(seed: int) -> None:
-    """etcd issue 14685: the consistent index in the file always fits the entries in it."""
+def test_crash_at_any_point_of_defrag_leaves_an_intact_file(seed: int) -> None:
+    """etcd issue 14685: the file's consistent index must always match the entries that were applied to it."""
     rng = random.Random(seed)
     disk, loop = SimDisk(seed), FakeLoop(seed)
     backend = fragmented(disk, loop, 300, BackendOptions(defrag_short_pass_pairs=20))

@@ -62,7 +62,9 @@ def test_an_outgrown_mapping_is_unmapped_in_another_thread(tmp_path: Path, monke
     file.close()
 
 
-def test_a_refused_reservation_maps_only_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_file_size_is_mapped_if_reserving_address_space_fails(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(mapping, "RESERVED_BYTES", 1 << 62)
     file = OsDisk().open(str(tmp_path / "f"), create=True)
     file.write_at(b"a" * 4096, 0)

@@ -16,7 +16,7 @@ from tests.support.fakes.disk import PowerCut, SimDisk
 
 
 @pytest.fixture(params=["os", "sim"])
-def place(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Disk, str]:
+def disk_and_root(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Disk, str]:
     if request.param == "os":
         return OsDisk(), str(tmp_path)
     disk = SimDisk()
@@ -24,8 +24,8 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Disk, str]:
     return disk, "root"
 
 
-def test_files(place: tuple[Disk, str]) -> None:
-    disk, root = place
+def test_file_supports_read_write_allocate_truncate_and_close(disk_and_root: tuple[Disk, str]) -> None:
+    disk, root = disk_and_root
     with pytest.raises(FileNotFoundError):
         disk.open(f"{root}/f")
     file = disk.open(f"{root}/f", create=True)
@@ -57,8 +57,8 @@ def test_files(place: tuple[Disk, str]) -> None:
         file.size()
 
 
-def test_names(place: tuple[Disk, str]) -> None:
-    disk, root = place
+def test_files_and_directories_can_be_listed_renamed_and_removed(disk_and_root: tuple[Disk, str]) -> None:
+    disk, root = disk_and_root
     disk.make_dirs(f"{root}/a/b/c")
     disk.make_dirs(f"{root}/a/b/c")
     assert disk.mode(f"{root}/a/b") == 0o700
@@ -87,8 +87,8 @@ def test_names(place: tuple[Disk, str]) -> None:
         disk.list_dir(f"{root}/z")
 
 
-def test_who_can_see_a_file(place: tuple[Disk, str]) -> None:
-    disk, root = place
+def test_file_detects_that_it_was_replaced_and_has_no_other_readers(disk_and_root: tuple[Disk, str]) -> None:
+    disk, root = disk_and_root
     file = disk.open(f"{root}/f", create=True)
     file.write_at(b"x" * 5000, 0)
     view = file.map()
@@ -108,8 +108,8 @@ def test_who_can_see_a_file(place: tuple[Disk, str]) -> None:
     assert view[0] == ord("x")
 
 
-def test_maps_follow_writes_and_survive_growth_and_close(place: tuple[Disk, str]) -> None:
-    disk, root = place
+def test_mmap_reflects_writes_and_survives_growth_and_close(disk_and_root: tuple[Disk, str]) -> None:
+    disk, root = disk_and_root
     file = disk.open(f"{root}/f", create=True)
     assert file.map().tobytes() == b""
     file.write_at(b"a" * 5000, 0)
@@ -127,8 +127,8 @@ def test_maps_follow_writes_and_survive_growth_and_close(place: tuple[Disk, str]
 
 
 @pytest.mark.parametrize("kind", [LOCK_FLOCK, LOCK_OFD])
-def test_locks(place: tuple[Disk, str], kind: int) -> None:
-    disk, root = place
+def test_exclusive_lock_blocks_other_handles_until_close(disk_and_root: tuple[Disk, str], kind: int) -> None:
+    disk, root = disk_and_root
     first = disk.open(f"{root}/f", create=True)
     first.write_at(b"x", 0)
     second = disk.open(f"{root}/f")
@@ -136,9 +136,9 @@ def test_locks(place: tuple[Disk, str], kind: int) -> None:
     view = first.map()
     assert not second.lock(kind, wait=False)
     other = LOCK_OFD if kind == LOCK_FLOCK else LOCK_FLOCK
-    assert second.lock(other, wait=False), "the two kinds do not meet"
+    assert second.lock(other, wait=False), "flock and OFD locks must be independent"
     second.close()
-    # A mapping keeps the file open, and must not keep the lock.
+    # A memory mapping keeps the file open after `close`, but must not keep it locked.
     first.close()
     third = disk.open(f"{root}/f")
     assert third.lock(kind, wait=True)
@@ -146,8 +146,8 @@ def test_locks(place: tuple[Disk, str], kind: int) -> None:
     third.close()
 
 
-def test_shared_locks(place: tuple[Disk, str]) -> None:
-    disk, root = place
+def test_shared_locks_coexist_and_block_an_exclusive_lock(disk_and_root: tuple[Disk, str]) -> None:
+    disk, root = disk_and_root
     handles = [disk.open(f"{root}/f", create=True) for _ in range(3)]
     assert handles[0].lock(LOCK_FLOCK_SHARED, wait=False)
     assert handles[1].lock(LOCK_FLOCK_SHARED, wait=False)
@@ -174,9 +174,9 @@ def test_locks_keep_other_processes_out(tmp_path: Path) -> None:
 
 
 def test_short_writes_and_reads_are_completed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    real_write, real_read = os.pwrite, os.pread
-    monkeypatch.setattr(os_disk.os, "pwrite", lambda fd, data, at: real_write(fd, bytes(data)[:7], at))
-    monkeypatch.setattr(os_disk.os, "pread", lambda fd, length, at: real_read(fd, min(length, 5), at))
+    original_write, original_read = os.pwrite, os.pread
+    monkeypatch.setattr(os_disk.os, "pwrite", lambda fd, data, at: original_write(fd, bytes(data)[:7], at))
+    monkeypatch.setattr(os_disk.os, "pread", lambda fd, length, at: original_read(fd, min(length, 5), at))
     file = OsDisk().open(str(tmp_path / "f"), create=True)
     data = bytes(range(100))
     file.write_at(data, 3)
@@ -185,8 +185,8 @@ def test_short_writes_and_reads_are_completed(tmp_path: Path, monkeypatch: pytes
 
 
 @pytest.mark.parametrize("count", [0, 3, 1024, 1025])
-def test_parts_are_written_in_order(place: tuple[Disk, str], count: int) -> None:
-    disk, root = place
+def test_vectored_write_keeps_buffer_order(disk_and_root: tuple[Disk, str], count: int) -> None:
+    disk, root = disk_and_root
     rng = random.Random(count)
     parts = [rng.choice([bytes, memoryview])(rng.randbytes(rng.randrange(9))) for _ in range(count)]
     data = b"".join(parts)
@@ -196,8 +196,8 @@ def test_parts_are_written_in_order(place: tuple[Disk, str], count: int) -> None
     file.close()
 
 
-def test_a_part_may_be_a_view_of_the_same_file(place: tuple[Disk, str]) -> None:
-    disk, root = place
+def test_vectored_write_accepts_mmap_of_the_same_file(disk_and_root: tuple[Disk, str]) -> None:
+    disk, root = disk_and_root
     data = random.Random(1).randbytes(1 << 16)
     file = disk.open(f"{root}/f", create=True)
     file.write_at(data, 0)
@@ -206,7 +206,7 @@ def test_a_part_may_be_a_view_of_the_same_file(place: tuple[Disk, str]) -> None:
     file.close()
 
 
-def test_a_short_write_of_parts_is_completed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_short_vectored_write_is_completed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os_disk.os, "pwritev", lambda fd, parts, at: os.pwrite(fd, b"".join(parts)[:4], at))
     file = OsDisk().open(str(tmp_path / "f"), create=True)
     file.write_parts([b"abc", memoryview(b"def"), b"g"], 7, 2)
@@ -226,10 +226,10 @@ def test_without_fallocate_the_file_is_extended(tmp_path: Path, monkeypatch: pyt
     assert file.size() == 1000
 
 
-# ------------------------------------------------------------------------------------------------ the simulated one
+# Fault injection in the simulated disk
 
 
-def written(disk: SimDisk) -> File:
+def synced_file(disk: SimDisk) -> File:
     file = disk.open("f", create=True)
     disk.sync_dir("")
     file.write_at(b"a" * 2048, 0)
@@ -237,11 +237,11 @@ def written(disk: SimDisk) -> File:
     return file
 
 
-def test_a_power_cut_loses_sectors_at_will_but_nothing_synced() -> None:
+def test_simulated_power_failure_loses_only_unsynced_sectors() -> None:
     outcomes = set()
     for seed in range(200):
         disk = SimDisk(seed)
-        file = written(disk)
+        file = synced_file(disk)
         file.write_at(b"b" * 1024, 512)
         file.write_at(b"c" * 512, 1024)
         disk.crash()
@@ -257,11 +257,11 @@ def test_a_power_cut_loses_sectors_at_will_but_nothing_synced() -> None:
     assert outcomes == {(a, b) for a in (b"a", b"b") for b in (b"a", b"b", b"c")}
 
 
-def test_a_power_cut_loses_names_in_order() -> None:
+def test_simulated_power_failure_keeps_a_prefix_of_directory_operations() -> None:
     outcomes = set()
     for seed in range(50):
         disk = SimDisk(seed)
-        written(disk)
+        synced_file(disk)
         disk.rename("f", "g")
         disk.open("h", create=True)
         disk.crash()
@@ -269,9 +269,9 @@ def test_a_power_cut_loses_names_in_order() -> None:
     assert outcomes == {("f",), ("g",), ("g", "h")}
 
 
-def test_a_failed_sync_forgets_that_the_pages_were_dirty() -> None:
+def test_simulated_fsync_failure_discards_dirty_pages() -> None:
     disk = SimDisk()
-    file = written(disk)
+    file = synced_file(disk)
     file.write_at(b"b" * 2048, 0)
     disk.fail("sync")
     with pytest.raises(OSError):
@@ -282,9 +282,9 @@ def test_a_failed_sync_forgets_that_the_pages_were_dirty() -> None:
     assert disk.content("f") == b"a" * 2048
 
 
-def test_planned_faults() -> None:
+def test_simulated_disk_injects_enospc_lost_writes_and_bit_flips() -> None:
     disk = SimDisk()
-    file = written(disk)
+    file = synced_file(disk)
     disk.fail("write", errno.ENOSPC, after=1)
     file.write_at(b"x", 0)
     with pytest.raises(OSError) as raised:
@@ -307,10 +307,10 @@ def test_planned_faults() -> None:
     assert disk.content("f")[:1] == bytes([ord("z") ^ 2])
 
 
-def test_stopping_in_the_middle_of_an_operation() -> None:
+def test_simulated_power_failure_can_interrupt_a_write() -> None:
     for seed in range(40):
         disk = SimDisk(seed)
-        file = written(disk)
+        file = synced_file(disk)
         disk.stop_at(2)
         file.write_at(b"b" * 2048, 0)
         with pytest.raises(PowerCut):

@@ -1,4 +1,4 @@
-"""Removing old files in steps."""
+"""Purging old snapshot and WAL files, and freeing their disk space incrementally."""
 
 from quorate.interfaces import LOCK_OFD, NullLog
 from quorate.storage.purge import STEP_BYTES, Eraser, Purge, unlink_and_keep_open
@@ -24,7 +24,7 @@ def make(disk: SimDisk, *names: str, size: int = 10) -> None:
         file.close()
 
 
-def test_it_keeps_the_newest_and_other_kinds() -> None:
+def test_purge_keeps_newest_files_and_files_with_other_suffixes() -> None:
     disk = SimDisk()
     make(disk, "1.snap", "2.snap", "3.snap", "1.snap.db", "db")
     assert run(disk, 2, "snap") == ["d/1.snap"]
@@ -32,7 +32,7 @@ def test_it_keeps_the_newest_and_other_kinds() -> None:
     assert disk.list_dir("d") == ["1.snap.db", "2.snap", "3.snap", "db"]
 
 
-def test_a_locked_file_and_all_after_it_stay() -> None:
+def test_purge_stops_at_first_locked_file() -> None:
     disk = SimDisk()
     make(disk, "1.snap", "2.snap", "3.snap", "4.snap", "0.tmp")
     held = disk.open("d/2.snap")
@@ -43,7 +43,7 @@ def test_a_locked_file_and_all_after_it_stay() -> None:
     assert disk.list_dir("d") == ["0.tmp", "4.snap"]
 
 
-def test_a_large_file_loses_its_name_and_then_its_space_in_steps() -> None:
+def test_large_file_is_unlinked_and_then_truncated_in_steps() -> None:
     disk, loop = SimDisk(), FakeLoop()
     make(disk, "1.snap", "2.snap", size=3 * STEP_BYTES + 5)
     sizes = []
@@ -58,7 +58,7 @@ def test_a_large_file_loses_its_name_and_then_its_space_in_steps() -> None:
     assert sizes == [3 * STEP_BYTES + 5, 2 * STEP_BYTES + 5, STEP_BYTES + 5, 5]
 
 
-def test_what_somebody_links_or_reads_keeps_its_content() -> None:
+def test_purge_does_not_truncate_hard_linked_or_open_files() -> None:
     disk = SimDisk()
     make(disk, "1.snap", "2.snap", "3.snap", size=3 * STEP_BYTES)
     disk.make_dirs("backup")
@@ -68,7 +68,7 @@ def test_what_somebody_links_or_reads_keeps_its_content() -> None:
     assert len(disk.content("backup/1.snap")) == reader.size() == 3 * STEP_BYTES
 
 
-def test_after_a_failed_removal_the_next_purge_goes_on() -> None:
+def test_next_purge_retries_a_failed_removal() -> None:
     disk = SimDisk()
     make(disk, "1.snap", "2.snap", "3.snap", "4.snap")
     disk.fail("remove", path="2.snap")

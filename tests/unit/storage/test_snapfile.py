@@ -20,7 +20,7 @@ def snapshot(index: int, term: int = 2) -> Snapshot:
     return Snapshot(b'{"Root":%d}' % index, index, term, ConfState([1, 2], [3]))
 
 
-def new() -> SimDisk:
+def new_disk() -> SimDisk:
     disk = SimDisk()
     disk.make_dirs("snap")
     disk.sync_dir("")
@@ -32,8 +32,8 @@ def load(disk: SimDisk, *known: tuple[int, int]) -> int:
     return 0 if found is None else found.index
 
 
-def test_the_envelope() -> None:
-    disk = new()
+def test_snapshot_file_has_etcds_name_and_format() -> None:
+    disk = new_disk()
     path = snapfile.save(disk, "snap", snapshot(0x1234), LOG)
     assert path == "snap/0000000000000002-0000000000001234.snap"
     assert disk.mode(path) == 0o666
@@ -50,8 +50,8 @@ def test_the_envelope() -> None:
     assert found.conf_state.same(ConfState([1, 2], [3]))
 
 
-def test_the_newest_that_the_log_knows_is_taken() -> None:
-    disk = new()
+def test_newest_snapshot_recorded_in_wal_is_loaded() -> None:
+    disk = new_disk()
     for index in (10, 20, 30):
         snapfile.save(disk, "snap", snapshot(index), LOG)
     assert load(disk, (10, 2), (20, 2), (30, 2)) == 30
@@ -61,25 +61,25 @@ def test_the_newest_that_the_log_knows_is_taken() -> None:
     assert len(disk.list_dir("snap")) == 3
 
 
-@pytest.mark.parametrize("damage", ["empty", "cut", "flip", "no crc", "not protobuf", "inner"])
-def test_a_damaged_file_is_put_aside(damage: str) -> None:
-    disk = new()
+@pytest.mark.parametrize("corruption", ["empty", "cut", "flip", "no crc", "not protobuf", "inner"])
+def test_corrupt_snapshot_is_renamed_and_older_one_is_loaded(corruption: str) -> None:
+    disk = new_disk()
     for index in (10, 20):
         path = snapfile.save(disk, "snap", snapshot(index), LOG)
-    whole = disk.content(path)
-    if damage == "flip":
-        disk.flip(path, len(whole) - 3)
+    intact = disk.content(path)
+    if corruption == "flip":
+        disk.flip(path, len(intact) - 3)
     else:
         inner = b"\xff" * 20
         disk.write(
             path,
             {
                 "empty": b"",
-                "cut": whole[:-1],
+                "cut": intact[:-1],
                 "no crc": b"\x12\x03abc",
                 "not protobuf": b"\xff" * 30,
                 "inner": snap_pb2.snapshot(crc=google_crc32c.value(inner), data=inner).SerializeToString(),
-            }[damage],
+            }[corruption],
         )
     assert load(disk, (10, 2), (20, 2)) == 10
     names = [snapfile.snap_name(2, 10), snapfile.snap_name(2, 20) + ".broken"]
@@ -87,28 +87,28 @@ def test_a_damaged_file_is_put_aside(damage: str) -> None:
 
 
 @pytest.mark.parametrize("bit", range(8))
-def test_no_flipped_bit_passes(bit: int) -> None:
-    disk = new()
+def test_every_flipped_bit_is_detected(bit: int) -> None:
+    disk = new_disk()
     path = snapfile.save(disk, "snap", snapshot(20), LOG)
     content = disk.content(path)
     for at in range(len(content)):
-        damaged = bytearray(content)
-        damaged[at] ^= 1 << bit
+        corrupt = bytearray(content)
+        corrupt[at] ^= 1 << bit
         with pytest.raises(ValueError):
-            snapfile.decode_snap(bytes(damaged))
+            snapfile.decode_snap(bytes(corrupt))
 
 
-def test_an_error_leaves_no_file() -> None:
-    disk = new()
+def test_failed_save_leaves_no_file() -> None:
+    disk = new_disk()
     disk.fail("sync", errno.EIO)
     with pytest.raises(OSError):
         snapfile.save(disk, "snap", snapshot(20), LOG)
     assert disk.list_dir("snap") == []
 
 
-def test_a_crash_while_saving_leaves_the_older_one() -> None:
+def test_crash_while_saving_keeps_the_older_snapshot_loadable() -> None:
     for stop in range(1, 6):
-        disk = new()
+        disk = new_disk()
         snapfile.save(disk, "snap", snapshot(10), LOG)
         disk.stop_at(stop)
         try:
@@ -120,8 +120,8 @@ def test_a_crash_while_saving_leaves_the_older_one() -> None:
         assert load(disk, (10, 2), (20, 2)) in ({20} if done else {10, 20})
 
 
-def test_what_is_left_behind_is_removed() -> None:
-    disk = new()
+def test_cleanup_removes_temporary_files_and_old_snapshot_databases() -> None:
+    disk = new_disk()
     for name in ("db", "db.tmp.77", "db.tmp", "tmp123", "tmpx", "keep", snapfile.snap_db_name(16)):
         disk.write(f"snap/{name}", b"x")
     snapfile.clean_up(disk, "snap", LOG)

@@ -52,7 +52,7 @@ def keys(entries: list[Entry]) -> list[tuple[int, int, int, bytes | None]]:
     return [key(e) for e in entries]
 
 
-def new(disk: SimDisk, segment_bytes: int = SMALL) -> Wal:
+def new_wal(disk: SimDisk, segment_bytes: int = SMALL) -> Wal:
     disk.make_dirs("d")
     disk.sync_dir("")
     return Wal.create(disk, "d/wal", META, LOG, options(segment_bytes))
@@ -92,12 +92,12 @@ def tail_path(disk: SimDisk) -> str:
     return "d/wal/" + segments(disk)[-1]
 
 
-# ------------------------------------------------------------------------------------------------ bytes
+# The file format
 
 
-def test_the_head_of_a_log_has_etcds_bytes() -> None:
+def test_new_wal_starts_with_the_same_bytes_as_in_etcd() -> None:
     disk = SimDisk()
-    wal = new(disk, wal_record.SEGMENT_BYTES)
+    wal = new_wal(disk, wal_record.SEGMENT_BYTES)
     first = Entry(1, 1, 1, bytes.fromhex("0800100018b3ffbff3b0879df39701224d") + (
         b'{"id":10945563741364682675,"peerURLs":["http://127.0.0.1:24701"],"name":"m1"}'
     ))  # fmt: skip
@@ -132,7 +132,7 @@ entries_strategy = st.lists(
 
 
 @given(st.integers(0, 2**32 - 1), entries_strategy)
-def test_framing_equals_the_slow_way(crc: int, entries: list[Entry]) -> None:
+def test_record_framing_matches_protobuf_reference(crc: int, entries: list[Entry]) -> None:
     framer = Framer(crc)
     framer.add_entries(entries)
     size = framer.size
@@ -166,12 +166,12 @@ def test_snapshot_record_round_trip() -> None:
         encode_wal_snapshot(WalSnapshot(7, 3))
 
 
-# ------------------------------------------------------------------------------------------------ life
+# Writing, reopening, segment rotation and snapshots
 
 
-def test_save_close_open_continue() -> None:
+def test_reopened_wal_returns_saved_entries_and_accepts_more() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     wal.save(HardState(1, 5, 0), [entry(1), entry(2)])
     wal.sync()
     wal.save(HardState(1, 5, 2), [])
@@ -188,9 +188,9 @@ def test_save_close_open_continue() -> None:
     wal.close()
 
 
-def test_a_state_that_only_moves_the_commit_index_waits() -> None:
+def test_hard_state_that_changes_only_commit_index_is_not_written_immediately() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     wal.save(HardState(1, 5, 0), [entry(1)])
     wal.sync()
     before = disk.operations
@@ -204,9 +204,9 @@ def test_a_state_that_only_moves_the_commit_index_waits() -> None:
     assert reopen(disk)[1].hard_state.same(HardState(2, 5, 1))
 
 
-def test_cutting_release_and_purge() -> None:
+def test_full_segments_are_rotated_and_purged_only_after_release() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     wal.save(HardState(1, 1, 0), [])
     for index in range(1, 200):
         wal.save(None, [entry(index, size=100)])
@@ -240,9 +240,9 @@ def test_cutting_release_and_purge() -> None:
         reopen(disk)
 
 
-def test_release_keeps_the_last_segment_before_the_index() -> None:
+def test_releasing_locks_keeps_last_segment_before_the_index_locked() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     index = 0
     while len(segments(disk)) < 5:
         index += 1
@@ -259,33 +259,33 @@ def test_release_keeps_the_last_segment_before_the_index() -> None:
     wal.close()
 
 
-class AskedDuringCuts(SimDisk):
-    """Calls back when a new segment is about to get its name."""
+class RotationHookDisk(SimDisk):
+    """A simulated disk that runs a callback just before a new WAL segment is renamed into place."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.ask: Callable[[], None] = lambda: None
+        self.on_rotation: Callable[[], None] = lambda: None
 
-    def rename(self, old: str, new: str) -> None:
-        if new.endswith(".wal"):
-            self.ask()
-        super().rename(old, new)
+    def rename(self, old: str, new_wal: str) -> None:
+        if new_wal.endswith(".wal"):
+            self.on_rotation()
+        super().rename(old, new_wal)
 
 
-def test_release_during_a_cut_keeps_the_segment_before_the_new_one() -> None:
-    disk = AskedDuringCuts()
-    wal = new(disk)
+def test_releasing_locks_during_rotation_keeps_the_previous_segment() -> None:
+    disk = RotationHookDisk()
+    wal = new_wal(disk)
     index = 0
-    disk.ask = lambda: wal.release_to(index) if len(segments(disk)) == 2 else None
+    disk.on_rotation = lambda: wal.release_to(index) if len(segments(disk)) == 2 else None
     while len(segments(disk)) < 8:
         index += 1
         save_and_sync(wal, entry(index, size=900))
     assert purge(disk, 1) == [f"d/wal/{wal_record.wal_name(0, 0)}"]
 
 
-def test_a_second_opener_is_kept_out() -> None:
+def test_open_wal_cannot_be_opened_a_second_time() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     with pytest.raises(BlockingIOError, match="already locked"):
         reopen(disk)
     with pytest.raises(FileExistsError):
@@ -294,7 +294,7 @@ def test_a_second_opener_is_kept_out() -> None:
     reopen(disk)[0].close()
 
 
-def test_the_locks_of_a_process_that_ends_are_waited_for(tmp_path: Path) -> None:
+def test_open_waits_for_locks_of_an_exiting_process(tmp_path: Path) -> None:
     disk, path = OsDisk(), f"{tmp_path}/wal"
     ending = Wal.create(disk, path, META, LOG, options())
     end = threading.Timer(0.05, ending.close)
@@ -303,9 +303,9 @@ def test_the_locks_of_a_process_that_ends_are_waited_for(tmp_path: Path) -> None
     end.join()
 
 
-def test_snapshots_past_the_commit_index_do_not_count() -> None:
+def test_snapshots_beyond_the_commit_index_are_ignored() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     wal.save(HardState(1, 1, 3), [entry(i) for i in range(1, 6)])
     wal.save_snapshot(WalSnapshot(3, 1, ConfState([1])))
     wal.save_snapshot(WalSnapshot(5, 1, ConfState([1])))
@@ -317,9 +317,9 @@ def test_snapshots_past_the_commit_index_do_not_count() -> None:
         reopen(disk, WalSnapshot(4, 1))
 
 
-def test_a_snapshot_is_found_behind_one_of_another_term_that_never_came_into_force() -> None:
+def test_snapshot_is_found_after_uncommitted_snapshot_of_another_term() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     wal.save_snapshot(WalSnapshot(3, 1, ConfState([1])))
     wal.save(HardState(2, 1, 4), [entry(i, 2) for i in range(1, 5)])
     own = WalSnapshot(3, 2, ConfState([1]))
@@ -329,21 +329,21 @@ def test_a_snapshot_is_found_behind_one_of_another_term_that_never_came_into_for
     assert [e.index for e in contents.entries] == [4]
 
 
-@pytest.mark.parametrize("in_force", [False, True])
-def test_a_snapshot_is_found_when_a_segment_was_cut_before_the_entries_reached_it(in_force: bool) -> None:
-    # A kill came behind the record of a leader's snapshot; not in force, the entries came from another leader after it.
+@pytest.mark.parametrize("committed", [False, True])
+def test_snapshot_record_is_found_if_segment_rotated_before_entries_reached_its_index(committed: bool) -> None:
+    # The member is killed after it records a leader's snapshot. If that was not committed, a new leader sends entries.
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     wal.save(HardState(1, 0, 5), [entry(index) for index in range(1, 6)])
     wal.sync()
     snapshot = WalSnapshot(10, 1, ConfState([1]))
     wal.save_snapshot(snapshot)
-    if in_force:
+    if committed:
         wal.save(HardState(2, 0, 10), [])
         wal.sync()
     disk.kill()
-    wal, _ = reopen(disk, snapshot if in_force else START, segment_bytes=512)
-    if in_force:
+    wal, _ = reopen(disk, snapshot if committed else START, segment_bytes=512)
+    if committed:
         for term in range(3, 30):
             wal.save(HardState(term, 0, 10), [])
             wal.sync()
@@ -356,12 +356,12 @@ def test_a_snapshot_is_found_when_a_segment_was_cut_before_the_entries_reached_i
     disk.kill()
     assert [s.index for s in valid_snapshots(disk, "d/wal", LOG)] == [0, 10]
     _, contents = reopen(disk, snapshot)
-    assert [e.index for e in contents.entries] == ([] if in_force else [11, 12])
+    assert [e.index for e in contents.entries] == ([] if committed else [11, 12])
 
 
-def test_an_entry_below_the_snapshot_ends_the_old_log_behind_it() -> None:
+def test_overwriting_entry_at_snapshot_index_discards_later_entries() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     save_and_sync(wal, *[entry(index, 5) for index in range(1, 7)])
     save_and_sync(wal, entry(4, 6))
     own = WalSnapshot(4, 6, ConfState([1]))
@@ -372,9 +372,9 @@ def test_an_entry_below_the_snapshot_ends_the_old_log_behind_it() -> None:
     assert contents.entries == []
 
 
-def test_a_leaders_snapshot_ends_a_log_of_another_term() -> None:
+def test_received_snapshot_discards_conflicting_entries() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     save_and_sync(wal, *[entry(index, 5) for index in range(1, 7)])
     received = WalSnapshot(4, 6, ConfState([1]))
     wal.save_snapshot(received)
@@ -388,9 +388,9 @@ def test_a_leaders_snapshot_ends_a_log_of_another_term() -> None:
         reopen(disk)
 
 
-def test_a_log_goes_on_without_a_leaders_snapshot_that_never_came_into_force() -> None:
+def test_wal_ignores_received_snapshot_that_was_never_committed() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     save_and_sync(wal, *[entry(index, 5) for index in range(1, 7)])
     received = WalSnapshot(4, 6, ConfState([1]))
     wal.save_snapshot(received)
@@ -409,7 +409,7 @@ def test_a_log_goes_on_without_a_leaders_snapshot_that_never_came_into_force() -
 @pytest.mark.parametrize("seed", range(40))
 def test_a_power_cut_while_a_received_snapshot_is_recorded_leaves_a_log_without_a_gap(seed: int) -> None:
     disk = SimDisk(seed)
-    wal = new(disk, 1 << 16)
+    wal = new_wal(disk, 1 << 16)
     wal.save(HardState(1, 0, 3), [entry(index) for index in range(1, 4)])
     wal.sync()
     disk.make_dirs("d/snap")
@@ -425,24 +425,24 @@ def test_a_power_cut_while_a_received_snapshot_is_recorded_leaves_a_log_without_
     assert [e.index for e in contents.entries] == list(range(start.index + 1, start.index + 1 + len(contents.entries)))
 
 
-def test_a_batch_that_has_lost_its_hard_state_leaves_a_log_that_opens_again_and_again() -> None:
+def test_wal_that_lost_its_hard_state_can_be_reopened_repeatedly() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     wal.save(HardState(1, 1, 1), [entry(1)])
     wal.sync()
-    save_and_sync(wal, entry(2, 2))  # and the state of term 2 did not reach the disk
+    save_and_sync(wal, entry(2, 2))  # simulate that the hard state of term 2 did not reach the disk
     for _ in range(3):
         disk.kill()
         wal, contents = reopen(disk)
         state = contents.hard_state
         assert (state.term, state.vote, state.commit) == (2, 0, 1)
-        wal.save(state, [])  # as at each start
+        wal.save(state, [])  # a member saves its hard state at every start
         wal.sync()
 
 
 def test_a_gap_in_the_entries_is_refused() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     wal.save(HardState(1, 1, 0), [entry(1), entry(3)])
     wal.close()
     with pytest.raises(CorruptError, match="slice bounds out of range"):
@@ -461,7 +461,7 @@ def test_unsafe_no_fsync_never_syncs() -> None:
     assert len(reopen(disk)[1].entries) == 99
 
 
-def test_fsync_metric_and_slow_warning() -> None:
+def test_slow_fsync_is_measured_and_logged() -> None:
     log = Lines()
     times = iter([0, 1, 1, 1, 2, 2, 0, 1_500_000_000])
     disk = SimDisk()
@@ -475,9 +475,9 @@ def test_fsync_metric_and_slow_warning() -> None:
 
 
 @pytest.mark.parametrize("kind", ["sync", "write"])
-def test_nothing_goes_on_after_a_failed_write_or_sync(kind: str) -> None:
+def test_wal_rejects_all_writes_after_a_failed_write_or_fsync(kind: str) -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     wal.save(None, [entry(1)])
     wal.sync()
     disk.fail(kind)
@@ -491,9 +491,9 @@ def test_nothing_goes_on_after_a_failed_write_or_sync(kind: str) -> None:
     assert keys(reopen(disk)[1].entries)[:1] == keys([entry(1)])
 
 
-def test_no_room_for_the_next_segment_is_fatal_only_when_it_is_needed() -> None:
+def test_enospc_on_preallocation_is_fatal_only_when_the_segment_is_needed() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     disk.fail("allocate", error=28)
     index = 0
     while len(segments(disk)) < 2:
@@ -506,9 +506,9 @@ def test_no_room_for_the_next_segment_is_fatal_only_when_it_is_needed() -> None:
     assert len(segments(disk)) == 2
 
 
-def test_a_log_torn_by_a_full_disk_opens_without_more_room() -> None:
+def test_wal_torn_by_a_full_disk_is_repaired_without_free_space() -> None:
     disk = SimDisk()
-    wal = new(disk, 1 << 16)
+    wal = new_wal(disk, 1 << 16)
     index = 0
     while wal.bytes_written < (1 << 16) - 3000:
         index += 1
@@ -517,7 +517,7 @@ def test_a_log_torn_by_a_full_disk_opens_without_more_room() -> None:
     wal.save(None, [entry(index + 1, size=9000)])
     disk.kill()
     path = f"d/wal/{segments(disk)[0]}"
-    disk.open(path).truncate((1 << 16) + 1500)  # as much of the record as there was room for
+    disk.open(path).truncate((1 << 16) + 1500)  # keep only the part of the record that fit on the disk
     disk.capacity = part + 1500
     wal, contents = reopen(disk, segment_bytes=1 << 16)
     assert len(contents.entries) == index
@@ -526,9 +526,9 @@ def test_a_log_torn_by_a_full_disk_opens_without_more_room() -> None:
     assert len(segments(disk)) == 2
 
 
-def test_a_torn_log_opens_where_no_file_can_be_made() -> None:
+def test_torn_wal_is_repaired_even_if_backup_copy_cannot_be_created() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     save_and_sync(wal, entry(1, size=900))
     wal.save(None, [entry(2, size=900)])
     disk.kill()
@@ -538,12 +538,12 @@ def test_a_torn_log_opens_where_no_file_can_be_made() -> None:
     assert keys(contents.entries) == [key(entry(1, size=900))]
 
 
-# ------------------------------------------------------------------------------------------------ damage
+# Torn writes and corruption
 
 
 def build(disk: SimDisk, count: int = 6, size: int = 60) -> tuple[bytes, list[Entry]]:
-    """Return the bytes of a closed log's only segment, up to its end, and its entries."""
-    wal = new(disk, 1 << 16)
+    """Write a WAL with one segment. Return the used bytes of the segment, and the entries."""
+    wal = new_wal(disk, 1 << 16)
     entries = [entry(i, size=size + 7 * i) for i in range(1, count + 1)]
     for e in entries:
         wal.save(HardState(1, 9, e.index - 1), [e])
@@ -553,7 +553,7 @@ def build(disk: SimDisk, count: int = 6, size: int = 60) -> tuple[bytes, list[En
     return disk.content(tail_path(disk))[:end], entries
 
 
-def test_a_log_cut_at_any_byte_is_repaired_to_a_prefix() -> None:
+def test_wal_truncated_at_any_byte_is_repaired_to_a_prefix() -> None:
     disk = SimDisk()
     content, entries = build(disk)
     path = tail_path(disk)
@@ -590,7 +590,7 @@ def ends_of_records(content: bytes) -> list[int]:
     return ends
 
 
-def test_zeros_from_any_byte_on_are_an_end_or_an_error_never_other_entries() -> None:
+def test_zeroed_wal_tail_yields_a_prefix_of_entries_or_corrupt_error() -> None:
     disk = SimDisk()
     content, entries = build(disk, count=12, size=120)
     path = tail_path(disk)
@@ -601,7 +601,7 @@ def test_zeros_from_any_byte_on_are_an_end_or_an_error_never_other_entries() -> 
         if isinstance(outcome, CorruptError):
             assert outcome.path == path
             assert outcome.offset >= 0
-            assert cut % 512, "a crash cuts between sectors, and that must be repaired"
+            assert cut % 512, "a write torn at a sector boundary must be repaired"
             errors += 1
         else:
             got = keys(outcome.entries)
@@ -609,27 +609,27 @@ def test_zeros_from_any_byte_on_are_an_end_or_an_error_never_other_entries() -> 
     assert errors < len(content)
 
 
-def test_sector_torn_in_the_middle_of_a_record_is_cut_off() -> None:
+def test_last_record_with_a_lost_sector_is_discarded() -> None:
     disk = SimDisk()
-    wal = new(disk, 1 << 16)
+    wal = new_wal(disk, 1 << 16)
     wal.save(HardState(1, 9, 0), [entry(1)])
     wal.sync()
     end = wal.offset
     wal.save(None, [entry(2, size=3000)])
     wal.close()
     path = tail_path(disk)
-    whole = disk.content(path)
+    intact = disk.content(path)
     for sector in range((end // 512 + 1) * 512, end + 3000, 512):
-        disk.write(path, whole[:sector] + bytes(512) + whole[sector + 512 :])
+        disk.write(path, intact[:sector] + bytes(512) + intact[sector + 512 :])
         assert keys(reopen_and_close(disk)) == keys([entry(1)])
         disk.remove(path + ".broken")
-    # The same within one sector is no torn write.
-    disk.write(path, whole[: end + 20] + bytes(300) + whole[end + 320 :])
+    # Zeros that cover only part of a sector are corruption, not a torn write.
+    disk.write(path, intact[: end + 20] + bytes(300) + intact[end + 320 :])
     with pytest.raises(CorruptError, match="crc mismatch"):
         reopen(disk)
 
 
-def test_garbage_behind_the_end_is_wiped() -> None:
+def test_garbage_after_the_last_record_is_zeroed() -> None:
     disk = SimDisk()
     content, entries = build(disk)
     path = tail_path(disk)
@@ -644,9 +644,9 @@ def test_garbage_behind_the_end_is_wiped() -> None:
     wal.close()
 
 
-def test_damage_in_an_earlier_segment_is_never_repaired() -> None:
+def test_corruption_in_an_earlier_segment_is_never_repaired() -> None:
     disk = SimDisk()
-    wal = new(disk)
+    wal = new_wal(disk)
     index = 0
     while len(segments(disk)) < 3:
         index += 1
@@ -654,26 +654,26 @@ def test_damage_in_an_earlier_segment_is_never_repaired() -> None:
         wal.sync()
     wal.close()
     path = "d/wal/" + segments(disk)[1]
-    whole = disk.content(path)
-    for cut in (len(whole) - 1, len(whole) - 500, 512, 100, 8, 3):
-        disk.write(path, whole[:cut])
+    intact = disk.content(path)
+    for cut in (len(intact) - 1, len(intact) - 500, 512, 100, 8, 3):
+        disk.write(path, intact[:cut])
         with pytest.raises(CorruptError):
             reopen(disk)
     for start in (512, 1024):
-        disk.write(path, whole[:start] + bytes(512) + whole[start + 512 :])
+        disk.write(path, intact[:start] + bytes(512) + intact[start + 512 :])
         with pytest.raises(CorruptError):
             reopen(disk)
-    disk.write(path, whole)
+    disk.write(path, intact)
     disk.remove("d/wal/" + segments(disk)[1])
     with pytest.raises(CorruptError, match="do not increase continuously"):
         reopen(disk)
 
 
 @pytest.mark.parametrize("part", range(4))
-def test_no_flipped_bit_gives_other_entries_or_loses_them(part: int) -> None:
-    """One bit of rot anywhere in a log: it is harmless (padding), or the log is refused; nothing is lost or changed."""
+def test_flipped_bit_never_silently_changes_or_loses_entries(part: int) -> None:
+    """A flipped bit anywhere in the WAL is either harmless (in padding) or raises CorruptError."""
     disk = SimDisk()
-    wal = new(disk, 1 << 14)
+    wal = new_wal(disk, 1 << 14)
     entries = [entry(1), Entry(1, 1, 2, b"conf"), Entry(0, 1, 3, None), entry(4, 2, 700), entry(5, 2), entry(6, 2)]
     for e in entries:
         wal.save(HardState(e.term, 9, e.index - 1), [e])
@@ -699,11 +699,11 @@ def test_no_flipped_bit_gives_other_entries_or_loses_them(part: int) -> None:
     assert keys(reopen(disk)[1].entries) == keys(entries)
 
 
-# ------------------------------------------------------------------------------------------------ crashes
+# Crashes and power failures
 
 
 def run_until_power_cut(disk: SimDisk, rng: random.Random, model: list[Entry]) -> list[Entry]:
-    """Write at random until the power goes. Returns the entries that were acknowledged; `model` gets what was saved."""
+    """Write random entries until the power fails, and add them to `model`. Return the acknowledged entries."""
     acknowledged: list[Entry] = list(model)
     try:
         disk.make_dirs("d")
@@ -718,7 +718,7 @@ def run_until_power_cut(disk: SimDisk, rng: random.Random, model: list[Entry]) -
         synced = True
         while True:
             if not synced:
-                wal.sync()  # as a member does before it saves entries again
+                wal.sync()  # a member always fsyncs before it saves more entries
             batch = []
             if model and rng.random() < 0.1:
                 # A new leader overwrites entries that were never acknowledged.
@@ -739,9 +739,9 @@ def run_until_power_cut(disk: SimDisk, rng: random.Random, model: list[Entry]) -
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("end", ["killed", "failed"])
-def test_a_batch_that_was_never_synced_is_durable_once_it_was_read(end: str, seed: int) -> None:
+def test_opening_the_wal_makes_unsynced_entries_durable(end: str, seed: int) -> None:
     disk = SimDisk(seed)
-    wal = new(disk, 1 << 16)
+    wal = new_wal(disk, 1 << 16)
     for index in range(1, 4):
         wal.save(HardState(1, 1, index), [entry(index)])
         wal.sync()
@@ -784,11 +784,11 @@ def test_acknowledged_entries_survive_power_cuts(seed: int) -> None:
         model = contents.entries
 
 
-def test_a_lost_directory_entry_never_loses_a_segment() -> None:
+def test_power_failure_during_segment_rotation_loses_no_synced_entries() -> None:
     """The name of a new segment is durable before anything in it is acknowledged (etcd issue 6368)."""
     for stop in range(1, 12):
         disk = SimDisk(stop)
-        wal = new(disk)
+        wal = new_wal(disk)
         index = 0
         while not wal.cut_due:
             index += 1
@@ -810,8 +810,8 @@ def test_a_lost_directory_entry_never_loses_a_segment() -> None:
 
 
 @pytest.mark.parametrize("batches", [1, 2, 5])
-def test_a_lost_sector_before_later_batches_is_damage(batches: int) -> None:
-    """With one batch behind it, it may be what a crash has left of that batch."""
+def test_lost_sector_is_corruption_if_several_batches_follow(batches: int) -> None:
+    """If at most one batch follows the affected one, the lost sector is treated as a torn write."""
     disk = MemoryDisk({})
     wal = Wal.create(disk, "d/wal", META, LOG)
     for index in range(1, 11):
@@ -824,10 +824,10 @@ def test_a_lost_sector_before_later_batches_is_damage(batches: int) -> None:
         wal.sync()
     wal.close()
     name = disk.list_dir("d/wal")[0]
-    lost = (ends[0] // 512 + 1) * 512  # a sector within the first of them
+    lost = (ends[0] // 512 + 1) * 512  # a sector inside the batch with entry 11
     disk.files[f"d/wal/{name}"].write_at(bytes(512), lost)
     if batches <= 2:
-        # Of the first nothing but its end and its state are left, and one batch more says nothing of when.
+        # One later batch does not prove that the affected batch had been fsynced.
         assert len(Wal.open(disk, "d/wal", WalSnapshot(), LOG)[1].entries) == 10
         return
     with pytest.raises(CorruptError, match="valid records of later batches follow") as caught:

@@ -22,7 +22,7 @@ VOTERS = ConfState([1])
 
 
 class Leaders:
-    """The leaders' log as the terms of its entries, the first `committed` of which are there for good."""
+    """The Raft log of successive leaders, as the term of each entry. The first `committed` entries never change."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
@@ -30,8 +30,8 @@ class Leaders:
         self.terms = [1]
         self.committed = 0
 
-    def resume(self, other: list[int]) -> None:
-        """Append, commit, or have another leader, whose log may be `other`."""
+    def advance(self, other: list[int]) -> None:
+        """Randomly append entries, commit, or elect a new leader, whose log may be `other`."""
         rng = self.rng
         if rng.random() < 0.3:
             if other[: self.committed] == self.terms[: self.committed]:
@@ -44,7 +44,7 @@ class Leaders:
 
 
 class Follower:
-    """A member's log on its disk. `possible` are the logs that a crash may leave."""
+    """A follower with a WAL on a simulated disk. `possible` lists the Raft logs that a crash may leave."""
 
     def __init__(self, leaders: Leaders, disk: SimDisk) -> None:
         self.leaders = leaders
@@ -65,26 +65,26 @@ class Follower:
         return [entry(index, self.leaders.terms[index - 1], size) for index in range(start + 1, end + 1)]
 
     def append(self) -> None:
-        """Take what the leader sends: from the first entry that differs on."""
-        theirs = self.leaders.terms
-        end = self.rng.randrange(self.commit, len(theirs) + 1)
+        """Save the leader's entries, starting at the first one that differs from the follower's log."""
+        leader_terms = self.leaders.terms
+        end = self.rng.randrange(self.commit, len(leader_terms) + 1)
         same = 0
-        while same < min(end, len(self.terms)) and self.terms[same] == theirs[same]:
+        while same < min(end, len(self.terms)) and self.terms[same] == leader_terms[same]:
             same += 1
         if same < end:
-            self.possible += [theirs[:last] for last in range(same + 1, end + 1)]
+            self.possible += [leader_terms[:last] for last in range(same + 1, end + 1)]
         commit = max(self.commit, min(self.leaders.committed, end))
         self.wal.save(HardState(self.leaders.term, 0, commit), self.entries(same, end))
         self.wal.sync()
         self.commit = commit
-        self.settle(theirs[:end] if same < end else self.terms)
+        self.settle(leader_terms[:end] if same < end else self.terms)
 
     def settle(self, terms: list[int]) -> None:
         self.terms = terms
         self.possible = [terms]
 
     def take_snapshot(self) -> None:
-        """As it does by itself every so many entries."""
+        """Take a local snapshot at a random committed index."""
         index = self.rng.randrange(self.snapshot, self.commit + 1)
         if index > self.snapshot:
             snapshot = Snapshot(b"", index, self.terms[index - 1], VOTERS)
@@ -94,21 +94,21 @@ class Follower:
             self.wal.release_to(index)
 
     def receive_snapshot(self) -> None:
-        """From the leader: it replaces the log, unless that has its last entry."""
-        theirs, index = self.leaders.terms, self.leaders.committed
-        if index <= self.commit or self.terms[:index] == theirs[:index]:
+        """Replace the log with the leader's snapshot, unless the log already has the snapshot's last entry."""
+        leader_terms, index = self.leaders.terms, self.leaders.committed
+        if index <= self.commit or self.terms[:index] == leader_terms[:index]:
             return
-        last = self.rng.randrange(index, len(theirs) + 1)
-        self.possible += [theirs[:end] for end in range(index, last + 1)]
+        last = self.rng.randrange(index, len(leader_terms) + 1)
+        self.possible += [leader_terms[:end] for end in range(index, last + 1)]
         state = HardState(self.leaders.term, 0, index)
-        snapshot = Snapshot(b"", index, theirs[index - 1], VOTERS)
+        snapshot = Snapshot(b"", index, leader_terms[index - 1], VOTERS)
         save_received(self.disk, "d/snap", self.wal, LOG, snapshot, state, self.entries(index, last), self.times)
         self.commit = self.snapshot = index
-        self.settle(theirs[:last])
+        self.settle(leader_terms[:last])
         self.wal.release_to(index)
 
     def restart(self) -> None:
-        """After a crash: what is read must be possible."""
+        """Reopen the WAL after a crash, and check that it holds one of the logs in `possible`."""
         found = snapfile.load_newest(self.disk, "d/snap", valid_snapshots(self.disk, "d/wal", LOG), LOG)
         start = WalSnapshot() if found is None else WalSnapshot(found.index, found.term, found.conf_state)
         self.wal, contents = Wal.open(self.disk, "d/wal", start, LOG, WalOptions(segment_bytes=4096))
@@ -122,7 +122,7 @@ class Follower:
 
 
 @pytest.mark.parametrize("seed", range(100))
-def test_a_followers_log_after_crashes_is_what_raft_left(seed: int) -> None:
+def test_follower_recovers_a_valid_raft_log_after_random_crashes(seed: int) -> None:
     rng = random.Random(seed)
     disk = SimDisk(seed)
     leaders = Leaders(rng)
@@ -131,7 +131,7 @@ def test_a_followers_log_after_crashes_is_what_raft_left(seed: int) -> None:
         disk.stop_at(rng.randrange(1, 120))
         try:
             while True:
-                leaders.resume(follower.terms)
+                leaders.advance(follower.terms)
                 rng.choice((follower.append, follower.append, follower.take_snapshot, follower.receive_snapshot))()
                 if rng.random() < 0.1:
                     purge(disk, 1)

@@ -1,4 +1,4 @@
-"""What the transport tests share: a clock, a small service of every kind of method, and raw frames."""
+"""Helpers for the transport tests: a fake clock, an echo service with each kind of gRPC method, and frame parsers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Clock:
 
 
 class EchoService:
-    """One method of each kind under /test.Echo/, and the calls that it has seen."""
+    """A gRPC service under /test.Echo/ with unary and streaming methods. It records the calls that it receives."""
 
     def __init__(self, router: Router) -> None:
         self.calls: list[ServerCall] = []
@@ -59,7 +59,7 @@ class EchoService:
         raise ZeroDivisionError("the service's own bug")
 
     def server_stream(self, call: ServerCall) -> None:
-        """Answer the message b"COUNT SIZE" with so many messages of that size."""
+        """Respond to the message b"COUNT SIZE" with COUNT messages of SIZE bytes."""
 
         def on_message(message: bytes) -> None:
             count, size = message.split()
@@ -83,7 +83,7 @@ class EchoService:
 
 
 class Server:
-    """A server connection with the service behind it."""
+    """A server-side connection that serves the echo service."""
 
     def __init__(self, limits: Limits | None = None) -> None:
         self.clock = Clock()
@@ -125,7 +125,7 @@ def goaway_of(data: bytes) -> tuple[int, bytes] | None:
 
 
 def resets_of(data: bytes) -> dict[int, int]:
-    """Return the code by stream of each RST_STREAM in some output."""
+    """Return the error code of each RST_STREAM frame in `data`, by stream ID."""
     return {
         sid: int.from_bytes(payload, "big") for kind, _, sid, payload in split_frames(data) if kind == frames.RST_STREAM
     }

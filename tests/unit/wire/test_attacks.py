@@ -1,7 +1,7 @@
-"""What a hostile client may try: each attempt ends with the code of RFC 9113, and costs bounded memory until then.
+"""Protocol violations and abuse by a client get the error code from RFC 9113, and use bounded memory.
 
 The table follows RFC 9113 (as h2spec does) and the attacks listed for HTTP/2 servers: rapid reset (CVE-2023-44487),
-CONTINUATION flood (CVE-2023-45288), HPACK bomb, floods of control frames, window games, hoarded and half-sent messages.
+CONTINUATION flood (CVE-2023-45288), HPACK bomb, control frame floods, flow-control abuse and incomplete messages.
 """
 
 import gzip
@@ -55,7 +55,7 @@ def call(stream: int, path: bytes = b"/test.Echo/Unary") -> bytes:
     return headers(stream, path) + data(stream, b"")
 
 
-def greeted(limits: Limits | None = None) -> Server:
+def connected_server(limits: Limits | None = None) -> Server:
     server = Server(limits)
     server.conn.receive(HELLO)
     server.conn.take_output()
@@ -119,7 +119,7 @@ CONNECTION_ERRORS = {
 
 
 @pytest.mark.parametrize("name", CONNECTION_ERRORS)
-def test_violations_that_end_the_connection(name):
+def test_connection_level_violation_gets_goaway(name):
     attack, code = CONNECTION_ERRORS[name]
     server = Server()
     server.conn.receive(attack)
@@ -133,7 +133,7 @@ def block(*pairs: tuple[bytes, bytes]) -> bytes:
     return frame(HEADERS, 5, 1, encode_fields(list(pairs)))
 
 
-GOOD = fields()
+VALID_FIELDS = fields()
 STREAM_ERRORS = {
     "DATA after END_STREAM": (call(1, b"/test.Echo/Hang") + data(1, b""), frames.STREAM_CLOSED),
     "HEADERS after END_STREAM": (call(1, b"/test.Echo/Hang") + headers(1), frames.STREAM_CLOSED),
@@ -143,30 +143,30 @@ STREAM_ERRORS = {
     "stream window overflow": (OPEN + frames.window_update(1, 2**31 - 1), frames.FLOW_CONTROL_ERROR),
     "PRIORITY of 4 bytes": (OPEN + frame(PRIORITY, 0, 1, bytes(4)), frames.FRAME_SIZE_ERROR),
     "PRIORITY on itself": (OPEN + frame(PRIORITY, 0, 1, u32(1) + b"\0"), frames.PROTOCOL_ERROR),
-    "no :path": (block(*[f for f in GOOD if f[0] != b":path"]), frames.PROTOCOL_ERROR),
-    "empty :path": (block(*[(k, b"" if k == b":path" else v) for k, v in GOOD]), frames.PROTOCOL_ERROR),
-    "no :method": (block(*GOOD[1:]), frames.PROTOCOL_ERROR),
-    "no :scheme": (block(GOOD[0], *GOOD[2:]), frames.PROTOCOL_ERROR),
-    "two :path": (block((b":path", b"/a"), *GOOD), frames.PROTOCOL_ERROR),
-    "unknown pseudo-field": (block((b":secret", b"a"), *GOOD), frames.PROTOCOL_ERROR),
-    ":status in a request": (block((b":status", b"200"), *GOOD), frames.PROTOCOL_ERROR),
-    "pseudo-field behind a field": (block(*GOOD, (b":authority", b"x")), frames.PROTOCOL_ERROR),
-    "upper-case name": (block(*GOOD, (b"X-A", b"b")), frames.PROTOCOL_ERROR),
-    "space in a name": (block(*GOOD, (b"x a", b"b")), frames.PROTOCOL_ERROR),
-    "newline in a value": (block(*GOOD, (b"x-a", b"b\nc")), frames.PROTOCOL_ERROR),
-    "connection": (block(*GOOD, (b"connection", b"close")), frames.PROTOCOL_ERROR),
-    "transfer-encoding": (block(*GOOD, (b"transfer-encoding", b"chunked")), frames.PROTOCOL_ERROR),
-    "te: gzip": (block(*GOOD[:-1], (b"te", b"gzip")), frames.PROTOCOL_ERROR),
-    "content-length too large": (block(*GOOD, (b"content-length", b"5")), frames.PROTOCOL_ERROR),
-    "two content-lengths": (block(*GOOD, (b"content-length", b"0"), (b"content-length", b"5")), 1),
-    "content-length of letters": (block(*GOOD, (b"content-length", b"five")), frames.PROTOCOL_ERROR),
+    "no :path": (block(*[f for f in VALID_FIELDS if f[0] != b":path"]), frames.PROTOCOL_ERROR),
+    "empty :path": (block(*[(k, b"" if k == b":path" else v) for k, v in VALID_FIELDS]), frames.PROTOCOL_ERROR),
+    "no :method": (block(*VALID_FIELDS[1:]), frames.PROTOCOL_ERROR),
+    "no :scheme": (block(VALID_FIELDS[0], *VALID_FIELDS[2:]), frames.PROTOCOL_ERROR),
+    "two :path": (block((b":path", b"/a"), *VALID_FIELDS), frames.PROTOCOL_ERROR),
+    "unknown pseudo-field": (block((b":secret", b"a"), *VALID_FIELDS), frames.PROTOCOL_ERROR),
+    ":status in a request": (block((b":status", b"200"), *VALID_FIELDS), frames.PROTOCOL_ERROR),
+    "pseudo-field after a regular field": (block(*VALID_FIELDS, (b":authority", b"x")), frames.PROTOCOL_ERROR),
+    "upper-case name": (block(*VALID_FIELDS, (b"X-A", b"b")), frames.PROTOCOL_ERROR),
+    "space in a name": (block(*VALID_FIELDS, (b"x a", b"b")), frames.PROTOCOL_ERROR),
+    "newline in a value": (block(*VALID_FIELDS, (b"x-a", b"b\nc")), frames.PROTOCOL_ERROR),
+    "connection": (block(*VALID_FIELDS, (b"connection", b"close")), frames.PROTOCOL_ERROR),
+    "transfer-encoding": (block(*VALID_FIELDS, (b"transfer-encoding", b"chunked")), frames.PROTOCOL_ERROR),
+    "te: gzip": (block(*VALID_FIELDS[:-1], (b"te", b"gzip")), frames.PROTOCOL_ERROR),
+    "content-length too large": (block(*VALID_FIELDS, (b"content-length", b"5")), frames.PROTOCOL_ERROR),
+    "two content-lengths": (block(*VALID_FIELDS, (b"content-length", b"0"), (b"content-length", b"5")), 1),
+    "content-length of letters": (block(*VALID_FIELDS, (b"content-length", b"five")), frames.PROTOCOL_ERROR),
 }
 
 
 @pytest.mark.parametrize("name", STREAM_ERRORS)
-def test_violations_that_end_the_stream(name):
+def test_stream_level_violation_resets_only_that_stream(name):
     attack, code = STREAM_ERRORS[name]
-    server = greeted()
+    server = connected_server()
     server.conn.receive(attack)
     assert not server.conn.closed
     assert resets_of(server.conn.take_output()) == {1: code}
@@ -176,8 +176,8 @@ def test_violations_that_end_the_stream(name):
     assert server.method("Unary").handled[0] == 1
 
 
-def test_frames_of_a_stream_that_we_have_reset_are_passed_over():
-    server = greeted()
+def test_frames_on_a_stream_reset_by_the_server_are_ignored():
+    server = connected_server()
     server.conn.receive(headers(1, b"/no.Such/Method"))
     assert resets_of(server.conn.take_output()) == {1: frames.NO_ERROR}
     server.conn.receive(data(1, b"x" * 100, end=False) + frames.window_update(1, 5) + frame(RST_STREAM, 0, 1, u32(8)))
@@ -188,7 +188,7 @@ def test_frames_of_a_stream_that_we_have_reset_are_passed_over():
 
 
 def test_unknown_frames_settings_and_priorities_are_ignored():
-    server = greeted()
+    server = connected_server()
     server.conn.receive(frame(99, 0xFF, 0, b"x") + frames.settings_frame([(99, 7), (1, 0), (6, 1)]))
     server.conn.receive(frame(PRIORITY, 0, 77, u32(5) + b"\x10"))
     padded = frame(HEADERS, 0x2C, 1, b"\x03" + u32(0) + b"\0" + encode_fields(fields()) + b"pad")
@@ -197,11 +197,11 @@ def test_unknown_frames_settings_and_priorities_are_ignored():
     assert not server.conn.closed
 
 
-def test_a_client_that_ignores_the_windows():
+def test_exceeding_a_window_is_a_flow_control_error():
     limits = Limits(max_receive_bytes=1000)
     limits.stream_window = 65535
     limits.connection_window = 200_000
-    server = greeted(limits)
+    server = connected_server(limits)
     server.conn.receive(headers(1, b"/test.Echo/Bidi"))
     server.conn.streams[1].paused = True
     for _ in range(5):
@@ -209,13 +209,13 @@ def test_a_client_that_ignores_the_windows():
     assert resets_of(server.conn.take_output()) == {1: frames.FLOW_CONTROL_ERROR}
     limits.connection_window = 65535
     limits.max_frame_bytes = 100_000
-    server = greeted(limits)
+    server = connected_server(limits)
     server.conn.receive(headers(1, b"/test.Echo/ClientStream") + frame(DATA, 0, 1, b"x" * 70_000))
     assert goaway_of(server.conn.take_output())[0] == frames.FLOW_CONTROL_ERROR
 
 
-def test_rapid_reset():
-    server = greeted()
+def test_rapid_reset_attack_closes_the_connection():
+    server = connected_server()
     for number in range(20_000):
         server.conn.receive(call(2 * number + 1, b"/test.Echo/Hang") + frame(RST_STREAM, 0, 2 * number + 1, u32(8)))
         if server.conn.closed:
@@ -226,8 +226,8 @@ def test_rapid_reset():
     assert server.conn.streams == {}
 
 
-def test_resets_at_a_civil_pace_are_fine():
-    server = greeted()
+def test_stream_resets_at_a_moderate_rate_are_allowed():
+    server = connected_server()
     for number in range(3000):
         server.clock.now_ns += SECOND // 150
         server.conn.receive(call(2 * number + 1, b"/test.Echo/Hang") + frame(RST_STREAM, 0, 2 * number + 1, u32(8)))
@@ -235,13 +235,13 @@ def test_resets_at_a_civil_pace_are_fine():
     assert not server.conn.closed
 
 
-def test_continuation_floods_by_count_and_by_size():
-    server = greeted()
+def test_too_many_or_too_large_continuation_frames_close_the_connection():
+    server = connected_server()
     server.conn.receive(frame(HEADERS, 0, 1, b""))
     for _ in range(1000):
         server.conn.receive(frame(CONTINUATION, 0, 1, b""))
     assert goaway_of(server.conn.take_output())[0] == frames.ENHANCE_YOUR_CALM
-    server = greeted()
+    server = connected_server()
     server.conn.receive(frame(HEADERS, 0, 1, b""))
     for _ in range(70):
         server.conn.receive(frame(CONTINUATION, 0, 1, b"\x82" * 16000))
@@ -250,18 +250,18 @@ def test_continuation_floods_by_count_and_by_size():
     assert server.stats.requests.used == 0
 
 
-def test_a_large_but_civil_header_block_over_continuations():
-    server = greeted()
+def test_large_header_block_in_continuation_frames_is_accepted():
+    server = connected_server()
     blob = encode_fields(fields(b"/test.Echo/Meta", (b"x-big", b"v" * 40_000)))
     server.conn.receive(frame(HEADERS, 0, 1, blob[:10_000]))
     server.conn.receive(frame(CONTINUATION, 0, 1, blob[10_000:26_000]))
     server.conn.receive(frame(CONTINUATION, FLAG_END_HEADERS, 1, blob[26_000:]) + data(1, b"x-big"))
     assert server.method("Meta").handled[0] == 1
-    assert len(server.conn._heads) == 0  # too large to keep
+    assert len(server.conn._heads) == 0  # the header block is too large to be cached
 
 
-def test_hpack_bomb():
-    server = greeted()
+def test_hpack_bomb_closes_the_connection():
+    server = connected_server()
     bomb = b"\x40\x01a" + encode_integer(4000, 0x7F, 0) + b"z" * 4000 + b"\xbe" * 12_000
     server.conn.receive(frame(HEADERS, FLAG_END_HEADERS, 1, bomb))
     assert goaway_of(server.conn.take_output()) == (frames.ENHANCE_YOUR_CALM, b"header list too large")
@@ -286,15 +286,15 @@ FLOODS = {
 
 
 @pytest.mark.parametrize("name", FLOODS)
-def test_floods_of_cheap_frames(name):
-    server = greeted()
+def test_flood_of_control_or_empty_frames_closes_the_connection(name):
+    server = connected_server()
     server.conn.receive(headers(1, b"/test.Echo/Bidi") + headers(3) + frame(RST_STREAM, 0, 3, u32(8)))
     server.conn.take_output()
-    most = 0
+    peak_bytes = 0
     for number in range(20_000):
         piece = FLOODS[name] or frame(HEADERS, 5, 5 + 2 * number, b"\x82")
         server.conn.receive(piece)
-        most = max(most, server.conn.out_bytes)
+        peak_bytes = max(peak_bytes, server.conn.out_bytes)
         if number % 10 == 0 and not server.conn.closed:
             server.conn.take_output()
         if server.conn.closed:
@@ -302,13 +302,13 @@ def test_floods_of_cheap_frames(name):
     assert server.conn.closed
     assert number <= server.limits.control_burst + 10
     assert goaway_of(server.conn.take_output())[0] == frames.ENHANCE_YOUR_CALM
-    assert most < 100_000
+    assert peak_bytes < 100_000
 
 
-def test_control_frames_whose_answers_are_never_read():
+def test_connection_is_closed_when_client_never_reads_ping_acks():
     limits = Limits()
     limits.control_burst = 10**9
-    server = greeted(limits)
+    server = connected_server(limits)
     server.limits.max_ping_strikes = 10**9
     for _ in range(100_000):
         server.conn.receive(FLOODS["PING"])
@@ -318,8 +318,8 @@ def test_control_frames_whose_answers_are_never_read():
     assert server.conn.out_bytes == 0
 
 
-def test_window_updates_earned_by_data_are_no_flood():
-    server = greeted()
+def test_window_updates_for_received_data_are_not_a_flood():
+    server = connected_server()
     server.conn.receive(headers(1, b"/test.Echo/Bidi") + frames.window_update(0, 1 << 30))
     server.conn.receive(frames.window_update(1, 1 << 30))
     for _ in range(12_000):
@@ -328,8 +328,8 @@ def test_window_updates_earned_by_data_are_no_flood():
     assert not server.conn.closed
 
 
-def test_hoarded_streams_are_refused():
-    server = greeted(Limits(max_concurrent_streams=50))
+def test_streams_beyond_max_concurrent_streams_are_refused():
+    server = connected_server(Limits(max_concurrent_streams=50))
     for number in range(100):
         server.conn.receive(headers(2 * number + 1, b"/test.Echo/Bidi"))
     assert len(server.conn.streams) == 50
@@ -338,10 +338,10 @@ def test_hoarded_streams_are_refused():
     assert len(refused) == 50
 
 
-def test_half_sent_messages_share_a_budget():
+def test_incomplete_messages_share_a_memory_budget():
     limits = Limits()
     limits.max_assembly_bytes = 1_000_000
-    server = greeted(limits)
+    server = connected_server(limits)
     half = b"\0" + u32(2_000_000) + b"x" * 16_000
     for number in range(100):
         stream = 2 * number + 1
@@ -354,8 +354,8 @@ def test_half_sent_messages_share_a_budget():
     assert server.conn.held_bytes == 0
 
 
-def test_gzip_bomb():
-    server = greeted()
+def test_gzip_bomb_is_rejected():
+    server = connected_server()
     bomb = gzip.compress(b"\0" * (50 << 20))
     head = frame(HEADERS, 4, 1, encode_fields(fields(b"/test.Echo/Unary", (b"grpc-encoding", b"gzip"))))
     body = b"\1" + u32(len(bomb)) + bomb
@@ -365,11 +365,11 @@ def test_gzip_bomb():
     assert b"larger than max 2097152" in server.conn.take_output()
 
 
-def test_a_client_that_reads_nothing_holds_only_its_own_answers():
+def test_requests_are_paused_while_client_reads_no_responses():
     limits = Limits()
     limits.output_high_bytes = 100_000
     limits.max_queued_bytes = 500_000
-    server = greeted(limits)
+    server = connected_server(limits)
     server.conn.receive(frames.window_update(0, 1 << 30) + frames.settings_frame([(4, 1 << 30)]))
     server.conn.take_output()
     for number in range(200):
@@ -383,14 +383,14 @@ def test_a_client_that_reads_nothing_holds_only_its_own_answers():
     assert server.conn.backlog() == 0
 
 
-def test_time_limits():
+def test_incomplete_preface_or_frame_times_out():
     server = Server()
     server.conn.receive(frames.PREFACE[:10])
     server.clock.now_ns += 11 * SECOND
     server.conn.tick(server.clock.now_ns)
     assert server.conn.closed
     for unfinished in (headers(1)[:20], frame(HEADERS, 0, 1, b"\x83")):
-        server = greeted()
+        server = connected_server()
         server.conn.receive(unfinished)
         for _ in range(70):
             server.clock.now_ns += SECOND
@@ -398,8 +398,8 @@ def test_time_limits():
         assert server.conn.close_text == "unfinished frame"
 
 
-def test_kept_header_blocks_are_few():
-    server = greeted()
+def test_header_block_cache_is_bounded():
+    server = connected_server()
     for number in range(2000):
         block = encode_fields(fields(b"/test.Echo/Unary", (b"x-n", b"%d" % number)))
         server.conn.receive(frame(HEADERS, 4, 2 * number + 1, block) + data(2 * number + 1, b""))
@@ -408,10 +408,10 @@ def test_kept_header_blocks_are_few():
     assert server.method("Unary").handled[0] == 2000
 
 
-def test_remembered_resets_and_gaps_are_few():
+def test_tracking_of_reset_and_skipped_stream_ids_is_bounded():
     limits = Limits()
     limits.control_burst = 10**9
-    server = greeted(limits)
+    server = connected_server(limits)
     for number in range(3000):
         server.conn.receive(headers(4 * number + 1, b"/no.Such/Method"))
         server.conn.take_output()

@@ -1,4 +1,4 @@
-"""The client's role: against our own server's role, and against the h2 library as server."""
+"""The gRPC client connection, tested against Quorate's server and against the h2 library as a server."""
 
 import h2.config
 import h2.connection
@@ -15,7 +15,7 @@ from tests.unit.wire.rig import SECOND, Clock, Server, goaway_of, grpc_message, 
 
 
 class Call:
-    """A call of the client with what came back."""
+    """A client call that records its response headers, messages and status."""
 
     def __init__(self, conn: ClientConnection, method: str, headers=(), timeout_ns: int = 0) -> None:
         self.headers = None
@@ -53,17 +53,17 @@ class Pair:
 
     def turn(self) -> None:
         while True:
-            there = self.conn.take_output()
-            if there:
-                self.server.conn.receive(there)
-            back = self.server.conn.take_output()
-            if back:
-                self.conn.receive(back)
-            if not there and not back:
+            to_server = self.conn.take_output()
+            if to_server:
+                self.server.conn.receive(to_server)
+            to_client = self.server.conn.take_output()
+            if to_client:
+                self.conn.receive(to_client)
+            if not to_server and not to_client:
                 return
 
 
-def test_all_kinds_of_calls():
+def test_unary_streaming_and_failing_calls_complete():
     pair = Pair()
     unary = Call(pair.conn, "Unary").request(b"hello")
     stream = Call(pair.conn, "ServerStream").request(b"3 5")
@@ -94,7 +94,7 @@ def test_metadata_reaches_the_service():
     assert call.messages == [b"t" * 40_000]
 
 
-def test_big_messages_cross_the_windows_both_ways():
+def test_messages_larger_than_flow_control_window_are_sent_and_received():
     pair = Pair()
     unary = Call(pair.conn, "Unary").request(b"u" * 2_000_000)
     stream = Call(pair.conn, "ServerStream").request(b"5 3000000")
@@ -104,7 +104,7 @@ def test_big_messages_cross_the_windows_both_ways():
     assert pair.conn.held_bytes == 0
 
 
-def test_deadlines_are_sent_and_kept_on_our_side_too():
+def test_deadline_is_sent_to_the_server_and_enforced_by_the_client():
     pair = Pair()
     call = Call(pair.conn, "Hang", timeout_ns=SECOND).request(b"")
     pair.turn()
@@ -116,7 +116,7 @@ def test_deadlines_are_sent_and_kept_on_our_side_too():
     assert pair.server.method("Hang").handled[errors.CANCELED] == 1
 
 
-def test_a_server_s_cancellation_behind_the_deadline_is_its_effect():
+def test_server_cancellation_after_deadline_is_reported_as_deadline_exceeded():
     pair = Pair()
     call = Call(pair.conn, "Hang", timeout_ns=SECOND).request(b"")
     pair.turn()
@@ -138,7 +138,7 @@ def test_cancel_resets_the_stream():
     assert len(pair.server.service.ended) == 1
 
 
-def test_calls_beyond_the_limit_wait_their_turn():
+def test_calls_beyond_max_concurrent_streams_are_queued():
     pair = Pair(Limits(max_concurrent_streams=2))
     pair.turn()
     calls = [Call(pair.conn, "Hang").request(b"%d" % number) for number in range(5)]
@@ -156,7 +156,7 @@ def test_calls_beyond_the_limit_wait_their_turn():
     assert len(pair.server.service.hanging) == 5
 
 
-def test_a_connection_that_retires_gives_back_what_waits_and_closes_behind_the_rest():
+def test_retired_connection_fails_queued_calls_and_closes_after_active_calls():
     pair = Pair(Limits(max_concurrent_streams=1))
     pair.turn()
     open_one, waiting = [Call(pair.conn, "Hang").request(b"x") for _ in range(2)]
@@ -172,15 +172,15 @@ def test_a_connection_that_retires_gives_back_what_waits_and_closes_behind_the_r
     assert pair.conn.closed
 
 
-def test_graceful_drain_of_the_server():
+def test_graceful_server_shutdown_finishes_active_calls_and_fails_new_ones():
     pair = Pair()
-    gone = []
-    pair.conn.went_away = lambda code, debug: gone.append((code, debug))
+    goaways = []
+    pair.conn.went_away = lambda code, debug: goaways.append((code, debug))
     slow = Call(pair.conn, "Hang").request(b"slow")
     pair.turn()
     pair.server.conn.drain()
     pair.turn()
-    assert gone == [(0, b"graceful_stop"), (0, b"")]
+    assert goaways == [(0, b"graceful_stop"), (0, b"")]
     late = Call(pair.conn, "Unary").request(b"x")
     assert late.outcome()[0] == errors.UNAVAILABLE
     assert late.call.unprocessed
@@ -202,7 +202,7 @@ def test_a_lost_connection_fails_every_call():
     assert not calls[0].call.unprocessed
 
 
-def test_close_says_goodbye():
+def test_close_sends_goaway():
     pair = Pair()
     pair.turn()
     pair.conn.close()
@@ -210,7 +210,7 @@ def test_close_says_goodbye():
     assert goaway_of(pair.conn.take_output()) == (0, b"")
 
 
-# Against the h2 library
+# Tests with the h2 library as the server
 
 
 class H2Server:
@@ -223,21 +223,21 @@ class H2Server:
 
     def turn(self) -> None:
         while True:
-            there = self.conn.take_output()
-            if there:
-                self.events += self.h2.receive_data(there)
-            back = self.h2.data_to_send()
-            if back:
-                self.conn.receive(back)
-            if not there and not back:
+            to_server = self.conn.take_output()
+            if to_server:
+                self.events += self.h2.receive_data(to_server)
+            to_client = self.h2.data_to_send()
+            if to_client:
+                self.conn.receive(to_client)
+            if not to_server and not to_client:
                 return
 
 
-def answer(server: H2Server, stream: int, fields, end=False) -> None:
+def respond(server: H2Server, stream: int, fields, end=False) -> None:
     server.h2.send_headers(stream, fields, end_stream=end)
 
 
-def test_the_request_that_h2_sees():
+def test_h2_server_receives_valid_grpc_request():
     server = H2Server()
     Call(server.conn, "Unary", [(b"x-a", b"b")], timeout_ns=3 * SECOND).request(b"hi")
     server.turn()
@@ -263,27 +263,27 @@ def test_the_request_that_h2_sees():
         ([(b":status", b"200"), (b"grpc-status", b"x")], (2, "unexpected HTTP status code received from server: 200")),
     ],
 )
-def test_answers_without_a_body(fields, outcome):
+def test_headers_only_response_is_mapped_to_grpc_status(fields, outcome):
     server = H2Server()
     call = Call(server.conn, "Unary").request(b"")
     server.turn()
-    answer(server, 1, fields, end=True)
+    respond(server, 1, fields, end=True)
     server.turn()
     assert call.outcome() == outcome
     assert server.conn.streams == {}
 
 
-def test_answers_that_break_the_rules():
+def test_invalid_or_reset_responses_fail_with_matching_grpc_status():
     server = H2Server()
     calls = [Call(server.conn, "Unary").request(b"") for _ in range(5)]
     server.turn()
     for stream in (1, 3, 7, 9):
-        answer(server, stream, [(b":status", b"200"), (b"content-type", b"application/grpc")])
-    server.h2.send_data(1, b"", end_stream=True)  # no trailers
-    server.h2.send_data(3, b"\0" + (5000).to_bytes(4, "big"))  # over our limit
+        respond(server, stream, [(b":status", b"200"), (b"content-type", b"application/grpc")])
+    server.h2.send_data(1, b"", end_stream=True)  # the stream ends without trailers
+    server.h2.send_data(3, b"\0" + (5000).to_bytes(4, "big"))  # the message exceeds the client's size limit
     server.h2.reset_stream(5, frames.REFUSED_STREAM)
     server.h2.send_data(7, b"\0\0")
-    server.h2.send_headers(7, [(b"grpc-status", b"0")], end_stream=True)  # inside a message
+    server.h2.send_headers(7, [(b"grpc-status", b"0")], end_stream=True)  # trailers in the middle of a message
     server.h2.reset_stream(9, frames.ENHANCE_YOUR_CALM)
     server.turn()
     assert calls[0].outcome() == (13, "server closed the stream without sending trailers")
@@ -296,7 +296,7 @@ def test_answers_that_break_the_rules():
     assert server.conn.held_bytes == 0
 
 
-def test_goaway_fails_what_the_server_has_not_seen():
+def test_goaway_fails_calls_that_the_server_has_not_processed():
     server = H2Server()
     calls = [Call(server.conn, "Unary").request(b"") for _ in range(3)]
     server.turn()
@@ -317,7 +317,7 @@ def test_goaway_fails_what_the_server_has_not_seen():
         frames.settings_frame([(frames.SET_ENABLE_PUSH, 1)]),
     ],
 )
-def test_violations_of_the_server_end_the_connection(attack):
+def test_protocol_violation_by_server_closes_the_connection(attack):
     server = H2Server()
     call = Call(server.conn, "Unary").request(b"")
     server.turn()
@@ -327,7 +327,7 @@ def test_violations_of_the_server_end_the_connection(attack):
     assert call.outcome()[0] == errors.UNAVAILABLE
 
 
-def test_data_before_headers_and_a_second_head():
+def test_data_before_headers_or_duplicate_headers_reset_the_stream():
     server = H2Server()
     calls = [Call(server.conn, "Unary").request(b"") for _ in range(2)]
     server.turn()
@@ -337,7 +337,7 @@ def test_data_before_headers_and_a_second_head():
     assert resets_of(server.conn.take_output()) == {1: frames.PROTOCOL_ERROR, 3: frames.PROTOCOL_ERROR}
 
 
-def test_keepalive_pings_only_with_calls():
+def test_keepalive_pings_are_sent_only_while_calls_are_active():
     server = H2Server()
     server.conn.limits.keepalive_ns = 10 * SECOND
     server.turn()
@@ -362,7 +362,7 @@ def test_keepalive_pings_only_with_calls():
     assert call.outcome()[0] == errors.UNAVAILABLE
 
 
-def test_the_last_message_and_the_end_share_a_frame() -> None:
+def test_last_message_and_end_stream_flag_share_a_frame() -> None:
     pair = Pair()
     pair.turn()
     call = Call(pair.conn, "Unary")
@@ -378,10 +378,10 @@ def test_the_last_message_and_the_end_share_a_frame() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 16_379, 16_380, 70_000, 300_000])
-def test_last_messages_of_any_size_arrive(size: int) -> None:
+def test_final_request_message_of_any_size_is_delivered(size: int) -> None:
     pair = Pair()
     waiting = []
-    for _ in range(3):  # before the server's greeting, and beyond what windows take at once
+    for _ in range(3):  # sent before the server's SETTINGS, so large messages exceed the initial window
         waiting.append(Call(pair.conn, "Unary"))
         waiting[-1].call.send_last(b"x" * size)
         waiting[-1].call.send(b"more")
@@ -391,8 +391,8 @@ def test_last_messages_of_any_size_arrive(size: int) -> None:
         assert [len(message) for message in call.messages] == [size]
 
 
-def test_equal_blocks_mean_what_the_table_says_now() -> None:
-    """The server names its status by the newest entry of its table, which changes between two calls."""
+def test_identical_header_blocks_are_decoded_with_the_current_hpack_table() -> None:
+    """The server encodes grpc-status as a reference to the newest HPACK table entry, which changes between calls."""
     conn = ClientConnection(Limits(2**31 - 1), Clock(), TransportStats(), b"localhost")
     conn.receive(frames.settings_frame([]))
     newest = bytes([0x80 | 62])
@@ -406,7 +406,7 @@ def test_equal_blocks_mean_what_the_table_says_now() -> None:
     assert outcomes == [5, 5, 7, 7]
 
 
-def test_a_call_that_new_settings_let_go_leaves_behind_their_acknowledgement() -> None:
+def test_call_unblocked_by_new_settings_is_sent_after_the_settings_ack() -> None:
     conn = ClientConnection(Limits(2**31 - 1), Clock(), TransportStats(), b"localhost")
     conn.receive(frames.settings_frame([(frames.SET_MAX_CONCURRENT_STREAMS, 1)]))
     for _ in range(2):

@@ -1,4 +1,4 @@
-"""What one client may take from the others: time of a turn, and memory for replies that are not read."""
+"""Limits on each client's share of event-loop time, and of the memory for unread responses."""
 
 import gzip
 
@@ -16,7 +16,7 @@ def block_of(path, **more):
     return encode_fields([(name.encode(), value.encode()) for name, value in request_fields(path, **more)])
 
 
-def test_a_request_that_waits_is_forgotten_when_it_is_reset():
+def test_queued_request_is_dropped_when_its_stream_is_reset():
     limits = Limits()
     limits.max_queued_bytes = 1000
     limits.free_streams = 0
@@ -38,7 +38,7 @@ def test_a_request_that_waits_is_forgotten_when_it_is_reset():
     assert server.stats.unsent.used == 0
 
 
-def test_no_connection_holds_up_the_others_for_longer_than_its_slice():
+def test_connection_yields_to_others_after_its_time_slice():
     server = Server()
 
     def slow(call, message):
@@ -62,7 +62,7 @@ def test_no_connection_holds_up_the_others_for_longer_than_its_slice():
     assert method.handled[0] == 100
 
 
-def test_when_too_much_waits_to_be_read_who_reads_nothing_is_cut_off():
+def test_client_that_does_not_read_is_disconnected_when_response_memory_is_exhausted():
     limits = Limits()
     limits.reserve_bytes = 3000
     servers = [Server(limits) for _ in range(2)]
@@ -79,10 +79,10 @@ def test_when_too_much_waits_to_be_read_who_reads_nothing_is_cut_off():
             server.clock.now_ns += SECOND
             server.conn.tick(server.clock.now_ns)
         assert servers[0].conn.closed == (second > 10)
-    assert not servers[1].conn.closed, "it has no more than its share"
+    assert not servers[1].conn.closed, "a connection within its reserved memory must stay open"
 
 
-def test_who_leaves_a_byte_of_each_answer_is_cut_off_for_what_these_hold():
+def test_partly_read_responses_count_in_full_toward_the_memory_limit():
     limits = Limits()
     limits.reserve_bytes = 3000
     server = Server(limits)
@@ -92,9 +92,9 @@ def test_who_leaves_a_byte_of_each_answer_is_cut_off_for_what_these_hold():
         server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Big")))
         server.conn.receive(frames.frame(frames.DATA, 1, stream, grpc_message(b"900")))
         server.conn.take_output()
-    answers = server.conn.queued_bytes
-    assert answers > 10
-    assert server.conn.unread_bytes == server.stats.unsent.used == answers * 905
+    responses = server.conn.queued_bytes
+    assert responses > 10
+    assert server.conn.unread_bytes == server.stats.unsent.used == responses * 905
     for _ in range(13):
         server.clock.now_ns += SECOND
         server.conn.tick(server.clock.now_ns)
@@ -102,7 +102,7 @@ def test_who_leaves_a_byte_of_each_answer_is_cut_off_for_what_these_hold():
     assert (server.conn.unread_bytes, server.stats.unsent.used) == (0, 0)
 
 
-def test_streams_that_were_given_up_do_not_pile_up_behind_a_closed_window():
+def test_canceled_streams_do_not_accumulate_while_send_window_is_zero():
     server = Server()
     server.conn.receive(frames.PREFACE + frames.settings_frame([]))
     server.conn.send_window = 0
@@ -120,7 +120,7 @@ def test_streams_that_were_given_up_do_not_pile_up_behind_a_closed_window():
     assert (len(server.conn.streams), server.conn._ring_empty, server.stats.unsent.used) == (0, 0, 0)
 
 
-def test_a_response_leaves_while_it_is_made():
+def test_response_is_sent_while_it_is_still_being_built():
     server = Server()
     calls = []
     server.router.unary("/test.Echo/Parts", lambda call, message: calls.append(call))
@@ -142,13 +142,13 @@ def test_a_response_leaves_while_it_is_made():
     calls[1].fail(errors.COMPACTED)
     output = server.conn.take_output()
     assert frames.frame(frames.DATA, 0, 1, b"d") + frames.frame(frames.DATA, 0, 1, b"ef") in output
-    assert output.endswith(frames.rst_stream(3, frames.INTERNAL_ERROR)), "what is incomplete must not look complete"
+    assert output.endswith(frames.rst_stream(3, frames.INTERNAL_ERROR)), "a partial response must be reset"
     method = server.method("Parts")
     assert (method.handled[0], method.handled[errors.COMPACTED.code]) == (1, 1)
     assert server.stats.unsent.used == 0
 
 
-def test_calls_that_wait_for_their_turn_are_answered_however_their_messages_came():
+def test_deferred_calls_are_served_whether_their_message_has_one_frame_or_two():
     limits = Limits()
     limits.slice_ns = -1
     server = Server(limits)
@@ -167,8 +167,8 @@ def test_calls_that_wait_for_their_turn_are_answered_however_their_messages_came
     assert server.stats.requests.used == 0
 
 
-def test_what_a_client_sends_is_taken_in_slices():
-    """Messages of a stream are served as they are parsed: parsing goes on in the next turn when they take long."""
+def test_incoming_frames_are_processed_in_time_slices():
+    """If the handler of a stream's messages is slow, parsing continues in the next event-loop iteration."""
     server = Server()
     seen = []
 
@@ -200,8 +200,8 @@ def test_what_a_client_sends_is_taken_in_slices():
     assert turns > 4
 
 
-def test_messages_that_have_gathered_are_served_in_slices():
-    """As when a service that had paused its client goes on."""
+def test_buffered_messages_are_served_in_time_slices():
+    """Many messages can be buffered at once, for example when a service resumes a paused stream."""
     server = Server()
     seen = []
 
@@ -237,8 +237,8 @@ def test_messages_that_have_gathered_are_served_in_slices():
 
 @pytest.mark.parametrize("method", ["Bidi", "Unary"])
 @pytest.mark.parametrize("together", [True, False])
-def test_of_long_messages_that_came_compressed_one_is_served_in_a_turn(method, together):
-    """A thousand bytes make a megabyte, so that what has come does not tell how long it takes."""
+def test_only_one_large_gzip_message_is_served_per_loop_iteration(method, together):
+    """gzip can expand 1000:1, so the number of received bytes does not bound the processing time."""
     server = Server()
     seen = []
     if method == "Bidi":
@@ -247,8 +247,8 @@ def test_of_long_messages_that_came_compressed_one_is_served_in_a_turn(method, t
         server.router.unary("/test.Echo/Long", lambda call, message: seen.append(message))
     server.conn.receive(frames.PREFACE + frames.settings_frame([]))
     server.conn.take_output()
-    asked = []
-    server.conn.wants_write = asked.append
+    write_requests = []
+    server.conn.wants_write = write_requests.append
     packed = gzip.compress(bytes(1_000_000))
     message = b"\1" + len(packed).to_bytes(4, "big") + packed
     head = block_of("/test.Echo/Long", grpc_encoding="gzip")
@@ -262,10 +262,10 @@ def test_of_long_messages_that_came_compressed_one_is_served_in_a_turn(method, t
         server.conn.receive(data)
     for turn in range(1, 20):
         assert len(seen) == turn
-        assert asked.pop() is server.conn
+        assert write_requests.pop() is server.conn
         server.conn.take_output()
-    while asked:
-        asked.clear()
+    while write_requests:
+        write_requests.clear()
         server.conn.take_output()
     assert not server.conn.reading_paused
     assert server.method("Long").received == 20
@@ -274,7 +274,7 @@ def test_of_long_messages_that_came_compressed_one_is_served_in_a_turn(method, t
 
 
 @pytest.mark.parametrize("kind", ["unary", "server_stream"])
-def test_long_requests_count_until_their_calls_are_over(kind):
+def test_large_requests_count_toward_memory_budget_until_their_calls_finish(kind):
     limits = Limits()
     limits.max_assembly_bytes = 3_500_000
     server = Server(limits)
@@ -291,27 +291,27 @@ def test_long_requests_count_until_their_calls_are_over(kind):
     head = block_of("/test.Echo/Wait", grpc_encoding="gzip")
     packed = gzip.compress(bytes(1_000_000))
 
-    def ask(stream):
+    def send_request(stream):
         server.conn.receive(frames.frame(frames.HEADERS, 4, stream, head))
         server.conn.receive(frames.frame(frames.DATA, 1, stream, b"\1" + len(packed).to_bytes(4, "big") + packed))
         return server.conn.take_output() + server.conn.take_output()
 
     for stream in (1, 3, 5):
-        ask(stream)
+        send_request(stream)
     assert (len(calls), server.stats.requests.used) == (3, 3_000_000)
-    assert b'memory budget "requests"' in ask(7)
+    assert b'memory budget "requests"' in send_request(7)
     assert (len(calls), server.stats.requests.used) == (3, 3_000_000)
     calls[0].complete(b"answer")
     server.conn.receive(frames.rst_stream(3, frames.CANCEL))
     server.conn.take_output()
     assert server.stats.requests.used == 1_000_000
-    ask(9)
+    send_request(9)
     assert (len(calls), server.stats.requests.used) == (4, 2_000_000)
     server.conn.lost()
     assert server.stats.requests.used == 0
 
 
-def test_window_settings_cost_as_many_streams_as_they_touch():
+def test_window_size_changes_hit_the_flood_limit_sooner_with_many_open_streams():
     server = Server()
     server.conn.receive(frames.PREFACE + frames.settings_frame([]))
     block = block_of("/test.Echo/Bidi")
@@ -325,7 +325,7 @@ def test_window_settings_cost_as_many_streams_as_they_touch():
     assert 20 < number < 100
 
 
-def test_when_too_much_waits_to_be_read_who_reads_a_byte_now_and_then_is_cut_off():
+def test_very_slow_reader_is_disconnected_when_response_memory_is_exhausted():
     limits = Limits()
     limits.reserve_bytes = 10_000
     trickling, reading = Server(limits), Server(limits)
@@ -333,7 +333,7 @@ def test_when_too_much_waits_to_be_read_who_reads_a_byte_now_and_then_is_cut_off
     trickling.stats.unsent.limit = 1_000_000
     for server in (trickling, reading):
         server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
-        for _ in range(20):  # in which there was nothing to read
+        for _ in range(20):  # 20 idle seconds, which must not count as slow reading
             server.clock.now_ns += SECOND
             server.conn.tick(server.clock.now_ns)
     for server in (trickling, reading):
@@ -349,8 +349,8 @@ def test_when_too_much_waits_to_be_read_who_reads_a_byte_now_and_then_is_cut_off
     assert not reading.conn.closed
 
 
-def test_what_many_are_sent_counts_once_until_the_last_of_them_has_it():
-    servers = [Server() for _ in range(3)]  # of a listener each
+def test_payload_shared_by_connections_is_counted_once_until_all_have_sent_it():
+    servers = [Server() for _ in range(3)]  # each has its own memory budget, like separate listeners
     calls = []
     for server in servers:
         server.conn.receive(frames.PREFACE + frames.settings_frame([]))
@@ -381,7 +381,7 @@ def open_streams(server, count, window=0):
 
 
 def is_served(server, stream=1001):
-    """Make a unary call; tell whether the service has got it."""
+    """Make a unary call, and return whether the service handled it."""
     before = server.method("Unary").handled[0]
     server.conn.receive(frames.frame(frames.HEADERS, 4, stream, block_of("/test.Echo/Unary")))
     server.conn.receive(frames.frame(frames.DATA, 1, stream, grpc_message(b"m")))
@@ -389,7 +389,7 @@ def is_served(server, stream=1001):
     return server.method("Unary").handled[0] > before
 
 
-def test_an_exhausted_budget_delays_only_the_connections_that_hold_it():
+def test_exhausted_memory_budget_delays_only_the_connections_that_use_it():
     hog, other = Server(), Server()
     other.conn.stats = hog.stats
     hog.stats.unsent.limit = 10_000
@@ -426,7 +426,7 @@ def test_the_backlog_of_a_stream_does_not_stop_other_calls_of_its_connection(sta
     assert is_served(server)
 
 
-def test_a_stream_that_is_read_does_not_hide_a_stalled_one():
+def test_stalled_stream_is_detected_although_client_reads_another_stream():
     server = Server()
     server.stats.unsent.limit = 1_000_000
     stalled, live = open_streams(server, 2)

@@ -1,4 +1,4 @@
-"""Whatever bytes come: an answer, a protocol error or a close, never another exception, and nothing left behind."""
+"""Arbitrary input causes a response, a protocol error or a closed connection, but never an exception or a leak."""
 
 import os
 
@@ -51,7 +51,7 @@ FRAMES = st.one_of(
 )
 
 
-def check_over(conn):
+def close_and_check_for_leaks(conn):
     for stream in conn.streams.values():
         assert not stream.done
     conn.lost()
@@ -62,7 +62,7 @@ def check_over(conn):
 
 @given(st.lists(FRAMES, max_size=14), st.integers(1, 200))
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_frames_at_random_to_a_server(pieces, step):
+def test_server_survives_random_frames(pieces, step):
     server = Server()
     server.conn.http = FunctionHandler(lambda request, reply: reply.respond(200, [], b"hello"))
     data = frames.PREFACE + frames.settings_frame([]) + b"".join(pieces)
@@ -74,14 +74,14 @@ def test_frames_at_random_to_a_server(pieces, step):
         call.complete(message)
     server.conn.take_output()
     assert server.stats.handler_errors == 0
-    check_over(server.conn)
+    close_and_check_for_leaks(server.conn)
     for path, method in server.router.methods.items():
         assert method.started == sum(method.handled), path
 
 
 @given(st.lists(FRAMES, max_size=14), st.integers(1, 200))
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_frames_at_random_to_a_client(pieces, step):
+def test_client_survives_random_frames(pieces, step):
     clock = Clock()
     conn = ClientConnection(Limits(), clock, TransportStats(), b"localhost")
     ends = []
@@ -92,19 +92,19 @@ def test_frames_at_random_to_a_client(pieces, step):
     for at in range(0, len(data), step):
         conn.receive(data[at : at + step])
     conn.take_output()
-    check_over(conn)
+    close_and_check_for_leaks(conn)
     assert len(ends) == 3
 
 
 @given(st.binary(max_size=300))
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_bytes_at_random_to_a_server(data):
+def test_server_survives_random_bytes(data):
     server = Server()
     server.conn.receive(data)
     server = Server()
     server.conn.receive(frames.PREFACE + frames.settings_frame([]))
     server.conn.receive(data)
-    check_over(server.conn)
+    close_and_check_for_leaks(server.conn)
 
 
 HTTP1 = st.lists(
@@ -136,7 +136,7 @@ HTTP1 = st.lists(
 @given(HTTP1, st.integers(1, 60))
 @example([b"CONNECT a:1 HTTP/1.1\r\n", b"Host: h\r\n", b"\r\n"], 60)
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_bytes_at_random_to_http1(pieces, step):
+def test_http1_server_survives_random_bytes(pieces, step):
     clock = Clock()
     stats = TransportStats()
     handler = FunctionHandler(lambda request, reply: reply.respond(200, [], b"hello"))

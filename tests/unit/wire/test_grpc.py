@@ -1,4 +1,4 @@
-"""gRPC's own encodings."""
+"""gRPC encodings: message framing, timeouts, status texts and gzip."""
 
 import gzip
 import zlib
@@ -12,7 +12,7 @@ from quorate.errors import RpcError
 from quorate.wire import grpc
 
 
-def test_the_example_of_the_module():
+def test_message_is_framed_with_flag_and_length_prefix():
     assert grpc.frame_message(bytes.fromhex("0a016b")).hex() == "00000000030a016b"
 
 
@@ -29,7 +29,7 @@ def test_the_example_of_the_module():
         (b"99999999H", 2**63 - 1),
     ],
 )
-def test_timeouts(value, expected):
+def test_timeout_header_is_parsed_in_every_unit(value, expected):
     assert grpc.parse_timeout(value) == expected
 
 
@@ -42,14 +42,14 @@ def test_timeouts(value, expected):
         (b"-1S", 'strconv.ParseUint: parsing "-1": invalid syntax'),
     ],
 )
-def test_bad_timeouts_in_the_words_of_grpc_go(value, text):
+def test_invalid_timeout_has_same_error_text_as_in_grpc_go(value, text):
     with pytest.raises(ValueError) as caught:
         grpc.parse_timeout(value)
     assert str(caught.value) == text
 
 
 @given(st.integers(1, 2**62))
-def test_a_formatted_timeout_is_no_shorter_and_little_longer(timeout_ns):
+def test_formatted_timeout_is_rounded_up_only_slightly(timeout_ns):
     again = grpc.parse_timeout(grpc.format_timeout(timeout_ns))
     assert timeout_ns <= again <= timeout_ns * 1.001 + 1
 
@@ -62,12 +62,12 @@ def test_status_texts_survive_percent_encoding(text):
     assert grpc.decode_text(encoded) == raw.decode()
 
 
-def test_percent_encoding_as_grpc_go_does_it():
+def test_percent_encoding_matches_grpc_go():
     assert grpc.encode_text('50% "ü"\n') == b'50%25 "%C3%BC"%0A'
     assert grpc.decode_text(b"a%zz%4") == "a%zz%4"
 
 
-def test_gunzip_is_bounded():
+def test_gunzip_enforces_the_size_limit():
     assert grpc.gunzip(gzip.compress(b"abc"), 3) == b"abc"
     with pytest.raises(RpcError) as caught:
         grpc.gunzip(gzip.compress(b"abcd"), 3)
@@ -83,13 +83,13 @@ def test_gunzip_is_bounded():
     [b"", b"junk", gzip.compress(b"abc")[:-4], zlib.compress(b"abc")],
     ids=["empty", "junk", "cut short", "zlib"],
 )
-def test_bad_gzip(data):
+def test_invalid_gzip_data_is_an_internal_error(data):
     with pytest.raises(RpcError) as caught:
         grpc.gunzip(data, 100)
     assert caught.value.code == errors.INTERNAL
 
 
-def test_trailer_blocks_are_kept_within_a_bound():
+def test_trailer_block_cache_is_bounded():
     for number in range(2000):
         grpc.trailers_block(RpcError(errors.UNKNOWN, f"text {number}"))
     assert len(grpc._trailers_memo) <= grpc.TRAILERS_MEMO_COUNT

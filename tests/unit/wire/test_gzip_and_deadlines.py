@@ -60,7 +60,7 @@ def test_response_in_parts_is_one_gzip_message():
     assert peer.server.stats.unsent.used == 0
 
 
-def test_response_that_is_too_long_to_buffer_leaves_uncompressed_at_once():
+def test_response_too_large_to_buffer_is_sent_uncompressed_immediately():
     peer = Peer()
     stream, call = hanging(peer)
     call.start_response(COMPRESSED_RESPONSE_BYTES + 1)
@@ -70,7 +70,7 @@ def test_response_that_is_too_long_to_buffer_leaves_uncompressed_at_once():
 
 
 @pytest.mark.parametrize("canceled", [False, True])
-def test_compressed_parts_are_charged_until_the_call_ends(canceled):
+def test_compressed_chunks_count_toward_memory_budget_until_the_call_ends(canceled):
     peer = Peer()
     stream, call = hanging(peer)
     call.start_response(100_000)
@@ -114,7 +114,7 @@ def test_queued_call_is_not_executed_after_its_deadline():
     peer.server.conn._late = True  # the connection has used its time slice
     peer.feed(peer.h2.data_to_send())
     peer.server.clock.now_ns += SECOND
-    assert peer.server.conn.take_output() == b""  # the next iteration begins, and serves what has waited
+    assert peer.server.conn.take_output() == b""  # starts the next loop iteration, which serves the queued calls
     peer.turn()
     assert (peer.status(late), peer.status(timely)) == (EXPIRED, (0, ""))
     assert len(peer.server.service.calls) == 1

@@ -1,4 +1,4 @@
-"""HPACK: our decoder against the hpack library's, and blocks that anybody can decode."""
+"""Quorate's HPACK decoder and encoder, compared with the hpack library."""
 
 import random
 import re
@@ -24,7 +24,7 @@ def pairs(fields):
     return [(bytes(name), bytes(value)) for name, value in fields]
 
 
-def test_the_example_of_the_module():
+def test_documented_header_block_is_decoded_and_added_to_dynamic_table():
     decoder = HeaderDecoder(65536)
     fields = decoder.decode(bytes.fromhex("838644022f61"))
     assert fields == [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/a")]
@@ -35,7 +35,7 @@ def test_the_example_of_the_module():
 
 @given(LISTS, st.booleans(), st.lists(st.integers(0, 4096), max_size=4))
 @settings(max_examples=150, deadline=None)
-def test_we_decode_what_hpack_encodes(blocks, huffman, sizes):
+def test_decoder_reads_output_of_hpack_library(blocks, huffman, sizes):
     encoder = hpack.Encoder()
     decoder = HeaderDecoder(1 << 20)
     for number, fields in enumerate(blocks):
@@ -49,38 +49,38 @@ def test_we_decode_what_hpack_encodes(blocks, huffman, sizes):
 @example([b"\x20" * MAX_RESIZES])
 @example([b"\x20" * (MAX_RESIZES + 1)])
 @settings(max_examples=400, deadline=None)
-def test_any_bytes_mean_the_same_to_us_and_to_hpack(blocks):
-    ours = HeaderDecoder(65536)
-    theirs = hpack.Decoder()
+def test_decoder_agrees_with_hpack_library_on_arbitrary_bytes(blocks):
+    decoder = HeaderDecoder(65536)
+    reference = hpack.Decoder()
     too_many_resizes = re.compile(rb"(?:[\x20-\x3e]|\x3f[\x80-\xff]*[\x00-\x7f]){%d}" % (MAX_RESIZES + 1))
     for block in blocks:
-        if too_many_resizes.match(block):  # a limit that hpack does not have
+        if too_many_resizes.match(block):  # only Quorate limits the number of table size updates
             with pytest.raises(Http2Error):
-                ours.decode(block)
+                decoder.decode(block)
             return
         try:
-            expected = pairs(theirs.decode(block, raw=True))
+            expected = pairs(reference.decode(block, raw=True))
         except (hpack.HPACKError, IndexError):
             with pytest.raises(Http2Error):
-                ours.decode(block)
+                decoder.decode(block)
             return
         try:
-            assert ours.decode(block) == expected
+            assert decoder.decode(block) == expected
         except Http2Error as error:
-            # hpack takes integers of any length; we stop at four continuation bytes.
+            # The hpack library accepts integers of any length. Quorate allows at most four continuation bytes.
             assert error.text == "bad integer in a header block"  # noqa: PT017
             return
 
 
 @given(st.lists(st.tuples(st.sampled_from([b":status", b"content-type", b"grpc-message", b"x-y"]), VALUES)))
 @settings(deadline=None)
-def test_hpack_decodes_what_we_encode_and_its_table_stays_empty(fields):
+def test_encoded_headers_are_valid_and_do_not_use_the_dynamic_table(fields):
     decoder = hpack.Decoder(max_header_list_size=1 << 20)
     assert pairs(decoder.decode(encode_fields(fields), raw=True)) == fields
     assert len(decoder.header_table.dynamic_entries) == 0
 
 
-def test_eviction_of_many_entries_keeps_the_table_straight():
+def test_dynamic_table_stays_correct_and_bounded_after_many_evictions():
     encoder = hpack.Encoder()
     decoder = HeaderDecoder(65536)
     for number in range(2000):
@@ -102,25 +102,25 @@ def test_an_entry_larger_than_the_table_empties_it():
 @pytest.mark.parametrize(
     ("block", "code"),
     [
-        ("80", COMPRESSION_ERROR),  # index 0
-        ("be", COMPRESSION_ERROR),  # no such entry
-        ("ff", COMPRESSION_ERROR),  # integer ends early
+        ("80", COMPRESSION_ERROR),  # table index 0 is invalid
+        ("be", COMPRESSION_ERROR),  # the index is not in the table
+        ("ff", COMPRESSION_ERROR),  # truncated integer
         ("ffffffffffff7f", COMPRESSION_ERROR),  # integer too long
-        ("4005", COMPRESSION_ERROR),  # string ends early
+        ("4005", COMPRESSION_ERROR),  # truncated string
         ("40", COMPRESSION_ERROR),
-        ("400161", COMPRESSION_ERROR),  # no value
+        ("400161", COMPRESSION_ERROR),  # header name without a value
         ("4001618100", COMPRESSION_ERROR),  # bad Huffman padding
-        ("3fe21f", COMPRESSION_ERROR),  # table of 4097 bytes
+        ("3fe21f", COMPRESSION_ERROR),  # table size 4097 exceeds the maximum
         ("8320", COMPRESSION_ERROR),  # size update after a field
     ],
 )
-def test_malformed_blocks(block, code):
+def test_malformed_header_block_is_a_compression_error(block, code):
     with pytest.raises(Http2Error) as caught:
         HeaderDecoder(65536).decode(bytes.fromhex(block))
     assert caught.value.code == code
 
 
-def test_a_bomb_of_references_is_stopped_by_the_decoded_size():
+def test_hpack_bomb_is_stopped_by_decoded_size_limit():
     decoder = HeaderDecoder(65536)
     decoder.decode(b"\x40\x01a" + encode_integer(3000, 0x7F, 0) + b"z" * 3000)
     with pytest.raises(Http2Error) as caught:
@@ -128,7 +128,7 @@ def test_a_bomb_of_references_is_stopped_by_the_decoded_size():
     assert caught.value.code == ENHANCE_YOUR_CALM
 
 
-def test_names_and_values():
+def test_invalid_characters_in_header_names_and_values_are_rejected():
     assert valid_name(b"x-a_b.c")
     assert not valid_name(b"")
     assert not valid_name(b"X-A")
@@ -141,7 +141,7 @@ def test_names_and_values():
     assert not valid_value(b"\0")
 
 
-def test_what_is_decoded_for_one_connection_serves_the_next_unless_it_is_secret():
+def test_shared_huffman_cache_is_bounded_and_excludes_auth_tokens():
     block = hpack.Encoder().encode([(":path", "/some/path"), ("token", "a-secret-token")], huffman=True)
     for _ in range(2):
         decoder = headers.HeaderDecoder(10_000)
@@ -154,7 +154,7 @@ def test_what_is_decoded_for_one_connection_serves_the_next_unless_it_is_secret(
     assert len(headers._shared) <= headers.HUFFMAN_MEMO_COUNT
 
 
-def test_huffman_strings_are_read_as_by_hpack():
+def test_huffman_decoding_matches_hpack_library():
     rng = random.Random(5)
     encoder = hpack.huffman.HuffmanEncoder(REQUEST_CODES, REQUEST_CODES_LENGTH)
     for number in range(20_000):
@@ -170,17 +170,17 @@ def test_huffman_strings_are_read_as_by_hpack():
             assert headers.decode_huffman(raw) == expected
 
 
-def test_cached_classification_equals_the_general_one():
-    dice = random.Random(1)
+def test_cached_request_header_parsing_matches_uncached_parsing():
+    rng = random.Random(1)
     router = Server().router
     encoder, decoder, reader = hpack.Encoder(), HeaderDecoder(65536), RequestReader(router)
     for _ in range(1500):
-        fields = request_fields("/test.Echo/" + dice.choice(("Unary", "Unary", "Unary", "Bidi", "Unknown")))
-        timeout = dice.choice((f"{dice.randrange(10**8)}u",) * 12 + ("0n", "5q", "1\rS", "", "99999999H", "123456789S"))
-        fields.append((dice.choice(("grpc-timeout",) * 9 + ("other",)), timeout))
-        fields += dice.choice(([], [], [("token", "a")], [("token", "b")], [("grpc-encoding", "gzip")], [("A", "b")]))
-        if dice.random() < 0.05:
-            fields.insert(dice.randrange(len(fields)), fields.pop())
+        fields = request_fields("/test.Echo/" + rng.choice(("Unary", "Unary", "Unary", "Bidi", "Unknown")))
+        timeout = rng.choice((f"{rng.randrange(10**8)}u",) * 12 + ("0n", "5q", "1\rS", "", "99999999H", "123456789S"))
+        fields.append((rng.choice(("grpc-timeout",) * 9 + ("other",)), timeout))
+        fields += rng.choice(([], [], [("token", "a")], [("token", "b")], [("grpc-encoding", "gzip")], [("A", "b")]))
+        if rng.random() < 0.05:
+            fields.insert(rng.randrange(len(fields)), fields.pop())
         decoded = decoder.decode(encoder.encode(fields))
         cached, general = reader.read(decoded), read_request(decoded, router)
         for name in ("fields", "kind", "path", "method", "refusal", "timeout_ns", "gzip", "reply_block"):

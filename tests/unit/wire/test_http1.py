@@ -14,13 +14,13 @@ from tests.unit.wire.rig import SECOND, Clock
 
 
 class Handler(HttpHandler):
-    """Answers at once, later, or in pieces, by path."""
+    """An HTTP handler that responds immediately, later or as a stream, depending on the request path."""
 
     def __init__(self):
         self.seen = []
-        self.kept = []
+        self.open_replies = []
         self.chunks = []
-        self.gone = 0
+        self.disconnects = 0
 
     def body_limit(self, request):
         return STREAMED if request.path() == b"/stream" else super().body_limit(request)
@@ -30,14 +30,14 @@ class Handler(HttpHandler):
         reply.on_end = self.end
         path = request.path()
         if path == b"/later":
-            self.kept.append(reply)
+            self.open_replies.append(reply)
         elif path == b"/stream":
-            self.kept.append(reply)
+            self.open_replies.append(reply)
             self.request = request
             request.on_body = self.chunks.append
             request.on_body_end = lambda: reply.respond(200, [], b"%d" % sum(map(len, self.chunks)))
         elif path == b"/pieces":
-            self.kept.append(reply)
+            self.open_replies.append(reply)
             reply.start(200, [(b"x-a", b"b")])
         elif path == b"/crash":
             raise ZeroDivisionError
@@ -47,7 +47,7 @@ class Handler(HttpHandler):
             reply.respond(200, [(b"content-type", b"text/plain")], b"you said " + request.body)
 
     def end(self):
-        self.gone += 1
+        self.disconnects += 1
 
 
 class Rig:
@@ -94,7 +94,7 @@ def parse(data, method="GET"):
             return status, headers, body, isinstance(event, h11.EndOfMessage)
 
 
-def test_requests_one_after_the_other():
+def test_connection_serves_sequential_requests_until_connection_close():
     rig = Rig()
     rig.conn.date = lambda: b"Thu, 01 Jan 1970 00:00:00 GMT"
     status, headers, body, complete = parse(rig.send(get("/a")))
@@ -108,39 +108,39 @@ def test_requests_one_after_the_other():
     assert rig.conn.closed
 
 
-def test_chunked_bodies_and_expectations():
+def test_chunked_request_with_expect_100_continue_is_served():
     rig = Rig()
     head = b"POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\nExpect: 100-continue\r\n\r\n"
     assert rig.send(head) == b"HTTP/1.1 100 \r\n\r\n"
     assert parse(rig.send(b"3\r\nabc\r\n0\r\n\r\n"))[2] == b"you said abc"
 
 
-def test_http_1_0_closes():
+def test_http_1_0_connection_closes_after_the_response():
     rig = Rig()
     assert parse(rig.send(b"GET / HTTP/1.0\r\n\r\n"))[2] == b"you said "
     assert rig.conn.closed
 
 
-def test_pipelined_requests_are_answered_in_order_however_they_come():
+def test_pipelined_requests_are_answered_in_order_with_any_chunking():
     data = b"".join(post(f"/p{number}", b"%d" % number) for number in range(40))
     whole = Rig().send(data)
     assert whole.count(b"HTTP/1.1 200") == 40
-    chooser = random.Random(3)
+    rng = random.Random(3)
     for _ in range(20):
         rig = Rig()
-        cuts = sorted(chooser.sample(range(1, len(data)), 60))
+        cuts = sorted(rng.sample(range(1, len(data)), 60))
         out = b"".join(rig.send(data[a:b]) for a, b in zip([0, *cuts], [*cuts, len(data)], strict=True))
         assert out == whole
     rig = Rig()
     assert b"".join(rig.send(data[at : at + 1]) for at in range(len(data))) == whole
 
 
-def test_thousands_of_pipelined_requests_do_not_nest():
+def test_thousands_of_pipelined_requests_do_not_overflow_the_stack():
     rig = Rig()
     assert rig.send(get("/") * 3000).count(b"HTTP/1.1 200") == 3000
 
 
-def test_a_client_that_does_not_read_gets_one_reply_of_those_it_asked_for():
+def test_pipelined_request_waits_until_previous_response_is_read():
     rig = Rig()
     rig.conn.receive(get("/") * 3000)
     assert len(rig.handler.seen) == 1
@@ -153,13 +153,13 @@ def test_a_client_that_does_not_read_gets_one_reply_of_those_it_asked_for():
     assert rig.conn.closed
 
 
-def test_a_late_reply_holds_the_next_request_back():
+def test_pending_response_delays_the_next_pipelined_request():
     rig = Rig()
     assert rig.send(get("/later") + get("/a")) == b""
     assert not rig.conn.reading_paused
     assert rig.send(get("/b")) == b""
     assert rig.conn.reading_paused
-    rig.handler.kept[0].respond(404, [], b"late")
+    rig.handler.open_replies[0].respond(404, [], b"late")
     out = rig.send(b"")
     assert not rig.conn.reading_paused
     assert out.index(b"late") < out.index(b"you said")
@@ -167,10 +167,10 @@ def test_a_late_reply_holds_the_next_request_back():
     assert [target for _, target, _ in rig.handler.seen] == [b"/later", b"/a", b"/b"]
 
 
-def test_streamed_replies_are_chunked_and_their_end_is_seen():
+def test_streamed_response_is_chunked_and_handler_is_notified_of_disconnect():
     rig = Rig()
     out = rig.send(get("/pieces"))
-    reply = rig.handler.kept[0]
+    reply = rig.handler.open_replies[0]
     drained = []
     reply.on_drain = lambda: drained.append(1)
     reply.write(b"one")
@@ -187,24 +187,24 @@ def test_streamed_replies_are_chunked_and_their_end_is_seen():
     rig.send(get("/pieces"))
     rig.conn.receive_eof()
     assert rig.conn.closed
-    assert rig.handler.gone == 1
+    assert rig.handler.disconnects == 1
 
 
-def test_a_broken_off_reply_closes():
+def test_aborted_response_closes_the_connection():
     rig = Rig()
     out = rig.send(get("/pieces"))
-    rig.handler.kept[0].write(b"x")
-    rig.handler.kept[0].abort()
+    rig.handler.open_replies[0].write(b"x")
+    rig.handler.open_replies[0].abort()
     assert rig.conn.closed
     assert not parse(out + rig.conn.take_output())[3]
 
 
-def test_an_end_of_the_clients_side_still_gets_a_plain_reply():
+def test_client_still_gets_its_response_after_half_close():
     rig = Rig()
     rig.send(get("/later"))
     rig.conn.receive_eof()
     assert not rig.conn.closed
-    rig.handler.kept[0].respond(200, [], b"ok")
+    rig.handler.open_replies[0].respond(200, [], b"ok")
     assert rig.conn.take_output().endswith(b"ok")
     assert rig.conn.closed
     rig = Rig()
@@ -212,24 +212,24 @@ def test_an_end_of_the_clients_side_still_gets_a_plain_reply():
     assert rig.conn.closed
 
 
-def test_who_makes_a_reply_is_told_that_the_client_may_be_gone():
+def test_handler_is_notified_when_client_half_closes():
     rig = Rig()
     rig.send(get("/later"))
     rig.conn.receive_eof()
-    told = []
-    rig.handler.kept[0].on_half_close = lambda: told.append(1)
+    notified = []
+    rig.handler.open_replies[0].on_half_close = lambda: notified.append(1)
     rig.wait(1)
     rig.wait(1)
-    assert told == [1, 1]
-    rig.handler.kept[0].on_half_close = lambda: rig.handler.kept[0].respond(408, [], b"")
+    assert notified == [1, 1]
+    rig.handler.open_replies[0].on_half_close = lambda: rig.handler.open_replies[0].respond(408, [], b"")
     rig.wait(1)
     assert rig.conn.closed
 
 
-def test_a_body_takes_its_time_once_it_is_answered():
+def test_request_body_has_no_timeout_once_the_response_has_started():
     rig = Rig()
     rig.send(b"POST /stream HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n")
-    reply = rig.handler.kept[0]
+    reply = rig.handler.open_replies[0]
     reply.start(200, [])
     reply.write(b"an event")
     rig.wait(3600)
@@ -238,7 +238,7 @@ def test_a_body_takes_its_time_once_it_is_answered():
     assert rig.handler.chunks == [b"a", b"b"]
 
 
-def test_streamed_uploads():
+def test_streamed_upload_can_be_paused_resumed_and_interrupted():
     rig = Rig()
     rig.conn.receive(post("/stream", b"x" * 5_000_000)[:100_000])
     assert sum(map(len, rig.handler.chunks)) > 90_000
@@ -252,11 +252,11 @@ def test_streamed_uploads():
     assert parse(rig.send(b"x" * left))[2] == b"5000000"
     rig.send(post("/stream", b"x" * 100)[:-1])
     rig.conn.lost()
-    assert rig.handler.gone == 1
+    assert rig.handler.disconnects == 1
 
 
-def test_a_pause_ends_with_the_body():
-    """Else nobody would notice that the client of a long answer has gone."""
+def test_paused_reading_resumes_when_request_body_is_complete():
+    """Otherwise the server would not notice that the client disconnects during a long response."""
     rig = Rig()
     request = post("/stream", b"xyz")
     rig.conn.receive(request[:-1])
@@ -280,14 +280,14 @@ def test_a_pause_ends_with_the_body():
         (b"GET / HTTP/1.1\r\nHost: h\r\n" + b"a: b\r\n" * 20_000, 431),
     ],
 )
-def test_bad_requests_are_answered_and_closed(data, status):
+def test_bad_request_gets_error_status_and_closes_the_connection(data, status):
     rig = Rig()
     assert parse(rig.send(data))[0] == status
     assert rig.conn.closed
     assert rig.send(get("/")) == b""
 
 
-def test_chunked_bodies_have_the_limit_too():
+def test_oversized_chunked_body_gets_413():
     rig = Rig()
     head = b"POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
     out = rig.send(head)
@@ -297,18 +297,18 @@ def test_chunked_bodies_have_the_limit_too():
     assert rig.conn.closed
 
 
-def test_a_failing_handler_is_a_500_and_told():
+def test_handler_exception_returns_500_and_is_reported():
     rig = Rig()
-    told = []
-    rig.conn.handler_failed = lambda path, error: told.append(path)
+    notified = []
+    rig.conn.handler_failed = lambda path, error: notified.append(path)
     assert parse(rig.send(get("/crash")))[0] == 500
-    assert told == [b"/crash"]
+    assert notified == [b"/crash"]
     assert parse(rig.send(get("/a")))[0] == 200
     rig.send(get("/bad"))
     assert rig.conn.closed
 
 
-def test_time_limits():
+def test_idle_connections_and_incomplete_requests_time_out():
     rig = Rig()
     rig.wait(9)
     assert not rig.conn.closed
@@ -334,7 +334,7 @@ def test_time_limits():
     assert not rig.conn.closed
 
 
-def test_drain():
+def test_drain_closes_connection_after_the_pending_response():
     rig = Rig()
     rig.send(get("/"))
     rig.conn.drain()
@@ -343,12 +343,12 @@ def test_drain():
     rig.send(get("/later"))
     rig.conn.drain()
     assert not rig.conn.closed
-    rig.handler.kept[0].respond(200, [], b"ok")
+    rig.handler.open_replies[0].respond(200, [], b"ok")
     assert parse(rig.conn.take_output())[1][b"connection"] == b"close"
     assert rig.conn.closed
 
 
-def test_bodies_in_chunks_are_read_however_they_come():
+def test_chunked_body_is_parsed_when_split_at_any_byte():
     head = b"POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
     body = b"5\r\nhello\r\n00A ;x=1\r\n\r\n56789012\r\n1\r\n!\r\n0\r\nTrailer: a\r\nMore: b\r\n\r\n"
     data = (head + body) * 2 + get("/a")
@@ -381,7 +381,7 @@ def test_bad_chunks_are_refused(body):
     assert rig.conn.closed
 
 
-def test_header_fields_are_bounded_by_number():
+def test_request_with_too_many_header_fields_gets_431():
     fields = b"a:b\r\n" * 12_000
     for pieces in (1, 2, 7):
         rig = Rig()
@@ -392,8 +392,8 @@ def test_header_fields_are_bounded_by_number():
     assert parse(Rig().send(b"GET / HTTP/1.1\r\nHost: h\r\n" + b"a:b\r\n" * 1000 + b"\r\n"))[0] == 200
 
 
-def test_what_a_client_sends_is_taken_in_slices():
-    """A body in small chunks, of which a reader takes its time for each part."""
+def test_request_body_is_processed_in_time_slices():
+    """The body arrives in small chunks, and each call of the handler takes 3 ms."""
     rig = Rig()
     rig.conn.receive(b"POST /stream HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n")
     parts = rig.handler.chunks
@@ -417,7 +417,7 @@ def test_what_a_client_sends_is_taken_in_slices():
     assert b"".join(parts) == b"x" * 64 * (4000 + turns)
 
 
-def test_a_body_that_its_receiver_has_paused_stays_so_in_the_next_turn():
+def test_paused_body_stays_paused_in_the_next_loop_iteration():
     rig = Rig()
     rig.conn.receive(b"POST /stream HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n")
     rig.handler.request.pause_body()

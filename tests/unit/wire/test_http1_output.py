@@ -1,4 +1,4 @@
-"""What HTTP/1.1 clients leave unread: it is counted, bounded, and in the end cut off, as over HTTP/2."""
+"""Unread HTTP/1.1 responses are counted and limited, and stalled clients are disconnected, as with HTTP/2."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PIECE = bytes(range(256)) * 4096
 
 
 class Clients:
-    """Connections that share a listener's counts, each with a streamed reply under way."""
+    """Connections that share a memory budget. Each has a streamed response in progress."""
 
     def __init__(self, count: int) -> None:
         self.clock = Clock()
@@ -35,10 +35,10 @@ class Clients:
             conn.receive(get("/pieces"))
             conn.take_output()
             self.conns.append(conn)
-            self.replies += handler.kept
+            self.replies += handler.open_replies
 
 
-def test_a_long_reply_leaves_in_parts() -> None:
+def test_large_response_is_sent_in_bounded_chunks() -> None:
     clients = Clients(1)
     conn, reply = clients.conns[0], clients.replies[0]
     drained: list[int] = []
@@ -56,7 +56,7 @@ def test_a_long_reply_leaves_in_parts() -> None:
     assert b"".join(parts) == b"100000\r\n" + PIECE + b"\r\n3\r\nend\r\n"
 
 
-def test_who_leaves_more_than_a_share_unread_is_crowded_when_all_leave_much() -> None:
+def test_only_clients_with_large_backlogs_are_backpressured_when_memory_is_exhausted() -> None:
     clients = Clients(5)
     greedy, modest = clients.replies[0], clients.replies[-1]
     greedy.write(PIECE)
@@ -71,7 +71,7 @@ def test_who_leaves_more_than_a_share_unread_is_crowded_when_all_leave_much() ->
     assert clients.stats.unsent.used == 0
 
 
-def test_who_takes_nothing_then_is_cut_off() -> None:
+def test_client_that_does_not_read_is_disconnected_when_memory_is_exhausted() -> None:
     clients = Clients(2)
     for reply in clients.replies:
         reply.write(PIECE)
@@ -87,13 +87,13 @@ def test_who_takes_nothing_then_is_cut_off() -> None:
     assert not clients.conns[0].has_output()
 
 
-def test_pieces_that_are_written_together_make_one_chunk() -> None:
+def test_buffers_written_together_form_one_http_chunk() -> None:
     clients = Clients(1)
     clients.replies[0].write_pieces([Piece(b"ab"), Piece(b"cde")])
     assert clients.conns[0].take_output() == b"5\r\nabcde\r\n"
 
 
-def test_what_all_get_is_kept_and_counted_once() -> None:
+def test_payload_shared_by_responses_is_stored_and_counted_once() -> None:
     clients = Clients(3)
     piece = Piece(PIECE)
     for reply in clients.replies:
@@ -111,27 +111,27 @@ def test_what_all_get_is_kept_and_counted_once() -> None:
 
 
 @pytest.mark.parametrize("version", [b"1.0", b"1.1"])
-def test_body_equals_h11s_for_any_order_of_writes_and_takes(version: bytes) -> None:
-    dice = random.Random(1)
-    kept: list[HttpReply] = []
-    handler = FunctionHandler(lambda _, reply: kept.append(reply))
+def test_output_matches_h11_for_any_order_of_writes_and_reads(version: bytes) -> None:
+    rng = random.Random(1)
+    open_replies: list[HttpReply] = []
+    handler = FunctionHandler(lambda _, reply: open_replies.append(reply))
     conn = Http1Connection(handler, LIMITS, Clock(), "10.0.0.1:5", TransportStats())
     reference = h11.Connection(h11.SERVER)
     request = b"GET / HTTP/%s\r\nhost: a\r\n\r\n" % version
     conn.receive(request)
     reference.receive_data(request)
     reference.next_event()
-    kept[0].start(200, [])
+    open_replies[0].start(200, [])
     expected = [reference.send(h11.Response(status_code=200, headers=[], reason=b"OK"))]
     taken = []
     for _ in range(300):
-        chunk = dice.randbytes(dice.choice((1, 15, 16, 300, 9000, DIRECT_BYTES, 100_000)))
+        chunk = rng.randbytes(rng.choice((1, 15, 16, 300, 9000, DIRECT_BYTES, 100_000)))
         expected.append(reference.send(h11.Data(data=chunk)))
-        if dice.random() < 0.8:
-            kept[0].write(chunk)
+        if rng.random() < 0.8:
+            open_replies[0].write(chunk)
         else:
-            kept[0].write_pieces([Piece(chunk)])
-        if dice.random() < 0.4:
+            open_replies[0].write_pieces([Piece(chunk)])
+        if rng.random() < 0.4:
             taken.append(conn.take_output())
         assert conn.queued_bytes == sum(map(len, expected)) - sum(map(len, taken))
     while conn.has_output():

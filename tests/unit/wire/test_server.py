@@ -1,4 +1,4 @@
-"""The server's role against the h2 library as client, without sockets."""
+"""The HTTP/2 and gRPC server connection, tested without sockets against the h2 library as a client."""
 
 import contextlib
 import gc
@@ -32,7 +32,7 @@ from tests.unit.wire.rig import (
 
 
 class Peer:
-    """An h2 client wired to our server connection."""
+    """An h2 client that is connected in memory to a Quorate server connection."""
 
     def __init__(self, server: Server | None = None, feed=None) -> None:
         self.server = server if server is not None else Server()
@@ -51,7 +51,7 @@ class Peer:
         self.turn()
 
     def turn(self) -> None:
-        """Carry bytes both ways until both are silent."""
+        """Transfer bytes in both directions until neither side has more to send."""
         while True:
             out = self.h2.data_to_send()
             if out:
@@ -93,9 +93,9 @@ class Peer:
 
     def send_raw(self, stream: int, data: bytes, end=False) -> None:
         while data:
-            room = min(self.h2.local_flow_control_window(stream), self.h2.max_outbound_frame_size)
-            assert room > 0
-            piece, data = data[:room], data[room:]
+            capacity = min(self.h2.local_flow_control_window(stream), self.h2.max_outbound_frame_size)
+            assert capacity > 0
+            piece, data = data[:capacity], data[capacity:]
             self.h2.send_data(stream, piece, end_stream=end and not data)
             if data:
                 self.turn()
@@ -111,7 +111,7 @@ class Peer:
         return int(fields[b"grpc-status"]), fields.get(b"grpc-message", b"").decode()
 
 
-def test_a_unary_call():
+def test_unary_call_returns_headers_message_and_trailers():
     peer = Peer()
     stream = peer.call(b"hello")
     assert peer.headers[stream] == {b":status": b"200", b"content-type": b"application/grpc"}
@@ -121,7 +121,7 @@ def test_a_unary_call():
     assert peer.server.conn.streams == {}
 
 
-def test_repeated_calls_use_the_kept_header_block():
+def test_repeated_calls_use_the_cached_header_block():
     peer = Peer()
     for number in range(50):
         stream = peer.call(b"%d" % number)
@@ -129,7 +129,7 @@ def test_repeated_calls_use_the_kept_header_block():
     assert len(peer.server.conn._heads) == 1
 
 
-def test_blocks_that_change_the_table_are_never_taken_for_kept_ones():
+def test_header_cache_stays_correct_when_the_hpack_table_changes():
     peer = Peer()
     for number in range(400):
         stream = peer.call(b"x-n", "/test.Echo/Meta", grpc_timeout=f"{1000 + number}m", x_n=str(number % 3))
@@ -138,7 +138,7 @@ def test_blocks_that_change_the_table_are_never_taken_for_kept_ones():
         assert peer.data[stream] == grpc_message(b"a%d" % number)
 
 
-def test_counts_of_methods_and_bytes():
+def test_metrics_count_calls_messages_and_bytes():
     peer = Peer()
     peer.call(b"12345")
     peer.call(b"gone", "/test.Echo/Fail")
@@ -162,7 +162,7 @@ def test_a_failure_before_any_message_is_trailers_only():
     assert stream in peer.ended
 
 
-def test_all_kinds_of_streams():
+def test_server_client_and_bidirectional_streams_are_served():
     peer = Peer()
     stream = peer.call(b"3 4", "/test.Echo/ServerStream")
     assert peer.data[stream] == grpc_message(b"mmmm") * 3
@@ -192,7 +192,7 @@ def test_all_kinds_of_streams():
         ("test.Echo/Unary", 'malformed method name: "test.Echo/Unary"'),
     ],
 )
-def test_unknown_methods_in_the_words_of_grpc_go(path, text):
+def test_unknown_method_has_same_error_text_as_in_grpc_go(path, text):
     peer = Peer()
     stream = peer.call(b"", path)
     assert peer.status(stream) == (errors.UNIMPLEMENTED, text)
@@ -205,7 +205,7 @@ def test_unknown_methods_in_the_words_of_grpc_go(path, text):
         ("application/json", b"415", 3, 'invalid gRPC request content-type "application/json"'),
     ],
 )
-def test_content_types_that_are_not_grpc(content_type, status, code, text):
+def test_non_grpc_content_type_gets_415(content_type, status, code, text):
     peer = Peer()
     fields = [(k, content_type if k == "content-type" else v) for k, v in request_fields()]
     stream = peer.open(fields=fields, end=True)
@@ -215,7 +215,7 @@ def test_content_types_that_are_not_grpc(content_type, status, code, text):
 
 
 @pytest.mark.parametrize("content_type", ["application/grpc+proto", "application/grpc;charset=utf-8"])
-def test_content_types_of_grpc(content_type):
+def test_grpc_content_type_variants_are_accepted(content_type):
     peer = Peer()
     fields = [(k, content_type if k == "content-type" else v) for k, v in request_fields()]
     stream = peer.open(fields=fields)
@@ -225,7 +225,7 @@ def test_content_types_of_grpc(content_type):
     assert peer.headers[stream][b"content-type"].decode() == content_type.partition(";")[0]
 
 
-def test_other_refusals_of_grpc_go():
+def test_wrong_http_method_and_malformed_timeout_are_rejected_as_in_grpc_go():
     peer = Peer()
     stream = peer.open(fields=[(":method", "GET"), *request_fields()[1:]], end=True)
     peer.turn()
@@ -238,7 +238,7 @@ def test_other_refusals_of_grpc_go():
     assert peer.resets[stream] == frames.NO_ERROR
 
 
-def test_gzip_requests_and_unknown_encodings():
+def test_gzip_requests_are_accepted_and_unknown_encodings_rejected():
     peer = Peer()
     stream = peer.open(grpc_encoding="gzip")
     packed = gzip.compress(b"z" * 1000)
@@ -260,7 +260,7 @@ def test_gzip_requests_and_unknown_encodings():
     assert peer.status(stream) == (13, "grpc: received unexpected payload format 2")
 
 
-def test_messages_larger_than_the_limit_are_refused_by_their_prefix():
+def test_oversized_message_is_rejected_from_its_length_prefix():
     peer = Peer()
     stream = peer.open()
     peer.send_raw(stream, b"\0" + (2097153).to_bytes(4, "big"))
@@ -271,7 +271,7 @@ def test_messages_larger_than_the_limit_are_refused_by_their_prefix():
     assert len(peer.data[stream]) == 2097152 + 5
 
 
-def test_a_unary_call_without_a_message_and_a_cut_one():
+def test_unary_call_with_missing_or_truncated_message_fails():
     peer = Peer()
     stream = peer.open(end=True)
     peer.turn()
@@ -282,7 +282,7 @@ def test_a_unary_call_without_a_message_and_a_cut_one():
     assert peer.status(stream) == (2, "unexpected EOF")
 
 
-def test_a_server_stream_takes_one_message():
+def test_server_streaming_call_requires_exactly_one_request_message():
     peer = Peer()
     none = peer.open("/test.Echo/ServerStream", end=True)
     two = peer.open("/test.Echo/ServerStream")
@@ -296,17 +296,17 @@ def test_a_server_stream_takes_one_message():
     assert peer.server.conn.streams == {}
 
 
-def test_a_crashing_service_costs_one_call_and_is_told():
+def test_handler_exception_fails_only_its_call_and_is_reported():
     peer = Peer()
-    told = []
-    peer.server.conn.handler_failed = lambda path, error: told.append((path, type(error)))
+    reported = []
+    peer.server.conn.handler_failed = lambda path, error: reported.append((path, type(error)))
     stream = peer.call(b"", "/test.Echo/Crash")
     assert peer.status(stream) == (13, "internal error")
-    assert told == [(b"/test.Echo/Crash", ZeroDivisionError)]
+    assert reported == [(b"/test.Echo/Crash", ZeroDivisionError)]
     assert peer.status(peer.call(b"fine")) == (0, "")
 
 
-def test_metadata():
+def test_handler_can_read_request_metadata():
     peer = Peer()
     stream = peer.call(b"x-token", "/test.Echo/Meta", x_token="secret")
     assert peer.data[stream] == grpc_message(b"secret")
@@ -316,7 +316,7 @@ def test_metadata():
 # Deadlines and cancellation
 
 
-def test_a_deadline_ends_the_call_and_tells_the_service():
+def test_expired_deadline_fails_the_call_and_notifies_the_service():
     peer = Peer()
     server = peer.server
     stream = peer.call(b"", "/test.Echo/Hang", grpc_timeout="100m")
@@ -332,12 +332,12 @@ def test_a_deadline_ends_the_call_and_tells_the_service():
     assert server.method("Hang").handled[4] == 1
     assert server.conn.deadline_ns == 0
     call, message = server.service.hanging[0]
-    call.complete(message)  # too late, and harmless
+    call.complete(message)  # completing a call after its deadline has no effect
     peer.turn()
 
 
-def test_a_deadline_within_a_response_is_a_cancellation():
-    """An end with trailers would be an unexpected EOF to Go's clients."""
+def test_deadline_in_the_middle_of_a_response_resets_the_stream():
+    """Go clients would report an unexpected EOF if trailers followed a partial message."""
     peer = Peer()
     server = peer.server
     stream = peer.call(b"", "/test.Echo/Hang", grpc_timeout="100m")
@@ -357,7 +357,7 @@ def test_a_deadline_within_a_response_is_a_cancellation():
 
 
 @pytest.mark.parametrize("sent", [3, 4])
-def test_an_error_within_a_long_message_of_a_stream_is_a_reset_and_one_behind_it_is_told(sent):
+def test_error_resets_stream_mid_message_but_sends_status_after_complete_message(sent):
     peer = Peer()
     stream = peer.open("/test.Echo/Bidi")
     peer.turn()
@@ -374,7 +374,7 @@ def test_an_error_within_a_long_message_of_a_stream_is_a_reset_and_one_behind_it
         assert peer.status(stream) == (errors.COMPACTED.code, errors.COMPACTED.text)
 
 
-def test_the_first_of_several_deadlines_is_kept():
+def test_calls_with_different_deadlines_all_expire():
     peer = Peer()
     server = peer.server
     first = peer.call(b"", "/test.Echo/Hang", grpc_timeout="3S")
@@ -416,7 +416,7 @@ def test_a_lost_connection_ends_every_call_once():
 # Flow control
 
 
-def test_a_big_answer_waits_for_the_windows_and_says_so():
+def test_large_response_waits_for_stream_and_connection_windows():
     peer = Peer()
     peer.auto_window = False
     stream = peer.call(b"200000", "/test.Echo/Big")
@@ -452,7 +452,7 @@ def test_streams_share_the_connection_window_fairly():
     assert [len(peer.data[stream]) for stream in streams] == [32768] * 4
 
 
-def test_a_changed_initial_window_moves_open_streams():
+def test_changed_initial_window_size_applies_to_open_streams():
     peer = Peer()
     peer.auto_window = False
     peer.h2.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: 10})
@@ -467,7 +467,7 @@ def test_a_changed_initial_window_moves_open_streams():
     assert len(peer.data[stream]) == 105
 
 
-def test_drain_is_told_when_the_queue_of_a_stream_is_empty():
+def test_on_drain_is_called_when_the_streams_send_queue_is_empty():
     peer = Peer()
     peer.auto_window = False
     stream = peer.open("/test.Echo/Bidi")
@@ -486,7 +486,7 @@ def test_drain_is_told_when_the_queue_of_a_stream_is_empty():
     assert len(peer.data[stream]) == 100_005
 
 
-def test_output_beyond_the_mark_stays_with_its_stream():
+def test_output_above_high_water_mark_stays_in_the_streams_queue():
     limits = Limits()
     limits.output_high_bytes = 50_000
     peer = Peer(Server(limits))
@@ -503,7 +503,7 @@ def test_output_beyond_the_mark_stays_with_its_stream():
     assert len(peer.data[stream]) == 30 * 10_005
 
 
-def test_requests_wait_while_too_many_answers_are_unread():
+def test_requests_wait_while_too_many_responses_are_unread():
     limits = Limits()
     limits.max_queued_bytes = 100_000
     limits.free_streams = 1
@@ -523,7 +523,7 @@ def test_requests_wait_while_too_many_answers_are_unread():
     assert all(len(peer.data[stream]) == 90_005 for stream in (1, 3, 5, 7))
 
 
-def test_bulk_uploads_never_stall_and_windows_open_again():
+def test_server_replenishes_windows_during_large_upload():
     peer = Peer()
     stream = peer.open("/test.Echo/ClientStream")
     for _ in range(30):
@@ -534,11 +534,11 @@ def test_bulk_uploads_never_stall_and_windows_open_again():
     assert peer.server.conn.held_bytes == 0
 
 
-# However the bytes come
+# Input that is split at arbitrary bytes
 
 
-def conversation() -> bytes:
-    """Return what a client sends in a mixed conversation, windows permitting."""
+def client_traffic() -> bytes:
+    """Return the bytes that a client sends for a mix of unary calls, streams and pings."""
     peer = Peer(feed=lambda data: None)
     peer.h2.receive_data(peer.server.conn.take_output() or Server().conn.take_output())
     out = [frames.PREFACE + frames.settings_frame([])]
@@ -558,7 +558,7 @@ def conversation() -> bytes:
     return b"".join(out)
 
 
-def answers(data: bytes, cuts: list[int]) -> bytes:
+def server_output(data: bytes, cuts: list[int]) -> bytes:
     server = Server()
     out = [server.conn.take_output()]
     last = 0
@@ -571,14 +571,14 @@ def answers(data: bytes, cuts: list[int]) -> bytes:
     return b"".join(out)
 
 
-def test_whole_bytewise_and_in_random_pieces_the_answers_are_equal():
-    data = conversation()
-    whole = answers(data, [])
-    assert answers(data, list(range(1, len(data)))) == whole
-    chooser = random.Random(7)
+def test_responses_do_not_depend_on_how_input_is_split():
+    data = client_traffic()
+    whole = server_output(data, [])
+    assert server_output(data, list(range(1, len(data)))) == whole
+    rng = random.Random(7)
     for _ in range(30):
-        cuts = sorted(chooser.sample(range(1, len(data)), chooser.randint(1, 40)))
-        assert answers(data, cuts) == whole
+        cuts = sorted(rng.sample(range(1, len(data)), rng.randint(1, 40)))
+        assert server_output(data, cuts) == whole
 
 
 def test_a_big_message_fed_bytewise_costs_linear_time():
@@ -621,7 +621,7 @@ def test_drain_finishes_open_calls_and_then_closes():
     assert split_frames(conn.take_output())[0][2] == stream
 
 
-def test_a_drained_connection_refuses_later_streams_and_closes_without_an_answer_to_its_ping():
+def test_draining_connection_refuses_new_streams_and_closes_without_ping_ack():
     peer = Peer()
     peer.call(b"slow", "/test.Echo/Hang")
     server = peer.server
@@ -659,7 +659,7 @@ def test_pings_are_answered_and_too_many_end_the_connection():
 
 
 @pytest.mark.parametrize("then", ["take", "tick", "lost"])
-def test_response_in_the_output_stays_charged_while_the_output_refers_to_it(then):
+def test_response_counts_toward_memory_budget_while_output_buffer_references_it(then):
     peer = Peer()
     peer.call(b"", "/test.Echo/Hang")
     conn, budget = peer.server.conn, peer.server.stats.unsent
@@ -695,7 +695,7 @@ def test_bdp_ping_is_acknowledged_by_the_next_tick_or_before_another_ping():
     assert ping_acks(conn.take_output()) == [BDP_PING, bytes(8)]
 
 
-def test_bdp_ping_is_acknowledged_after_a_sample_or_when_data_waits_for_window():
+def test_bdp_ping_is_acknowledged_after_enough_data_or_when_window_is_exhausted():
     peer = Peer()
     peer.call(b"x")
     peer.h2.ping(BDP_PING)
@@ -709,7 +709,7 @@ def test_bdp_ping_is_acknowledged_after_a_sample_or_when_data_waits_for_window()
     assert peer.pings == 2
 
 
-def test_pings_without_calls_are_held_to_two_hours_and_answers_excuse_pings():
+def test_frequent_pings_are_allowed_after_responses_but_not_on_idle_connection():
     peer = Peer()
     server = peer.server
     for _ in range(20):
@@ -724,7 +724,7 @@ def test_pings_without_calls_are_held_to_two_hours_and_answers_excuse_pings():
     assert peer.goaway == (frames.ENHANCE_YOUR_CALM, b"too_many_pings")
 
 
-def test_the_server_pings_an_idle_client_and_gives_up_on_a_silent_one():
+def test_server_pings_idle_client_and_disconnects_it_without_an_ack():
     peer = Peer()
     server = peer.server
     server.conn.tick(server.clock.now_ns)
@@ -774,7 +774,7 @@ def test_http_requests_go_to_the_handler():
     assert peer.server.conn.streams == {}
 
 
-def test_http_replies_share_what_their_connection_may_leave_unread():
+def test_http_responses_share_their_connections_limit_on_unread_bytes():
     peer = Peer()
     peer.server.limits.max_queued_bytes = 100_000
     peer.server.limits.free_streams = 0
@@ -793,7 +793,7 @@ def test_http_replies_share_what_their_connection_may_leave_unread():
     assert [reply.backpressured() for reply in replies] == [True, True]
 
 
-def test_http_bodies_have_a_limit():
+def test_oversized_http_body_gets_413():
     peer = Peer()
     peer.server.limits.max_body_bytes = 10
     peer.server.conn.http = FunctionHandler(lambda request, reply: reply.respond(200, [], b""))
@@ -809,7 +809,7 @@ class Uploads(HttpHandler):
     def __init__(self):
         self.chunks = []
         self.request = None
-        self.gone = 0
+        self.disconnects = 0
 
     def body_limit(self, request):
         return STREAMED
@@ -822,7 +822,7 @@ class Uploads(HttpHandler):
         reply.on_end = self.end
 
     def end(self):
-        self.gone += 1
+        self.disconnects += 1
 
 
 def test_streamed_uploads_can_be_paused():
@@ -846,7 +846,7 @@ def test_streamed_uploads_can_be_paused():
     assert peer.data[stream] == b"%d" % window
 
 
-def test_what_comes_for_paused_uploads_is_bounded():
+def test_memory_for_paused_uploads_is_bounded():
     peer = Peer()
     uploads = Uploads()
     peer.server.conn.http = uploads
@@ -859,10 +859,10 @@ def test_what_comes_for_paused_uploads_is_bounded():
             peer.send_raw(stream, b"x" * peer.h2.local_flow_control_window(stream))
         peer.turn()
     assert list(peer.resets) == [stream]
-    assert uploads.gone == 1
+    assert uploads.disconnects == 1
 
 
-def test_a_broken_off_upload_and_streamed_replies():
+def test_streamed_http_response_can_be_aborted_by_client_or_handler():
     peer = Peer()
     uploads = Uploads()
     peer.server.conn.http = uploads
@@ -875,7 +875,7 @@ def test_a_broken_off_upload_and_streamed_replies():
     assert peer.data[stream] == b"onetwo"
     peer.h2.reset_stream(stream)
     peer.turn()
-    assert uploads.gone == 1
+    assert uploads.disconnects == 1
     uploads.reply.write(b"late")
     uploads.reply.end()
     stream = peer.open(fields=get_fields("/up", "POST"))
@@ -884,10 +884,10 @@ def test_a_broken_off_upload_and_streamed_replies():
     uploads.reply.abort()
     peer.turn()
     assert peer.resets[stream] == frames.INTERNAL_ERROR
-    assert uploads.gone == 1
+    assert uploads.disconnects == 1
 
 
-def test_wants_write_is_called_once_a_turn():
+def test_wants_write_is_called_once_per_loop_iteration():
     server = Server()
     server.conn.take_output()
     called = []
@@ -908,7 +908,7 @@ def test_wants_write_is_called_once_a_turn():
         assert goaway_of(server.conn.take_output()) is None
 
 
-def test_a_verdict_is_kept_whatever_the_timeout_but_not_for_a_bad_one():
+def test_header_validation_is_cached_across_timeouts_but_rejects_invalid_ones():
     peer = Peer()
     for number in range(300):
         stream = peer.call(b"x", grpc_timeout=f"{number + 1}S")
@@ -944,7 +944,7 @@ def test_finished_calls_leave_nothing_for_the_garbage_collector():
         gc.enable()
 
 
-def test_a_client_with_a_small_header_table_is_told_that_we_know():
+def test_server_sends_table_size_update_when_client_shrinks_hpack_table():
     server = Server()
     client = hpack.Decoder()
     settings = frames.settings_frame([(frames.SET_HEADER_TABLE_SIZE, 0), (frames.SET_INITIAL_WINDOW_SIZE, 0)])
@@ -970,7 +970,7 @@ def test_a_client_with_a_small_header_table_is_told_that_we_know():
         assert client.decode(payload)
 
 
-def test_a_status_that_is_longer_than_a_frame_takes_several():
+def test_status_message_larger_than_a_frame_is_split_over_frames():
     server = Server()
     peer = Peer(server)
     stream = peer.call(b"\xe2\x82\xac".ljust(3) * 6000, "/test.Echo/Fail")
@@ -978,7 +978,7 @@ def test_a_status_that_is_longer_than_a_frame_takes_several():
     assert len(peer.status(stream)[1]) > 16384
 
 
-def test_a_service_that_raises_is_told_that_its_call_is_over():
+def test_stream_handler_that_raises_still_gets_on_end():
     server = Server()
     ended = []
 

@@ -11,28 +11,28 @@ from tests.support.fakes import memory
 
 
 class MemoryFile(memory.MemoryFile):
-    """A file in memory that notes what is done to it."""
+    """An in-memory file that records its writes, fsyncs and truncations."""
 
     def __init__(self, path: str, content: bytes = b"") -> None:
         super().__init__(path, content)
         self.operations: list[tuple[str, int, bytes]] = []
-        self.fail_at = -1  # the operation that raises
+        self.fail_at = -1  # index of the operation that fails with EIO, or -1 for none
         self.locked = False
 
-    def _note(self, kind: str, number: int, data: bytes = b"") -> None:
+    def _record(self, kind: str, number: int, data: bytes = b"") -> None:
         if len(self.operations) == self.fail_at:
             raise OSError(5, "Input/output error", self.path)
         self.operations.append((kind, number, data))
 
     def write_at(self, data: bytes, offset: int) -> None:
-        self._note("write", offset, data)
+        self._record("write", offset, data)
         super().write_at(data, offset)
 
     def sync(self) -> None:
-        self._note("sync", 0)
+        self._record("sync", 0)
 
     def truncate(self, length: int) -> None:
-        self._note("truncate", length)
+        self._record("truncate", length)
         super().truncate(length)
 
     def lock(self, kind: int, wait: bool) -> bool:
@@ -83,24 +83,24 @@ def assert_clean(db: Db) -> None:
     assert list(db.check()) == []
 
 
-# A model of a bucket: its entries by key, bytes or Model.
+# A model of a bucket. It maps each key to a value or to a nested bucket.
 class Model:
     def __init__(self) -> None:
         self.sequence = 0
         self.entries: dict[bytes, bytes | Model] = {}
 
     def copy(self) -> Model:
-        twin = Model()
-        twin.sequence = self.sequence
-        twin.entries = {k: v.copy() if isinstance(v, Model) else v for k, v in self.entries.items()}
-        return twin
+        clone = Model()
+        clone.sequence = self.sequence
+        clone.entries = {k: v.copy() if isinstance(v, Model) else v for k, v in self.entries.items()}
+        return clone
 
     def plain(self) -> object:
         return self.sequence, [(k, v.plain() if isinstance(v, Model) else v) for k, v in sorted(self.entries.items())]
 
 
 def plain(tree: Tree) -> object:
-    """Return a bucket of a file in the form of Model.plain."""
+    """Return a bucket's content as nested lists, in the same format as `Model.plain`."""
     found: list[tuple[bytes, object]] = []
     children = list(tree.buckets())
     scan = Scan(tree, b"", None)
@@ -140,7 +140,7 @@ def value_of(number: int, size: int) -> bytes:
 def sample_db(page_size: int = 1024, seed: int = 1) -> tuple[MemoryDisk, Db]:
     """Return a file with every kind of page: branches, overflow, nested and inline buckets, free pages."""
     disk, db = new_db(page_size)
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     tx = db.begin_write()
     fill_revisions(tx.create_bucket(b"key"), 2, 150, 120)
     tx.create_bucket(b"empty")
@@ -151,7 +151,7 @@ def sample_db(page_size: int = 1024, seed: int = 1) -> tuple[MemoryDisk, Db]:
     inner = nested.create_bucket(b"inner")
     inner.sequence = 7
     for number in range(60):
-        inner.put(b"k%03d" % number, value_of(number, chance.randrange(60)))
+        inner.put(b"k%03d" % number, value_of(number, rng.randrange(60)))
     nested.create_bucket(b"inline").put(b"a", b"b")
     big = tx.create_bucket(b"big")
     big.put(b"one", value_of(1, 5000))

@@ -30,7 +30,7 @@ def sample() -> bytes:
 
 
 def lookups(tree: Tree, found: list[object]) -> None:
-    """Look up every key of the tree, which a scan found."""
+    """Scan the tree, look up each key individually, and append the results to `found`."""
     scan = Scan(tree, b"", None)
     while scan.next_leaf():
         for index, key in enumerate(scan.keys):
@@ -43,7 +43,7 @@ def lookups(tree: Tree, found: list[object]) -> None:
                 found.append(tree.get(key))
 
 
-def everything(db: Db) -> object:
+def dump_db(db: Db) -> object:
     read = db.begin_read()
     found: list[object] = []
     lookups(read.root, found)
@@ -55,11 +55,11 @@ def everything(db: Db) -> object:
 def read_all(content: bytes, read_only: bool) -> tuple[object, list[str]]:
     db = open_bytes(content, read_only)
     problems = list(db.check())
-    return everything(db), problems
+    return dump_db(db), problems
 
 
 def rewrite(content: bytes) -> None:
-    """Change every entry of every bucket, one transaction a bucket, and copy the file."""
+    """Change every entry of every bucket, in one transaction per bucket, and copy the file."""
     db = open_bytes(content)
     read = db.begin_read()
     try:
@@ -87,8 +87,8 @@ def rewrite(content: bytes) -> None:
     copy.finish()
 
 
-def kinds(content: bytes) -> dict[str, list[int]]:
-    """Return the pages by kind: the branch and leaf pages that are in use."""
+def pages_by_type(content: bytes) -> dict[str, list[int]]:
+    """Return the IDs of the branch pages and of the leaf pages that are in use."""
     db = open_bytes(content)
     found: dict[str, list[int]] = {"branch": [], "leaf": []}
     assert db.freelist is not None
@@ -108,33 +108,33 @@ def structure_size(content: bytes, pgid: int) -> int:
 
 
 def flip(content: bytes, byte: int, bit: int) -> bytes:
-    damaged = bytearray(content)
-    damaged[byte] ^= 1 << bit
-    return bytes(damaged)
+    corrupt = bytearray(content)
+    corrupt[byte] ^= 1 << bit
+    return bytes(corrupt)
 
 
 @pytest.mark.parametrize("kind", ["branch", "leaf"])
-def test_flipped_bits_in_headers_and_element_tables_are_found(kind: str) -> None:
+def test_flipped_bits_in_page_headers_and_element_tables_are_detected(kind: str) -> None:
     content = sample()
-    want = everything(open_bytes(content))
-    chance = random.Random(3)
-    # Every page with buckets or overflow, and some of the plain ones.
-    pages = kinds(content)[kind]
+    want = dump_db(open_bytes(content))
+    rng = random.Random(3)
+    # Test every page with buckets or overflow, and a sample of the other pages.
+    pages = pages_by_type(content)[kind]
     special = [p for p in pages if content[p * PAGE + 16] == 1 or content[p * PAGE + 12]]
-    pages = special + chance.sample(pages, min(8, len(pages)))
+    pages = special + rng.sample(pages, min(8, len(pages)))
     assert len(special) >= (3 if kind == "leaf" else 0)
     found = 0
     for pgid in pages:
-        # The header whole; of the table a sample.
+        # Flip every bit of the page header, and a sample of the bits in the element table.
         end = structure_size(content, pgid)
         table = range(16, end)
-        places = [*range(16), *sorted(chance.sample(table, min(12, len(table))))]
+        places = [*range(16), *sorted(rng.sample(table, min(12, len(table))))]
         for place in places:
-            for bit in range(8) if place < 16 else [chance.randrange(8)]:
-                damaged = flip(content, pgid * PAGE + place, bit)
+            for bit in range(8) if place < 16 else [rng.randrange(8)]:
+                corrupt = flip(content, pgid * PAGE + place, bit)
                 for read_only in (False, True):
                     try:
-                        got, problems = read_all(damaged, read_only)
+                        got, problems = read_all(corrupt, read_only)
                     except CorruptError:
                         continue
                     is_last_size = kind == "leaf" and place >= max(end - 8, 16)
@@ -143,20 +143,20 @@ def test_flipped_bits_in_headers_and_element_tables_are_found(kind: str) -> None
     assert found > 20
 
 
-def test_flipped_bits_in_data_never_raise_anything_else() -> None:
+def test_flipped_bits_in_page_data_raise_only_corrupt_error() -> None:
     content = sample()
-    chance = random.Random(4)
-    for pages in kinds(content).values():
+    rng = random.Random(4)
+    for pages in pages_by_type(content).values():
         for pgid in pages:
             for _ in range(6):
-                place = pgid * PAGE + chance.randrange(structure_size(content, pgid), PAGE)
-                damaged = flip(content, place, chance.randrange(8))
+                place = pgid * PAGE + rng.randrange(structure_size(content, pgid), PAGE)
+                corrupt = flip(content, place, rng.randrange(8))
                 with contextlib.suppress(CorruptError):
-                    read_all(damaged, False)
-                    rewrite(damaged)
+                    read_all(corrupt, False)
+                    rewrite(corrupt)
 
 
-def test_flipped_bits_in_the_meta_pages_give_the_state_before_or_an_error() -> None:
+def test_corrupt_meta_page_falls_back_to_the_other_and_open_fails_if_both_are_corrupt() -> None:
     content = sample()
     db = open_bytes(content)
     current = plain_db(db)
@@ -168,7 +168,7 @@ def test_flipped_bits_in_the_meta_pages_give_the_state_before_or_an_error() -> N
                 db = open_bytes(flip(content, number * PAGE + place, bit), read_only=True)
                 states.append(plain_db(db))
                 assert_clean(db)
-        # The page's unused header is not believed; a flip in the current meta itself shows the state before.
+        # The 16-byte page header is ignored. A flip in the current meta's 64 bytes selects the previous state.
         older = [state for state in states if state != current]
         assert len(older) == (64 * 8 if number == current_page else 0)
         assert all(state == older[0] for state in older)
@@ -177,32 +177,32 @@ def test_flipped_bits_in_the_meta_pages_give_the_state_before_or_an_error() -> N
         open_bytes(both)
 
 
-def test_random_damage_raises_nothing_else() -> None:
+def test_random_corruption_raises_no_unexpected_exception() -> None:
     content = sample()
-    chance = random.Random(9)
+    rng = random.Random(9)
     outcomes = {"error": 0, "found": 0, "silent": 0}
     for _ in range(400):
-        damaged = bytearray(content)
-        for _ in range(chance.choice([1, 2, 10])):
-            at = chance.randrange(2 * PAGE, len(damaged))
-            size = chance.choice([1, 2, 4, 8, 100])
-            damaged[at : at + size] = bytes(chance.choices(range(256), k=size))[: len(damaged) - at]
+        corrupt = bytearray(content)
+        for _ in range(rng.choice([1, 2, 10])):
+            at = rng.randrange(2 * PAGE, len(corrupt))
+            size = rng.choice([1, 2, 4, 8, 100])
+            corrupt[at : at + size] = bytes(rng.choices(range(256), k=size))[: len(corrupt) - at]
         try:
-            _, problems = read_all(bytes(damaged), chance.random() < 0.5)
+            _, problems = read_all(bytes(corrupt), rng.random() < 0.5)
             outcomes["found" if problems else "silent"] += 1
         except CorruptError:
             outcomes["error"] += 1
-        # ValueError: a plain entry that damage flagged as a bucket.
+        # ValueError is raised if the corruption has flagged an ordinary entry as a bucket.
         with contextlib.suppress(CorruptError, ValueError):
-            rewrite(bytes(damaged))
+            rewrite(bytes(corrupt))
     assert outcomes["error"] > 50
 
 
 @pytest.mark.parametrize("length", [0, 1, 79, 80, 1023, 1024, 1103, 1104, 2048, 2049, 5000])
-def test_a_file_cut_short(length: int) -> None:
+def test_truncated_file_is_rejected_or_reinitialized_if_it_has_no_meta_page(length: int) -> None:
     content = sample()[:length]
     if length < 80:
-        # Without a meta page it is like a file that was not made to the end.
+        # A file without a complete meta page is treated as if its creation had been interrupted.
         with pytest.raises(CorruptError):
             open_bytes(content, read_only=True)
         assert plain_db(open_bytes(content)) == (0, [])
@@ -212,10 +212,10 @@ def test_a_file_cut_short(length: int) -> None:
             open_bytes(content, read_only)
 
 
-def test_pages_swapped() -> None:
-    """Misdirected writes: page ids tell."""
+def test_swapped_pages_are_detected() -> None:
+    """The page ID in each header reveals writes that went to the wrong offset."""
     content = bytearray(sample())
-    leaves = kinds(bytes(content))["leaf"]
+    leaves = pages_by_type(bytes(content))["leaf"]
     one, two = leaves[0] * PAGE, leaves[-1] * PAGE
     content[one : one + PAGE], content[two : two + PAGE] = content[two : two + PAGE], content[one : one + PAGE]
     with pytest.raises(CorruptError, match="has the wrong ID"):
@@ -223,10 +223,10 @@ def test_pages_swapped() -> None:
     assert any("has the wrong ID" in line for line in open_bytes(bytes(content), read_only=True).check())
 
 
-def test_a_loop_in_the_tree_ends() -> None:
+def test_cycle_in_the_tree_is_detected() -> None:
     """A branch page that is its own child."""
     content = bytearray(sample())
-    pgid = kinds(bytes(content))["branch"][0]
+    pgid = pages_by_type(bytes(content))["branch"][0]
     struct.pack_into("<Q", content, pgid * PAGE + 16 + 8, pgid)
     with pytest.raises(CorruptError, match="multiple references"):
         open_bytes(bytes(content))
@@ -234,5 +234,5 @@ def test_a_loop_in_the_tree_ends() -> None:
     disk.put("db", bytes(content))
     db = Db.open(disk, "db", NullLog(), read_only=True)
     with pytest.raises(CorruptError):
-        everything(db)
+        dump_db(db)
     assert any("multiple references" in line for line in db.check())

@@ -1,4 +1,4 @@
-"""Crashes in the middle of a commit: whatever part of the unsynced writes survives, the old or the new state is there.
+"""A crash during a commit leaves the old or the new state, whichever of the unsynced writes reach the disk.
 
 The unit of loss is a 512-byte sector; the meta page is also torn at every byte.
 """
@@ -49,14 +49,14 @@ def scattered(tx: WriteTx) -> None:
     tx.create_bucket(b"big").put(b"one", value_of(8, 3000))
 
 
-def nothing(tx: WriteTx) -> None:
+def no_change(tx: WriteTx) -> None:
     """An empty transaction writes a meta page only."""
 
 
 def apply(content: bytearray, operation: Operation) -> None:
     kind, number, data = operation
     if kind == "truncate":
-        # Growth is zeros, which the reopened file gets by its length; see `image`.
+        # Growing the file only adds zeros. `RecordedCommit.image` tracks the file length separately.
         return
     if kind == "write":
         if len(content) < number + len(data):
@@ -72,13 +72,13 @@ def torn(operation: Operation, keep: Callable[[], bool]) -> list[Operation]:
     return [("write", number + at, data[at : at + SECTOR]) for at in range(0, len(data), SECTOR) if keep()]
 
 
-class Scene:
-    """A file before a commit, the commit's operations, and both states."""
+class RecordedCommit:
+    """Records a commit: the file before it, its disk operations, and the database content before and after it."""
 
     def __init__(self, change: Callable[[WriteTx], None], grow: bool) -> None:
         disk, db = sample_db()
         if grow:
-            # As if the file had ended at the high-water mark, so that the commit must make it longer.
+            # Truncate the file to its last used page, so that the commit must grow it.
             disk.put(PATH, disk.files[PATH].content()[: db.size])
             db = Db.open(disk, PATH, NullLog())
         file = disk.files[PATH]
@@ -106,7 +106,7 @@ class Scene:
         return bytes(content), length
 
     def survivors(self, cut: int, keep: Callable[[], bool]) -> list[Operation]:
-        """Return what is on the disk after a crash before operation `cut`: all that was synced, some of the rest."""
+        """Return the operations that survive a crash before operation `cut`: all synced ones and some others."""
         synced = max((i + 1 for i in range(cut) if self.operations[i][0] == "sync"), default=0)
         kept = list(self.operations[:synced])
         for operation in self.operations[synced:cut]:
@@ -115,12 +115,12 @@ class Scene:
         return kept
 
 
-def recovered(scene: Scene, operations: list[Operation]) -> object:
-    content, length = scene.image(operations)
+def recovered(recorded: RecordedCommit, operations: list[Operation]) -> object:
+    content, length = recorded.image(operations)
     db = open_bytes(content, length=length)
     state = plain_db(db)
     assert_clean(db)
-    # The survivor takes further commits.
+    # The recovered database must accept further commits.
     tx = db.begin_write()
     tx.create_bucket(b"after").put(b"k", bytes(2000))
     commit(db, tx)
@@ -128,44 +128,44 @@ def recovered(scene: Scene, operations: list[Operation]) -> object:
     return state
 
 
-@pytest.mark.parametrize("change", [append, scattered, nothing])
+@pytest.mark.parametrize("change", [append, scattered, no_change])
 @pytest.mark.parametrize("grow", [False, True])
 def test_a_crash_leaves_the_old_or_the_new_state(change: Callable[[WriteTx], None], grow: bool) -> None:
-    scene = Scene(change, grow)
-    kinds = [operation[0] for operation in scene.operations]
-    assert kinds[-3:] == (["sync", "write", "sync"] if change is not nothing else ["write", "sync"])
-    assert scene.grows == (grow and change is not nothing)
-    chance = random.Random(5)
+    recorded = RecordedCommit(change, grow)
+    kinds = [operation[0] for operation in recorded.operations]
+    assert kinds[-3:] == (["sync", "write", "sync"] if change is not no_change else ["write", "sync"])
+    assert recorded.grows == (grow and change is not no_change)
+    rng = random.Random(5)
     meta_write = len(kinds) - 2
     for cut in range(len(kinds) + 1):
         keeps: list[Callable[[], bool]] = [lambda: True, lambda: False]
-        keeps += [lambda: chance.random() < 0.5] * 4
+        keeps += [lambda: rng.random() < 0.5] * 4
         for keep in keeps:
-            state = recovered(scene, scene.survivors(cut, keep))
-            assert state in (scene.old, scene.new)
+            state = recovered(recorded, recorded.survivors(cut, keep))
+            assert state in (recorded.old, recorded.new)
             if cut <= meta_write:
-                assert state == scene.old
+                assert state == recorded.old
             if cut == len(kinds):
-                assert state == scene.new
+                assert state == recorded.new
 
 
-def test_a_meta_page_torn_at_any_byte() -> None:
-    scene = Scene(append, False)
-    kind, number, data = scene.operations[-2]
+def test_meta_page_torn_at_any_byte_leaves_the_old_or_the_new_state() -> None:
+    recorded = RecordedCommit(append, False)
+    kind, number, data = recorded.operations[-2]
     assert kind == "write"
     seen = []
     for size in range(100):
-        operations = [*scene.operations[:-2], ("write", number, data[:size])]
-        state = recovered(scene, operations)
-        assert state in (scene.old, scene.new)
-        seen.append(state == scene.new)
+        operations = [*recorded.operations[:-2], ("write", number, data[:size])]
+        state = recovered(recorded, operations)
+        assert state in (recorded.old, recorded.new)
+        seen.append(state == recorded.new)
     assert seen == sorted(seen)
     assert seen[0] is False
     assert seen[-1] is True
 
 
-def test_a_failed_write_is_the_end_of_the_db() -> None:
-    for at in range(len(Scene(append, False).operations)):
+def test_database_refuses_further_commits_after_a_failed_write() -> None:
+    for at in range(len(RecordedCommit(append, False).operations)):
         check_failed_write(at)
 
 
@@ -190,14 +190,14 @@ def check_failed_write(at: int) -> None:
     assert plain_db(db) == old
 
 
-def test_many_commits_with_crashes_between() -> None:
-    """A long life: each commit may be cut short anywhere, and the survivor goes on."""
-    chance = random.Random(11)
+def test_database_stays_consistent_over_many_interrupted_commits() -> None:
+    """Each commit is interrupted at a random point, and the next commit runs on the recovered file."""
+    rng = random.Random(11)
     disk, db = sample_db()
     for _ in range(60):
         old = plain_db(db)
         tx = db.begin_write()
-        chance.choice([append, scattered_puts(chance), deletes(chance)])(tx)
+        rng.choice([append, scattered_puts(rng), deletes(rng)])(tx)
         done = tx.prepare()
         file = disk.files["db"]
         before = bytes(file.buffer[: db.size])
@@ -207,10 +207,10 @@ def test_many_commits_with_crashes_between() -> None:
         db.finish(done)
         new = plain_db(db)
         assert_clean(db)
-        scene = Scene.__new__(Scene)
-        scene.before, scene.length, scene.operations = before, length, list(file.operations)
-        cut = chance.randrange(len(scene.operations) + 1)
-        content, length = scene.image(scene.survivors(cut, lambda: chance.random() < 0.5))
+        recorded = RecordedCommit.__new__(RecordedCommit)
+        recorded.before, recorded.length, recorded.operations = before, length, list(file.operations)
+        cut = rng.randrange(len(recorded.operations) + 1)
+        content, length = recorded.image(recorded.survivors(cut, lambda: rng.random() < 0.5))
         db.close()
         disk = MemoryDisk()
         disk.put("db", content, length)
@@ -223,20 +223,20 @@ def open_again(disk: MemoryDisk) -> Db:
     return Db.open(disk, "db", NullLog())
 
 
-def scattered_puts(chance: random.Random) -> Callable[[WriteTx], None]:
+def scattered_puts(rng: random.Random) -> Callable[[WriteTx], None]:
     def change(tx: WriteTx) -> None:
         bucket = tx.create_bucket(b"scattered")
         for _ in range(30):
-            bucket.put(b"%05d" % chance.randrange(3000), bytes(chance.randrange(300)))
+            bucket.put(b"%05d" % rng.randrange(3000), bytes(rng.randrange(300)))
 
     return change
 
 
-def deletes(chance: random.Random) -> Callable[[WriteTx], None]:
+def deletes(rng: random.Random) -> Callable[[WriteTx], None]:
     def change(tx: WriteTx) -> None:
         bucket = tx.create_bucket(b"scattered")
         for number in range(3000):
-            if chance.random() < 0.2:
+            if rng.random() < 0.2:
                 bucket.delete(b"%05d" % number)
 
     return change

@@ -87,7 +87,7 @@ def test_the_cache_of_branch_pages_is_bounded() -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_changes_in_bulk_match_a_model(seed: int) -> None:
-    """Covers ascending and unordered deletes, and a leaf that takes more changes than one step appends."""
+    """Covers ascending and unordered deletes, and appends to one leaf that are too many for a single step."""
     rng = random.Random(seed)
     _, db = new_db()
     model: dict[bytes, bytes] = {}
@@ -121,7 +121,7 @@ def read_all(tree: Tree) -> Part:
     return drain(TreeCursor(tree, b"", b"", 1000))
 
 
-def test_a_cursor_reads_a_corrupt_page_as_part_does() -> None:
+def test_cursor_and_range_read_give_the_same_result_on_corrupt_pages() -> None:
     disk, db = sample_db()
     rng, buffer = random.Random(1), disk.files["db"].buffer
     tree = db.begin_read().bucket(KEY)

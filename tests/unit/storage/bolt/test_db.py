@@ -31,7 +31,7 @@ from .memory import (
 from .test_model import Run
 
 
-def test_the_lock_is_exclusive(tmp_path: object) -> None:
+def test_file_lock_is_exclusive_for_writers_and_shared_for_readers(tmp_path: object) -> None:
     disk = OsDisk()
     path = f"{tmp_path}/db"
     db = Db.open(disk, path, NullLog())
@@ -49,7 +49,7 @@ def test_the_lock_is_exclusive(tmp_path: object) -> None:
     Db.open(disk, path, NullLog(), wait=False).close()
 
 
-def test_on_the_real_disk_with_growth_under_a_reader(tmp_path: object) -> None:
+def test_read_transactions_stay_valid_while_the_file_grows_on_disk(tmp_path: object) -> None:
     disk = OsDisk()
     path = f"{tmp_path}/db"
     db = Db.open(disk, path, NullLog())
@@ -74,22 +74,22 @@ def test_on_the_real_disk_with_growth_under_a_reader(tmp_path: object) -> None:
     db.close()
 
 
-def test_a_missing_file_is_not_made_when_read_only() -> None:
+def test_read_only_open_does_not_create_a_missing_file() -> None:
     with pytest.raises(FileNotFoundError):
         Db.open(MemoryDisk(), "db", NullLog(), read_only=True)
 
 
-def test_read_only_takes_no_write_transaction() -> None:
+def test_read_only_database_rejects_write_transactions() -> None:
     disk, db = sample_db()
-    twin = open_bytes(disk.files["db"].content(), read_only=True)
-    assert plain_db(twin) == plain_db(db)
-    assert_clean(twin)
+    clone = open_bytes(disk.files["db"].content(), read_only=True)
+    assert plain_db(clone) == plain_db(db)
+    assert_clean(clone)
     with pytest.raises(AssertionError, match="reading only"):
-        twin.begin_write()
+        clone.begin_write()
     assert len(disk.files["db"].content()) == len(disk.files["db"].content())
 
 
-def test_one_write_transaction_at_a_time() -> None:
+def test_only_one_write_transaction_can_be_open() -> None:
     _, db = new_db()
     tx = db.begin_write()
     with pytest.raises(AssertionError, match="is open"):
@@ -110,7 +110,7 @@ def test_one_write_transaction_at_a_time() -> None:
     db.begin_write().rollback()
 
 
-def test_limits_of_keys_and_values() -> None:
+def test_empty_and_oversized_keys_are_rejected_and_large_values_accepted() -> None:
     _, db = new_db()
     tx = db.begin_write()
     bucket = tx.create_bucket(b"a")
@@ -181,7 +181,7 @@ def test_buckets_and_values_do_not_replace_each_other() -> None:
     assert_clean(db)
 
 
-def test_deleting_a_bucket_frees_all_that_is_in_it() -> None:
+def test_deleting_a_bucket_frees_all_its_pages() -> None:
     _, db = sample_db()
     assert db.freelist is not None
     tx = db.begin_write()
@@ -196,8 +196,8 @@ def test_deleting_a_bucket_frees_all_that_is_in_it() -> None:
     assert plain_db(db) == (0, [])
 
 
-def test_the_order_of_writes() -> None:
-    """Pages ascending and joined up to 128 KiB, sync, meta alone, sync; the file longer first."""
+def test_commit_writes_and_fsyncs_data_pages_before_the_meta_page() -> None:
+    """A commit grows the file, writes sorted pages in chunks of 128 KiB, fsyncs, writes the meta page, and fsyncs."""
     disk, db = new_db()
     file = disk.files["db"]
     file.operations.clear()
@@ -223,7 +223,7 @@ def test_the_order_of_writes() -> None:
     assert offsets[-1] == 1024
 
 
-def test_reading_own_writes() -> None:
+def test_write_transaction_reads_its_own_writes() -> None:
     _, db = sample_db()
     tx = db.begin_write()
     key = tx.bucket(b"key")
@@ -241,7 +241,7 @@ def test_reading_own_writes() -> None:
     tx.rollback()
 
 
-def test_the_stream_is_a_file_of_the_state() -> None:
+def test_streaming_a_read_transaction_produces_a_valid_database_file() -> None:
     _, db = sample_db()
     read = db.begin_read()
     state = plain(read.root)
@@ -251,14 +251,14 @@ def test_the_stream_is_a_file_of_the_state() -> None:
     for chunk_size in (1024, 1000, 1 << 20):
         content = b"".join(read.stream(chunk_size))
         assert len(content) == read.size
-        twin = open_bytes(content)
-        assert plain_db(twin) == state
-        assert_clean(twin)
-        assert twin.meta.txid == read.txid
-    # Without the first meta page the second one states the same.
-    twin = open_bytes(bytes(1024) + content[1024:])
-    assert plain_db(twin) == state
-    assert twin.meta.txid == read.txid - 1
+        clone = open_bytes(content)
+        assert plain_db(clone) == state
+        assert_clean(clone)
+        assert clone.meta.txid == read.txid
+    # If the first meta page is destroyed, the second one describes the same content.
+    clone = open_bytes(bytes(1024) + content[1024:])
+    assert plain_db(clone) == state
+    assert clone.meta.txid == read.txid - 1
     read.close()
     read.close()
     assert db.open_read_txs == 0
@@ -301,63 +301,63 @@ def copy_of(db: Db, step: int) -> Db:
     return Db.open(disk, "db", NullLog())
 
 
-def test_a_copy_has_all_and_no_more() -> None:
+def test_compacted_copy_has_all_data_and_no_free_pages() -> None:
     _, db = sample_db()
     for step in (1, 7, 100000):
-        twin = copy_of(db, step)
-        assert plain_db(twin) == plain_db(db)
-        assert_clean(twin)
-        assert twin.freelist is not None
-        assert twin.freelist.free_count == 0
-        assert twin.size < db.size
-        tx = twin.begin_write()
+        clone = copy_of(db, step)
+        assert plain_db(clone) == plain_db(db)
+        assert_clean(clone)
+        assert clone.freelist is not None
+        assert clone.freelist.free_count == 0
+        assert clone.size < db.size
+        tx = clone.begin_write()
         fill_revisions(tx.create_bucket(b"key"), 5000, 100)
-        commit(twin, tx)
-        assert_clean(twin)
+        commit(clone, tx)
+        assert_clean(clone)
 
 
 @settings(max_examples=20, deadline=None)
 @given(st.integers(0, 1 << 30))
-def test_copies_of_random_files(seed: int) -> None:
+def test_compacted_copy_of_random_database_matches_model(seed: int) -> None:
     run = Run(seed, 1024)
     for _ in range(6):
         run.transaction()
-    twin = copy_of(run.db, 50)
-    assert plain_db(twin) == run.model.plain()
-    assert_clean(twin)
+    clone = copy_of(run.db, 50)
+    assert plain_db(clone) == run.model.plain()
+    assert_clean(clone)
 
 
-def test_a_copy_of_four_pages_is_no_new_file() -> None:
+def test_four_page_copy_is_not_mistaken_for_a_new_empty_file() -> None:
     _, db = new_db()
     tx = db.begin_write()
     tx.create_bucket(b"key").put(b"a", b"1" * 500)
     commit(db, tx)
-    twin = copy_of(db, 50)
-    assert twin.meta.high_water == 4
-    assert plain_db(twin) == plain_db(db)
+    clone = copy_of(db, 50)
+    assert clone.meta.high_water == 4
+    assert plain_db(clone) == plain_db(db)
 
 
-def test_a_copy_of_many_pages_is_full_at_every_level() -> None:
+def test_compacted_copy_of_large_database_packs_pages_densely() -> None:
     _, db = new_db(1024)
     tx = db.begin_write()
     bucket = tx.create_bucket(b"key")
-    chance = random.Random(1)
-    for number in chance.sample(range(20000), 12000):
+    rng = random.Random(1)
+    for number in rng.sample(range(20000), 12000):
         bucket.put(b"%06d" % number, value_of(number, 60))
     commit(db, tx)
-    twin = copy_of(db, 1000)
-    assert plain_db(twin) == plain_db(db)
-    assert_clean(twin)
+    clone = copy_of(db, 1000)
+    assert plain_db(clone) == plain_db(db)
+    assert_clean(clone)
     per_page = (1024 * 9 // 10 - 16) // 82
-    assert twin.size < 1024 * 1.06 * (12000 / per_page)
-    assert twin.size < 0.7 * db.size
+    assert clone.size < 1024 * 1.06 * (12000 / per_page)
+    assert clone.size < 0.7 * db.size
 
 
-def test_an_empty_copy_and_an_aborted_one() -> None:
+def test_copy_of_empty_database_is_valid_and_aborted_copy_is_not() -> None:
     _, db = new_db()
-    twin = copy_of(db, 10)
-    assert plain_db(twin) == (0, [])
-    assert_clean(twin)
+    clone = copy_of(db, 10)
+    assert plain_db(clone) == (0, [])
+    assert_clean(clone)
     disk = MemoryDisk()
     read = db.begin_read()
     copy = DenseCopy(read, disk, "db")
@@ -369,12 +369,12 @@ def test_an_empty_copy_and_an_aborted_one() -> None:
         Db.open(disk, "db", NullLog(), read_only=True)
 
 
-class SlowFreelist:
-    """The plain twin of Freelist: which pages no reader can see. Freelist may let some wait longer."""
+class ReferenceFreelist:
+    """A simple model of Freelist that tracks the pages that no reader can see. Freelist may release pages later."""
 
     def __init__(self, states: bytearray) -> None:
         self.unseen = {page for page, state in enumerate(states) if state == FREE}
-        self.waiting: dict[int, list[tuple[int, int]]] = {}  # by transaction: page, transaction that allocated it
+        self.waiting: dict[int, list[tuple[int, int]]] = {}  # freeing txid -> [(page, allocating txid)]
 
     def release(self, readers: list[int]) -> None:
         for txid in list(self.waiting):
@@ -388,8 +388,8 @@ class SlowFreelist:
                 self.waiting[txid] = kept
 
 
-class Asked(list[int]):
-    """Counts how often it is gone through."""
+class CountingList(list[int]):
+    """A list that counts how often it is iterated."""
 
     times = 0
 
@@ -398,10 +398,10 @@ class Asked(list[int]):
         return super().__iter__()
 
 
-def test_a_reader_that_stays_makes_no_commit_dearer() -> None:
+def test_long_running_reader_does_not_make_commits_slower() -> None:
     freelist = Freelist(bytearray(2000))
     for txid in range(5, 1000):
-        readers = Asked([3])
+        readers = CountingList([3])
         freelist.release(readers)
         assert readers.times < 5
         assert freelist.free(txid, txid, 1)
@@ -419,45 +419,45 @@ def lowest_run(states: bytearray, count: int) -> int:
 
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 1 << 30))
-def test_the_freelist_against_a_slow_twin(seed: int) -> None:
-    chance = random.Random(seed)
-    states = bytearray(chance.choice([FREE, USED]) for _ in range(60))
+def test_freelist_matches_reference_model(seed: int) -> None:
+    rng = random.Random(seed)
+    states = bytearray(rng.choice([FREE, USED]) for _ in range(60))
     states[0] = states[1] = USED
-    fast, slow = Freelist(bytearray(states), chance.choice([4, 7, 4096])), SlowFreelist(states)
-    used: dict[int, tuple[int, int]] = {}  # first page -> count, born
+    actual, reference = Freelist(bytearray(states), rng.choice([4, 7, 4096])), ReferenceFreelist(states)
+    used: dict[int, tuple[int, int]] = {}  # first page -> (page count, allocating txid)
     readers: list[int] = []
     for txid in range(1, 40):
-        if chance.random() < 0.3:
+        if rng.random() < 0.3:
             readers.append(txid - 1)
-        if readers and chance.random() < 0.3:
-            readers.pop(chance.randrange(len(readers)))
-        fast.release(list(readers))
-        slow.release(readers)
-        waiting = {page for entry in slow.waiting.values() for page, _ in entry}
-        for page, state in enumerate(fast.state):
-            assert state != FREE or page in slow.unseen
-            assert state != WAITING or (page in waiting or (readers and page in slow.unseen))
-        assert fast.free_count == fast.state.count(FREE)
-        assert fast.waiting_count == fast.state.count(WAITING)
-        for _ in range(chance.randrange(4)):
-            count = chance.choice([1, 1, 1, 2, 3, 5])
-            want = lowest_run(fast.state, count)
-            page = fast.allocate(count)
+        if readers and rng.random() < 0.3:
+            readers.pop(rng.randrange(len(readers)))
+        actual.release(list(readers))
+        reference.release(readers)
+        waiting = {page for entry in reference.waiting.values() for page, _ in entry}
+        for page, state in enumerate(actual.state):
+            assert state != FREE or page in reference.unseen
+            assert state != WAITING or (page in waiting or (readers and page in reference.unseen))
+        assert actual.free_count == actual.state.count(FREE)
+        assert actual.waiting_count == actual.state.count(WAITING)
+        for _ in range(rng.randrange(4)):
+            count = rng.choice([1, 1, 1, 2, 3, 5])
+            want = lowest_run(actual.state, count)
+            page = actual.allocate(count)
             assert page == want
             if not page:
-                page = fast.grow(count)
+                page = actual.grow(count)
             if readers:
-                fast.born[page] = txid
-            slow.unseen -= set(range(page, page + count))
+                actual.born[page] = txid
+            reference.unseen -= set(range(page, page + count))
             used[page] = (count, txid)
-        for page in [page for page in used if chance.random() < 0.3 and used[page][1] < txid]:
+        for page in [page for page in used if rng.random() < 0.3 and used[page][1] < txid]:
             count, born = used.pop(page)
-            assert fast.free(txid, page, count)
-            assert not fast.free(txid, page, count)
-            slow.waiting.setdefault(txid, []).extend((page + n, born) for n in range(count))
+            assert actual.free(txid, page, count)
+            assert not actual.free(txid, page, count)
+            reference.waiting.setdefault(txid, []).extend((page + n, born) for n in range(count))
 
 
-class Watched(bytearray):
+class CountingStates(bytearray):
     """Counts the pages that are searched."""
 
     searched = 0
@@ -468,15 +468,15 @@ class Watched(bytearray):
         return found
 
 
-def test_runs_are_not_looked_for_again_where_there_are_none() -> None:
-    state = Watched(bytes([USED, FREE]) * 50_000 + bytes([FREE]) * 1000)
+def test_allocation_does_not_rescan_regions_without_contiguous_free_pages() -> None:
+    state = CountingStates(bytes([USED, FREE]) * 50_000 + bytes([FREE]) * 1000)
     freelist = Freelist(state)
     for number in range(200):
         assert freelist.allocate(2) == 99_999 + 2 * number
     assert state.searched < 10 * len(state)
 
 
-def test_who_allocated_a_page_is_forgotten_when_every_reader_sees_it() -> None:
+def test_allocating_txid_of_a_page_is_dropped_once_all_readers_see_the_page() -> None:
     _, db = new_db()
     read = db.begin_read()
     for number in range(20):

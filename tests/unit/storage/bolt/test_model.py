@@ -15,75 +15,75 @@ from .memory import Model, assert_clean, commit, new_db, plain, plain_db, reopen
 NAMES = [b"a", b"b", b"c"]
 
 
-def random_key(chance: random.Random) -> bytes:
-    kind = chance.randrange(10)
+def random_key(rng: random.Random) -> bytes:
+    kind = rng.randrange(10)
     if kind == 0:
-        return bytes(chance.choices(range(256), k=chance.choice([1, 2, 200])))
-    return b"k%03d" % chance.randrange(200)
+        return bytes(rng.choices(range(256), k=rng.choice([1, 2, 200])))
+    return b"k%03d" % rng.randrange(200)
 
 
-def random_value(chance: random.Random) -> bytes:
-    size = chance.choice([0, 1, 10, 10, 60, 60, 200, 900, 2500])
-    return bytes([chance.randrange(256)]) * size
+def random_value(rng: random.Random) -> bytes:
+    size = rng.choice([0, 1, 10, 10, 60, 60, 200, 900, 2500])
+    return bytes([rng.randrange(256)]) * size
 
 
-def change_bucket(chance: random.Random, bucket: Bucket, model: Model, depth: int) -> None:
-    bucket.fill = chance.choice([0.5, 0.5, 0.9, 1.0, 0.1])
-    for _ in range(chance.choice([1, 3, 30])):
+def change_bucket(rng: random.Random, bucket: Bucket, model: Model, depth: int) -> None:
+    bucket.fill = rng.choice([0.5, 0.5, 0.9, 1.0, 0.1])
+    for _ in range(rng.choice([1, 3, 30])):
         plain_keys = [k for k, v in model.entries.items() if isinstance(v, bytes)]
         names = [k for k, v in model.entries.items() if isinstance(v, Model)]
-        action = chance.randrange(20)
+        action = rng.randrange(20)
         if action < 8:
-            key = random_key(chance)
+            key = random_key(rng)
             if key not in names:
-                value = random_value(chance)
+                value = random_value(rng)
                 bucket.put(key, value)
                 model.entries[key] = value
         elif action < 13 and plain_keys:
-            key = chance.choice(plain_keys)
+            key = rng.choice(plain_keys)
             bucket.delete(key)
             del model.entries[key]
         elif action == 13:
-            key = random_key(chance)
+            key = random_key(rng)
             if key not in names:
                 bucket.delete(key)
                 model.entries.pop(key, None)
         elif action == 14:
-            low, high = sorted([random_key(chance), random_key(chance)])
+            low, high = sorted([random_key(rng), random_key(rng)])
             for key in sorted(plain_keys):
                 if low <= key < high:
                     bucket.delete(key)
                     del model.entries[key]
         elif action in (15, 16):
             last = max(model.entries, default=b"")[:190]
-            count = chance.choice([1, 5, 60])
+            count = rng.choice([1, 5, 60])
             keys = [last + b"~%04d" % n for n in range(count)]
-            if chance.randrange(4) == 0:
-                chance.shuffle(keys)
+            if rng.randrange(4) == 0:
+                rng.shuffle(keys)
             keys = [key for key in keys if key not in names]
-            values = [random_value(chance)[:300] for _ in keys]
+            values = [random_value(rng)[:300] for _ in keys]
             bucket.append(keys, values)
             model.entries.update(zip(keys, values, strict=True))
         elif action == 17 and depth < 2:
-            change_children(chance, bucket, model, depth + 1)
+            change_children(rng, bucket, model, depth + 1)
         elif action == 18:
-            model.sequence = chance.randrange(100)
+            model.sequence = rng.randrange(100)
             bucket.sequence = model.sequence
         else:
-            key = random_key(chance)
+            key = random_key(rng)
             found = model.entries.get(key)
             assert bucket.get(key) == (found if isinstance(found, bytes) else None)
 
 
-def change_children(chance: random.Random, parent: Bucket | WriteTx, model: Model, depth: int) -> None:
-    name = chance.choice(NAMES)
+def change_children(rng: random.Random, parent: Bucket | WriteTx, model: Model, depth: int) -> None:
+    name = rng.choice(NAMES)
     found = model.entries.get(name)
     if isinstance(found, bytes):
         return
-    if found is not None and chance.randrange(4) == 0:
+    if found is not None and rng.randrange(4) == 0:
         assert parent.delete_bucket(name)
         del model.entries[name]
-        if chance.randrange(2):
+        if rng.randrange(2):
             return
         found = None
     if found is None:
@@ -94,44 +94,44 @@ def change_children(chance: random.Random, parent: Bucket | WriteTx, model: Mode
         opened = parent.bucket(name)
         assert opened is not None
         child = opened
-    change_bucket(chance, child, found, depth)
+    change_bucket(rng, child, found, depth)
 
 
 class Run:
     def __init__(self, seed: int, page_size: int) -> None:
-        self.chance = random.Random(seed)
+        self.rng = random.Random(seed)
         self.disk, self.db = new_db(page_size)
         self.model = Model()
         self.readers: list[tuple[ReadTx, object]] = []
 
     def transaction(self) -> None:
-        chance = self.chance
+        rng = self.rng
         tx = self.db.begin_write()
-        if chance.randrange(10) == 0:
-            change_children(chance, tx, self.model.copy(), 0)
+        if rng.randrange(10) == 0:
+            change_children(rng, tx, self.model.copy(), 0)
             tx.rollback()
             return
         before = plain_db(self.db)
-        for _ in range(chance.randrange(4)):
-            change_children(chance, tx, self.model, 0)
+        for _ in range(rng.randrange(4)):
+            change_children(rng, tx, self.model, 0)
         done = tx.prepare()
         assert plain_db(self.db) == before, "reads before finish see the old state"
-        if chance.randrange(3) == 0:
+        if rng.randrange(3) == 0:
             self.readers.append((self.db.begin_read(), before))
         done.write()
         self.db.finish(done)
 
     def verify(self) -> None:
-        chance = self.chance
+        rng = self.rng
         assert plain_db(self.db) == self.model.plain()
         assert_clean(self.db)
         for read, expected in self.readers:
             assert plain(read.root) == expected
-        if self.readers and chance.randrange(3) == 0:
-            self.readers.pop(chance.randrange(len(self.readers)))[0].close()
-        if not self.readers and chance.randrange(3) == 0:
+        if self.readers and rng.randrange(3) == 0:
+            self.readers.pop(rng.randrange(len(self.readers)))[0].close()
+        if not self.readers and rng.randrange(3) == 0:
             self.reopen()
-        elif chance.randrange(2):
+        elif rng.randrange(2):
             read = self.db.begin_read()
             self.readers.append((read, plain(read.root)))
 
@@ -146,7 +146,7 @@ class Run:
 
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 1 << 30), st.sampled_from([1024, 1024, 4096]), st.integers(1, 12))
-def test_random_transactions(seed: int, page_size: int, count: int) -> None:
+def test_random_transactions_match_model(seed: int, page_size: int, count: int) -> None:
     run = Run(seed, page_size)
     for _ in range(count):
         run.transaction()
@@ -159,15 +159,15 @@ def test_random_transactions(seed: int, page_size: int, count: int) -> None:
 
 @settings(max_examples=15, deadline=None)
 @given(st.integers(0, 1 << 30))
-def test_ranges_against_a_sorted_list(seed: int) -> None:
-    chance = random.Random(seed)
+def test_range_reads_match_a_sorted_list(seed: int) -> None:
+    rng = random.Random(seed)
     _, db = new_db()
     tx = db.begin_write()
     bucket = tx.create_bucket(b"a")
     model: dict[bytes, bytes] = {}
     for _ in range(400):
-        key = random_key(chance)
-        model[key] = random_value(chance)[:100]
+        key = random_key(rng)
+        model[key] = random_value(rng)[:100]
         bucket.put(key, model[key])
     bucket.create_bucket(b"k100x")
     commit(db, tx)
@@ -175,8 +175,8 @@ def test_ranges_against_a_sorted_list(seed: int) -> None:
     tree = read.bucket(b"a")
     assert tree is not None
     for _ in range(60):
-        start, end = random_key(chance), chance.choice([random_key(chance), None])
-        limit = chance.choice([0, 1, 5])
+        start, end = random_key(rng), rng.choice([random_key(rng), None])
+        limit = rng.choice([0, 1, 5])
         want = [(k, v) for k, v in sorted(model.items()) if k >= start and (end is None or k < end)]
         assert tree.range(start, end, limit) == (want[:limit] if limit else want)
         assert tree.get(start) == model.get(start)
@@ -185,7 +185,7 @@ def test_ranges_against_a_sorted_list(seed: int) -> None:
 
 
 def space_use(keep_reader: bool) -> int:
-    """Rewrite the same few keys often; return the high-water mark that it takes."""
+    """Rewrite the same few keys many times, and return the resulting database size in pages."""
     _, db = new_db()
     for number in range(4):
         tx = db.begin_write()
@@ -206,11 +206,11 @@ def space_use(keep_reader: bool) -> int:
     return db.meta.high_water
 
 
-def test_space_is_used_again() -> None:
+def test_freed_pages_are_reused() -> None:
     assert space_use(keep_reader=False) < 30
 
 
-def test_space_is_used_again_under_a_long_reader() -> None:
+def test_freed_pages_are_reused_despite_a_long_running_reader() -> None:
     assert space_use(keep_reader=True) < 40
 
 
@@ -235,7 +235,7 @@ def shape(db: Db, name: bytes) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize(("size", "merged"), [(2100, True), (3000, False), (4200, True), (7000, False)])
-def test_a_leaf_with_one_entry_is_merged_unless_that_fills_most_of_its_pages(size, merged) -> None:
+def test_single_entry_leaf_is_merged_unless_the_entry_fills_most_of_its_pages(size, merged) -> None:
     _, db = new_db(4096)
     tx = db.begin_write()
     tx.create_bucket(b"key").append([b"%02d" % n for n in range(20)], [bytes(size)] * 20)
@@ -260,7 +260,7 @@ def test_appends_fill_pages_and_deletes_merge_them() -> None:
         number += count
         commit(db, tx)
         assert_clean(db)
-    # 333 bytes an entry, 0.9 of 4096: 11 a page.
+    # Each entry takes 333 bytes, so 11 entries fill a 4096-byte page to 90%.
     depth, leaves = shape(db, b"key")
     assert (depth, leaves) == (3, -(-2000 // 11))
     tx = db.begin_write()

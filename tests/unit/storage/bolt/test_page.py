@@ -15,17 +15,17 @@ from quorate.storage.bolt.page import BRANCH, FREELIST, LEAF, NO_FREELIST, Meta,
 
 from .memory import MemoryDisk, assert_clean, commit, new_db, open_bytes, plain_db
 
-# The meta that transaction 1 leaves in a fresh file; it stands in the docstring of quorate.storage.bolt.page too.
+# The meta page of transaction 1 in a new file. The docstring of quorate.storage.bolt.page shows the same bytes.
 EXAMPLE_META = (
     "edda0ced 02000000 00100000 00000000 0300000000000000 0000000000000000"
     "0200000000000000 0400000000000000 0100000000000000 0f4879511a354c26"
 )
 
 
-def test_meta_example() -> None:
+def test_meta_page_encodes_to_documented_bytes() -> None:
     page = Meta(4096, 3, 0, 2, 4, 1).page(1, 1)
     assert page == struct.pack("<QHHI", 1, 4, 0, 0) + bytes.fromhex(EXAMPLE_META) + bytes(4096 - 80)
-    if formats.__doc__ is not None:  # compiled modules have none
+    if formats.__doc__ is not None:  # compiled modules have no docstring
         assert "".join(EXAMPLE_META.split()) in "".join(formats.__doc__.split())
     meta = parse_meta(page)
     assert isinstance(meta, Meta)
@@ -33,7 +33,7 @@ def test_meta_example() -> None:
     assert (meta.freelist, meta.high_water, meta.txid) == (2, 4, 1)
 
 
-def test_checksums_of_real_metas() -> None:
+def test_meta_page_checksums_match_bbolt() -> None:
     for txid, checksum in ((0, 0x07516E114689FDEE), (1, 0x264C351A5179480F)):
         page = Meta(4096, 3, 0, 2, 4, txid).page(txid, txid)
         assert struct.unpack_from("<Q", page, 72)[0] == checksum
@@ -48,7 +48,7 @@ def test_checksums_of_real_metas() -> None:
         (70, 9, "checksum"),
     ],
 )
-def test_invalid_metas(offset: int, value: int, why: str) -> None:
+def test_meta_page_with_wrong_magic_version_or_checksum_is_rejected(offset: int, value: int, why: str) -> None:
     page = bytearray(Meta(4096, 3, 0, 2, 4, 1).page(1, 1))
     struct.pack_into("<I", page, offset, value)
     found = parse_meta(bytes(page))
@@ -57,13 +57,13 @@ def test_invalid_metas(offset: int, value: int, why: str) -> None:
 
 
 @pytest.mark.parametrize("page_size", [512, 5000, 1 << 17])
-def test_impossible_page_sizes(page_size: int) -> None:
+def test_meta_page_with_invalid_page_size_is_rejected(page_size: int) -> None:
     found = parse_meta(Meta(page_size, 3, 0, 2, 4, 1).page(1, 1))
     assert isinstance(found, str)
     assert "page size" in found
 
 
-def test_a_fresh_file_is_that_of_bbolt() -> None:
+def test_new_file_has_the_same_bytes_as_in_bbolt() -> None:
     disk, db = new_db(4096)
     want = b"".join(Meta(4096, 3, 0, 2, 4, txid).page(txid, txid) for txid in (0, 1))
     want += struct.pack("<QHHI", 2, FREELIST, 0, 0) + bytes(4080)
@@ -75,7 +75,7 @@ def test_a_fresh_file_is_that_of_bbolt() -> None:
 
 
 @pytest.mark.parametrize("page_size", [4096, 1024])
-def test_a_file_that_was_not_made_to_the_end_is_made_anew(page_size: int) -> None:
+def test_partially_created_file_is_reinitialized(page_size: int) -> None:
     disk, _ = new_db(page_size)
     whole = disk.files["db"].content()
     rng = random.Random(page_size)
@@ -86,7 +86,7 @@ def test_a_file_that_was_not_made_to_the_end_is_made_anew(page_size: int) -> Non
 
 
 def test_the_first_commit_grows_the_file_as_bbolt_does() -> None:
-    """One page is allocated beyond the four, so (5 + 1) pages and 16 MiB: what real etcd's first commit leaves."""
+    """As in upstream etcd, the first commit allocates a fifth page and grows the file to 6 pages plus 16 MiB."""
     disk, db = new_db(4096)
     tx = db.begin_write()
     tx.create_bucket(b"alarm")
@@ -95,7 +95,7 @@ def test_the_first_commit_grows_the_file_as_bbolt_does() -> None:
     assert db.meta.freelist == NO_FREELIST
 
 
-# Hand-made files: page number -> bytes after the page id.
+# Helpers that construct database files page by page
 
 
 def leaf(entries: list[tuple[int, bytes, bytes]], backwards: bool = False) -> bytes:
@@ -168,21 +168,21 @@ def accepted(content: bytes) -> dict[bytes, bytes]:
     return pairs
 
 
-def test_a_giant_leaf_with_overflow() -> None:
+def test_large_leaf_with_overflow_pages_is_accepted() -> None:
     entries = [(0, b"k%03d" % n, bytes(90)) for n in range(100)]
     body = leaf(entries)
     content = build({2: root_of(b"key", pointer(3)), 3: (LEAF, body)}, 3 + len(body) // 1024 + 1)
     assert len(accepted(content)) == 100
 
 
-def test_data_in_any_order_and_an_inline_bucket_beyond_a_quarter_page() -> None:
+def test_oversized_inline_bucket_with_data_in_reverse_order_is_accepted() -> None:
     body = leaf([(0, b"k%d" % n, bytes(50 + n)) for n in range(9)], backwards=True)
     inline = bytes(16) + struct.pack("<QH", 0, LEAF) + body[:2] + bytes(4) + body[2:]
     assert len(inline) > 256
     assert len(accepted(build({2: root_of(b"key", inline)}, 3))) == 9
 
 
-def test_a_branch_key_below_the_first_key_and_an_empty_leaf() -> None:
+def test_empty_leaf_and_branch_key_below_childs_first_key_are_accepted() -> None:
     content = build(
         {
             2: root_of(b"key", pointer(3)),
@@ -196,7 +196,7 @@ def test_a_branch_key_below_the_first_key_and_an_empty_leaf() -> None:
     assert accepted(content) == {b"b": b"1", b"c": b"2", b"t": b"3"}
 
 
-def test_trailing_bytes_and_equal_txids() -> None:
+def test_file_with_trailing_bytes_and_equal_meta_txids_is_accepted() -> None:
     content = build({2: root_of(b"key", pointer(3)), 3: (LEAF, leaf([(0, b"k", b"v")]))}, 5) + b"trailing" * 300
     assert accepted(content) == {b"k": b"v"}
 
@@ -219,7 +219,7 @@ def with_freelist(ids: list[int], high_water: int, long_count: bool = False) -> 
 
 
 @pytest.mark.parametrize("long_count", [False, True])
-def test_a_persisted_freelist(long_count: bool) -> None:
+def test_persisted_freelist_is_loaded_and_dropped_at_next_commit(long_count: bool) -> None:
     content = with_freelist([7, 5, 6, 8, 9], 10, long_count)
     assert_clean(open_bytes(content, read_only=True))
     db = open_bytes(content)
@@ -230,11 +230,11 @@ def test_a_persisted_freelist(long_count: bool) -> None:
     tx.create_bucket(b"key").put(b"k", b"w")
     commit(db, tx)
     assert db.meta.freelist == NO_FREELIST
-    assert db.freelist.state[4] == 2, "the list's own page waits, as it belongs to the state before"
+    assert db.freelist.state[4] == 2, "the freelist's page is pending, because the previous state uses it"
     assert_clean(db)
 
 
-def test_a_long_freelist_takes_overflow_pages() -> None:
+def test_freelist_with_overflow_pages_is_loaded() -> None:
     count = 70_000
     list_pages = (16 + 8 * (count + 1) + 1023) // 1024
     first = 4 + list_pages
@@ -244,7 +244,7 @@ def test_a_long_freelist_takes_overflow_pages() -> None:
     assert open_bytes(content).size_in_use == first * 1024
 
 
-def test_a_freelist_that_lacks_a_page() -> None:
+def test_page_missing_from_freelist_is_reported_and_reclaimed() -> None:
     content = with_freelist([5, 6, 8, 9], 10)
     assert list(open_bytes(content, read_only=True).check()) == ["page 7: unreachable unfreed"]
     healed = open_bytes(content)
@@ -263,14 +263,14 @@ def test_a_freelist_that_lacks_a_page() -> None:
         ([5, 6, 7, 8, 9, 10], "out of bounds"),
     ],
 )
-def test_a_bad_freelist(ids: list[int], why: str) -> None:
+def test_freelist_with_used_duplicate_or_out_of_bounds_page_is_rejected(ids: list[int], why: str) -> None:
     content = with_freelist(ids, 10)
     with pytest.raises(CorruptError, match=why):
         open_bytes(content)
     assert list(open_bytes(content, read_only=True).check()) != []
 
 
-def test_a_freelist_with_more_ids_than_room() -> None:
+def test_freelist_whose_count_exceeds_its_size_is_rejected() -> None:
     content = bytearray(with_freelist([5, 6, 7, 8, 9], 10))
     struct.pack_into("<H", content, 4 * 1024 + 10, 5000)
     with pytest.raises(CorruptError, match="more than fit in its pages"):
@@ -316,24 +316,24 @@ BROKEN: dict[str, tuple[dict[int, tuple[int, bytes]], str]] = {
 
 
 @pytest.mark.parametrize("name", sorted(BROKEN))
-def test_check_finds(name: str) -> None:
+def test_check_reports_each_kind_of_tree_corruption(name: str) -> None:
     pages, finding = BROKEN[name]
     content = build({2: root_of(b"key", pointer(3)), **pages}, 6)
     findings = list(open_bytes(content, read_only=True).check())
     assert any(finding in line for line in findings), findings
 
 
-def test_check_finds_a_plain_value_at_the_top() -> None:
+def test_check_reports_top_level_entry_that_is_not_a_bucket() -> None:
     content = build({2: (LEAF, leaf([(0, b"stray", b"v")]))}, 3)
     assert list(open_bytes(content, read_only=True).check()) == ["page 2: b'stray' at the top level is not a bucket"]
 
 
-def test_check_finds_a_page_in_use_and_free() -> None:
+def test_check_reports_page_that_is_both_used_and_free() -> None:
     content = with_freelist([3, 5, 6, 7, 8, 9], 10)
     assert "page 3: reachable freed" in list(open_bytes(content, read_only=True).check())
 
 
-def test_meta_out_of_bounds() -> None:
+def test_meta_page_that_points_outside_the_file_is_rejected() -> None:
     for meta, why in (
         (Meta(1024, 9, 0, NO_FREELIST, 3, 5), "root page 9 is out of bounds"),
         (Meta(1024, 2, 0, 7, 3, 5), "freelist page 7 is out of bounds"),
@@ -344,7 +344,7 @@ def test_meta_out_of_bounds() -> None:
         assert caught.value.path == "db"
 
 
-def test_the_older_meta_counts_when_the_newer_is_invalid() -> None:
+def test_older_meta_page_is_used_when_the_newer_is_invalid() -> None:
     disk, db = new_db()
     states = [plain_db(db)]
     for number in range(4):
@@ -359,7 +359,7 @@ def test_the_older_meta_counts_when_the_newer_is_invalid() -> None:
         assert_clean(older)
 
 
-def test_the_page_size_is_found_without_the_first_meta() -> None:
+def test_page_size_is_detected_when_first_meta_page_is_corrupt() -> None:
     for page_size in (1024, 4096, 65536):
         disk = MemoryDisk()
         db = Db.open(disk, "db", NullLog(), page_size=page_size)

@@ -1,4 +1,4 @@
-"""What an honest client may do, however much of it at once: it costs at most the calls that it was about."""
+"""Heavy but legitimate client behavior may fail individual calls, but never closes the connection."""
 
 from quorate.sched.limits import Limits
 from quorate.wire import frames
@@ -7,25 +7,25 @@ from quorate.wire.headers import encode_fields
 from tests.unit.wire.rig import Server, grpc_message, request_fields, resets_of, split_frames
 
 
-def greeted(limits: Limits | None = None) -> Server:
+def connected_server(limits: Limits | None = None) -> Server:
     server = Server(limits)
     server.conn.receive(frames.PREFACE + frames.settings_frame([]))
     server.conn.take_output()
     return server
 
 
-def opening(stream: int, path: str, **more: str) -> bytes:
+def request_headers(stream: int, path: str, **more: str) -> bytes:
     block = encode_fields([(name.encode(), value.encode()) for name, value in request_fields(path, **more)])
     return frames.header_frames(0, stream, block)
 
 
 def call(stream: int, path: str, message: bytes = b"") -> bytes:
-    return opening(stream, path) + frames.frame(frames.DATA, FLAG_END_STREAM, stream, grpc_message(message))
+    return request_headers(stream, path) + frames.frame(frames.DATA, FLAG_END_STREAM, stream, grpc_message(message))
 
 
-def test_calls_that_are_not_answered_for_long():
-    """grpc's C core announces a window twice for each call, before any answer."""
-    server = greeted()
+def test_window_updates_for_many_pending_calls_are_not_a_flood():
+    """gRPC's C core sends two WINDOW_UPDATE frames for each call before it gets any response."""
+    server = connected_server()
     for stream in range(1, 18_000, 2):
         server.conn.receive(call(stream, "/test.Echo/Hang"))
         server.conn.receive(frames.window_update(0, 5) + frames.window_update(stream, 5))
@@ -33,12 +33,14 @@ def test_calls_that_are_not_answered_for_long():
     assert len(server.conn.streams) == 9000
 
 
-def test_all_calls_given_up_at_once():
+def test_canceling_all_calls_at_once_keeps_the_connection_open():
     for path, message in (("/test.Echo/Hang", b""), ("/test.Echo/Bidi", b"m")):
-        server = greeted()
+        server = connected_server()
         last = 2 * server.limits.max_concurrent_streams
         for stream in range(1, last, 2):
-            server.conn.receive(opening(stream, path) + frames.frame(frames.DATA, 0, stream, grpc_message(message)))
+            server.conn.receive(
+                request_headers(stream, path) + frames.frame(frames.DATA, 0, stream, grpc_message(message))
+            )
             server.conn.take_output()
         for stream in range(1, last, 2):
             server.conn.receive(frames.rst_stream(stream, frames.CANCEL))
@@ -46,22 +48,22 @@ def test_all_calls_given_up_at_once():
         assert server.conn.streams == {}
 
 
-def test_streams_that_were_answered_are_given_up_for_ever():
-    server = greeted()
+def test_any_number_of_streams_can_be_canceled_after_a_response():
+    server = connected_server()
     for stream in range(1, 60_000, 2):
-        server.conn.receive(opening(stream, "/test.Echo/Bidi"))
+        server.conn.receive(request_headers(stream, "/test.Echo/Bidi"))
         server.conn.receive(frames.frame(frames.DATA, 0, stream, grpc_message(b"m")))
         server.conn.receive(frames.rst_stream(stream, frames.CANCEL))
         server.conn.take_output()
     assert not server.conn.closed
 
 
-def test_the_rest_of_requests_that_were_refused():
-    """What was sent before the refusal came still arrives: up to a window of it for each call."""
-    server = greeted()
+def test_remaining_data_of_rejected_requests_keeps_the_connection_open():
+    """Data that the client sent before it saw the rejection still arrives, up to one window for each call."""
+    server = connected_server()
     size = 4 << 20
     for stream in range(1, 200, 2):
-        server.conn.receive(opening(stream, "/test.Echo/Unary"))
+        server.conn.receive(request_headers(stream, "/test.Echo/Unary"))
         server.conn.receive(frames.frame(frames.DATA, 0, stream, b"\0" + size.to_bytes(4, "big")))
     assert server.method("Unary").started == 0
     assert server.conn.streams == {}
@@ -72,17 +74,17 @@ def test_the_rest_of_requests_that_were_refused():
     assert not server.conn.closed
 
 
-def test_metadata_beyond_the_limit_cost_their_call():
-    server = greeted()
+def test_oversized_metadata_fails_only_its_own_call():
+    server = connected_server()
     server.conn.receive(call(1, "/test.Echo/Bidi"))
     for number, size in enumerate((70_000, 200_000, 1_000_000)):
         stream = 3 + 2 * number
-        block = opening(stream, "/test.Echo/Unary", x_big="v" * size)
+        block = request_headers(stream, "/test.Echo/Unary", x_big="v" * size)
         server.conn.receive(block + frames.frame(frames.DATA, FLAG_END_STREAM, stream, grpc_message(b"")))
-        answer = [payload for kind, _, where, payload in split_frames(server.conn.take_output()) if where == stream]
-        assert b"received metadata larger than max" in answer[0]
+        response = [payload for kind, _, where, payload in split_frames(server.conn.take_output()) if where == stream]
+        assert b"received metadata larger than max" in response[0]
     many = "/test.Echo/Unary", {f"x_{number}": "" for number in range(3000)}
-    server.conn.receive(opening(9, many[0], **many[1]))
+    server.conn.receive(request_headers(9, many[0], **many[1]))
     assert b"received metadata larger than max" in server.conn.take_output()
     assert not server.conn.closed
     server.conn.receive(call(11, "/test.Echo/Unary"))
@@ -90,9 +92,9 @@ def test_metadata_beyond_the_limit_cost_their_call():
     assert server.stats.requests.used == 0
 
 
-def test_a_table_goes_on_after_metadata_beyond_the_limit():
-    """What such a block adds to the header table holds for the blocks behind it."""
-    server = greeted()
+def test_hpack_table_stays_in_sync_after_oversized_metadata():
+    """Later header blocks can refer to HPACK table entries that a rejected block has added."""
+    server = connected_server()
     fields = encode_fields([(name.encode(), value.encode()) for name, value in request_fields("/test.Echo/Meta")])
     added = b"\x40\x03x-a\x03one"
     big = encode_fields([(b"x-big", b"v" * 70_000)])
@@ -103,13 +105,13 @@ def test_a_table_goes_on_after_metadata_beyond_the_limit():
     assert grpc_message(b"one") in server.conn.take_output()
 
 
-def test_messages_wait_until_the_service_wants_them():
-    """A service that pauses gets no more messages, and the client no more window, until it goes on."""
-    server = greeted()
+def test_paused_stream_delivers_no_messages_until_resumed():
+    """While a stream is paused, the service gets no messages and the client gets no window updates."""
+    server = connected_server()
     seen = []
     calls = []
 
-    def picky(call):
+    def pausing_handler(call):
         def on_message(message):
             seen.append(message)
             call.pause()
@@ -118,8 +120,8 @@ def test_messages_wait_until_the_service_wants_them():
         call.on_message = on_message
         call.on_half_close = lambda: seen.append(b"end")
 
-    server.router.stream("/test.Echo/Picky", "bidi_stream", picky)
-    server.conn.receive(opening(1, "/test.Echo/Picky"))
+    server.router.stream("/test.Echo/Pausing", "bidi_stream", pausing_handler)
+    server.conn.receive(request_headers(1, "/test.Echo/Pausing"))
     server.conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(b"a") + grpc_message(b"b")))
     server.conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(b"c")[:3]))
     server.conn.receive(frames.frame(frames.DATA, FLAG_END_STREAM, 1, grpc_message(b"c")[3:]))
@@ -129,7 +131,7 @@ def test_messages_wait_until_the_service_wants_them():
         calls[0].resume()
         assert seen[-1] == expected
     assert server.stats.requests.used == 0
-    server.conn.receive(opening(3, "/test.Echo/Picky"))
+    server.conn.receive(request_headers(3, "/test.Echo/Pausing"))
     for _ in range(server.limits.stream_window // 16384):
         server.conn.receive(frames.frame(frames.DATA, 0, 3, grpc_message(bytes(16379))))
     assert not [one for one in split_frames(server.conn.take_output()) if one[0] == frames.WINDOW_UPDATE and one[2]]
@@ -137,20 +139,20 @@ def test_messages_wait_until_the_service_wants_them():
     assert resets_of(server.conn.take_output()) == {3: frames.FLOW_CONTROL_ERROR}
 
 
-def test_metadata_with_space_at_its_ends():
-    server = greeted()
-    server.conn.receive(opening(1, "/test.Echo/Meta", x_a=" v\t "))
+def test_metadata_keeps_leading_and_trailing_whitespace():
+    server = connected_server()
+    server.conn.receive(request_headers(1, "/test.Echo/Meta", x_a=" v\t "))
     server.conn.receive(frames.frame(frames.DATA, FLAG_END_STREAM, 1, grpc_message(b"x-a")))
     assert grpc_message(b" v\t ") in server.conn.take_output()
 
 
-def test_many_large_messages_may_be_under_way_at_once():
-    """Go's clients send their messages in turns, a frame of each."""
-    server = greeted()
+def test_many_large_messages_can_be_in_flight_at_once():
+    """Go clients interleave their messages, sending one frame of each stream in turn."""
+    server = connected_server()
     message = grpc_message(b"x" * 1_000_000)
     streams = range(1, 201, 2)
     for stream in streams:
-        server.conn.receive(opening(stream, "/test.Echo/Unary"))
+        server.conn.receive(request_headers(stream, "/test.Echo/Unary"))
     for at in range(0, len(message), frames.DEFAULT_FRAME_SIZE):
         piece = message[at : at + frames.DEFAULT_FRAME_SIZE]
         flags = FLAG_END_STREAM if at + len(piece) == len(message) else 0

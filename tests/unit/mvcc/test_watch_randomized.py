@@ -13,9 +13,9 @@ import pytest
 from quorate.mvcc.store import StoreOptions, WriteTxn
 from quorate.mvcc.watch.hub import WatchHub, WatchStream
 from quorate.sched.budget import Budgets
-from tests.unit.mvcc.fakes import Member, Sink, see
+from tests.unit.mvcc.fakes import Member, Sink, parse_event
 from tests.unit.mvcc.model import Model
-from tests.unit.mvcc.test_watch import Watched, compact, content
+from tests.unit.mvcc.test_watch import WatchSpec, compact, content
 
 KEYS = (b"a", b"aa", b"ab", b"b", b"b\xff", b"c")
 SECOND = 10**9
@@ -23,40 +23,49 @@ SEEDS = 300
 
 
 class Client:
-    """A stream, and what its watchers ought to see."""
+    """A watch stream, and the parameters of its watches."""
 
     def __init__(self, member: Member, number: int) -> None:
         self.sink = Sink()
         self.stream = WatchStream(member.hub, self.sink, str(number))
-        self.watched: dict[int, Watched] = {}
+        self.watched: dict[int, WatchSpec] = {}
 
 
 class History:
-    """What one seed does."""
+    """A random sequence of writes, watches, stalls and compactions, determined by a seed."""
 
     def __init__(self, seed: int, batches: bool) -> None:
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.batches = batches
         self.budgets = Budgets()
-        self.budgets.watch_revisions.limit = self.dice.choice((1, 1 << 20))
+        self.budgets.watch_revisions.limit = self.rng.choice((1, 1 << 20))
         part_bytes = (300, 1000, 1 << 20) if batches else (10, 60, 1 << 20)
-        hub = WatchHub(self.budgets, self.dice.choice((1, 4, 30, 5000)), self.dice.choice(part_bytes))
+        hub = WatchHub(self.budgets, self.rng.choice((1, 4, 30, 5000)), self.rng.choice(part_bytes))
         self.member = Member(StoreOptions(compaction_batch_limit=3, cache_bytes=500), hub=hub)
         self.model = Model()
         self.clients = [Client(self.member, number) for number in range(3)]
         self.next_id = 1
 
     def run(self) -> None:
-        steps = [self.write, self.watch, self.cancel, self.make_room, self.turn, self.sleep, self.compact, self.receive]
+        steps = [
+            self.write,
+            self.watch,
+            self.cancel,
+            self.set_capacity,
+            self.turn,
+            self.sleep,
+            self.compact,
+            self.receive,
+        ]
         weights = [45, 15, 3, 13, 10, 5, 8, 1]
         if self.batches:
             steps.append(self.write_batch)
             weights.append(30)
-        for step in self.dice.choices(steps, weights, k=self.dice.randrange(10, 80)):
+        for step in self.rng.choices(steps, weights, k=self.rng.randrange(10, 80)):
             step()
             self.check(complete=False)
         for client in self.clients:
-            client.sink.room = -1
+            client.sink.capacity = -1
         self.member.loop.run()
         self.check(complete=True)
         assert not len(self.member.store.pins)
@@ -65,13 +74,13 @@ class History:
 
     def write(self) -> None:
         txn = self.member.store.begin()
-        for _ in range(self.dice.choice((1, 1, 1, 3, 5))):
+        for _ in range(self.rng.choice((1, 1, 1, 3, 5))):
             self.change(txn)
-            if self.dice.random() < 0.12:
+            if self.rng.random() < 0.12:
                 txn.pause()
-                for _ in range(self.dice.randrange(3)):
+                for _ in range(self.rng.randrange(3)):
                     self.member.loop.turn()
-                if self.dice.random() < 0.5:
+                if self.rng.random() < 0.5:
                     self.watch()
         txn.end()
         self.model.end()
@@ -80,11 +89,11 @@ class History:
         """Apply several entries as the Raft loop does. A transaction that pauses ends the batch."""
         hub = self.member.hub
         hub.hold()
-        for _ in range(self.dice.randrange(1, 7)):
+        for _ in range(self.rng.randrange(1, 7)):
             txn = self.member.store.begin()
-            for _ in range(self.dice.choice((1, 1, 1, 3, 9))):
+            for _ in range(self.rng.choice((1, 1, 1, 3, 9))):
                 self.change(txn)
-            if self.dice.random() < 0.1:
+            if self.rng.random() < 0.1:
                 txn.pause()
                 hub.flush()
                 self.turn()
@@ -92,53 +101,53 @@ class History:
                 self.change(txn)
             txn.end()
             self.model.end()
-            if self.dice.random() < 0.05:
+            if self.rng.random() < 0.05:
                 self.compact()
         hub.flush()
 
     def change(self, txn: WriteTxn) -> None:
-        key = self.dice.choice(KEYS)
-        if self.dice.random() < 0.75:
-            value = bytes((self.dice.randrange(9),))
+        key = self.rng.choice(KEYS)
+        if self.rng.random() < 0.75:
+            value = bytes((self.rng.randrange(9),))
             txn.put(key, value, 0, False)
             self.model.put(key, value, 0)
         else:
-            end = self.dice.choice((b"", b"", b"\0"))
+            end = self.rng.choice((b"", b"", b"\0"))
             txn.delete_range(key, end, False)
             self.model.delete_range(key, end)
 
     def watch(self) -> None:
-        client, key, end = self.dice.choice(self.clients), self.dice.choice(KEYS), self.dice.choice((b"", b"\0"))
+        client, key, end = self.rng.choice(self.clients), self.rng.choice(KEYS), self.rng.choice((b"", b"\0"))
         now = self.member.store.current_rev
-        start = self.dice.choice((0, max(1, now - self.dice.randrange(12)), now + 1, now + 2))
-        prev_kv = self.dice.random() < 0.5
+        start = self.rng.choice((0, max(1, now - self.rng.randrange(12)), now + 1, now + 2))
+        prev_kv = self.rng.random() < 0.5
         client.stream.watch(key, end, start, self.next_id, [], prev_kv)
-        client.watched[self.next_id] = Watched(key, end, start or now + 1, prev_kv, set())
+        client.watched[self.next_id] = WatchSpec(key, end, start or now + 1, prev_kv, set())
         self.next_id += 1
 
     def cancel(self) -> None:
-        client = self.dice.choice(self.clients)
+        client = self.rng.choice(self.clients)
         if client.watched:
-            watch_id = self.dice.choice(list(client.watched))
+            watch_id = self.rng.choice(list(client.watched))
             client.stream.cancel(watch_id)
             del client.watched[watch_id]
 
-    def make_room(self) -> None:
-        self.dice.choice(self.clients).sink.room = self.dice.choice((0, 0, 1, 2, -1))
+    def set_capacity(self) -> None:
+        self.rng.choice(self.clients).sink.capacity = self.rng.choice((0, 0, 1, 2, -1))
 
     def turn(self) -> None:
-        for _ in range(self.dice.randrange(1, 5)):
+        for _ in range(self.rng.randrange(1, 5)):
             self.member.loop.turn()
 
     def sleep(self) -> None:
         loop = self.member.loop
-        until_ns = loop.now_ns + self.dice.choice((1, 3, 61)) * SECOND
+        until_ns = loop.now_ns + self.rng.choice((1, 3, 61)) * SECOND
         while loop.now_ns < until_ns and loop.turn():
             pass
         loop.now_ns = max(loop.now_ns, until_ns)
 
     def compact(self) -> None:
-        compact(self.member, self.model, self.member.store.current_rev - self.dice.randrange(5))
+        compact(self.member, self.model, self.member.store.current_rev - self.rng.randrange(5))
 
     def receive(self) -> None:
         self.member.receive(content(self.member))
@@ -148,12 +157,14 @@ class History:
             ended = dict(client.sink.ended)
             assert len(ended) == len(client.sink.ended)
             for watch_id, watched in client.watched.items():
-                got = [see(event) for call in client.sink.calls if call[0] == watch_id for event in call[2]]
+                got = [parse_event(event) for call in client.sink.calls if call[0] == watch_id for event in call[2]]
                 wanted = watched.expected(self.model)
                 assert [event[:2] for event in got] == [event[:2] for event in wanted[: len(got)]]
                 headers = [call[1] for call in client.sink.calls if call[0] == watch_id]
                 assert not headers or all(event[1][2] > headers[-1] for event in wanted[len(got) :])
-                revs = [[see(event)[1][2] for event in call[2]] for call in client.sink.calls if call[0] == watch_id]
+                revs = [
+                    [parse_event(event)[1][2] for event in call[2]] for call in client.sink.calls if call[0] == watch_id
+                ]
                 assert all(before[-1] < after[0] for before, after in pairwise(revs)), "a revision is never split"
                 assert all(each[-1] <= header for each, header in zip(revs, headers, strict=True))
                 if complete and watch_id not in ended:
@@ -162,7 +173,7 @@ class History:
 
 @pytest.mark.parametrize("first", range(0, SEEDS, 50))
 @pytest.mark.parametrize("batches", [False, True])
-def test_nobody_misses_anything_unnoticed(first: int, batches: bool) -> None:
+def test_watchers_get_every_event_or_are_canceled_as_compacted(first: int, batches: bool) -> None:
     for seed in range(first, first + (20 if batches else 50)):
         try:
             History(seed, batches).run()

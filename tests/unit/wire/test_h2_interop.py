@@ -1,5 +1,8 @@
-"""Random conversations with the h2 library, whose state machine is strict: it raises for any frame of ours that breaks
-the rules. Both roles; every call must end as it should, in spite of settings, windows, padding, pings and resets."""
+"""Random HTTP/2 traffic between Quorate and the h2 library, which raises an exception for any invalid frame.
+
+Quorate is tested as a client and as a server. Every call must have the expected result despite changed settings,
+window updates, padding, pings and resets.
+"""
 
 import contextlib
 
@@ -37,7 +40,7 @@ STEPS = st.lists(
         st.tuples(st.just("priority"), st.integers(1, 9)),
         st.tuples(st.just("window"), st.integers(1, 100_000)),
         st.tuples(st.just("reset"), st.integers(0, 5)),
-        st.tuples(st.just("carry"), st.integers(1, 5000)),
+        st.tuples(st.just("chunk_size"), st.integers(1, 5000)),
     ),
     max_size=25,
 )
@@ -48,75 +51,75 @@ def chosen(wanted):
 
 
 class Wire:
-    """Carries bytes between the h2 library and one of our connections, in pieces."""
+    """Transfers bytes in chunks between the h2 library and a Quorate connection."""
 
-    def __init__(self, theirs, ours) -> None:
-        self.h2 = theirs
-        self.ours = ours
+    def __init__(self, h2_conn, conn) -> None:
+        self.h2 = h2_conn
+        self.conn = conn
         self.step = 1 << 20
         self.events = []
 
-    def carry(self) -> None:
+    def transfer(self) -> None:
         while True:
-            there, back = self.h2.data_to_send(), self.ours.take_output()
-            for at in range(0, len(there), self.step):
-                self.ours.receive(there[at : at + self.step])
-            for at in range(0, len(back), self.step):
-                for event in self.h2.receive_data(back[at : at + self.step]):
+            from_h2, to_h2 = self.h2.data_to_send(), self.conn.take_output()
+            for at in range(0, len(from_h2), self.step):
+                self.conn.receive(from_h2[at : at + self.step])
+            for at in range(0, len(to_h2), self.step):
+                for event in self.h2.receive_data(to_h2[at : at + self.step]):
                     self.events.append(event)
-                    self.take(event)
-            if not there and not back:
+                    self.replenish_windows(event)
+            if not from_h2 and not to_h2:
                 return
 
-    def take(self, event) -> None:
+    def replenish_windows(self, event) -> None:
         if isinstance(event, h2.events.DataReceived) and event.flow_controlled_length:
             self.h2.increment_flow_control_window(event.flow_controlled_length)
             with contextlib.suppress(h2.exceptions.ProtocolError):
                 self.h2.increment_flow_control_window(event.flow_controlled_length, event.stream_id)
 
     def do(self, step) -> None:
-        """The steps that are the same in both roles."""
+        """Perform a step that is the same whether h2 is the client or the server."""
         if step[0] == "settings":
             self.h2.update_settings(chosen(step[1]))
         elif step[0] == "ping":
             self.h2.ping(b"12345678")
         elif step[0] == "window":
             self.h2.increment_flow_control_window(step[1])
-        elif step[0] == "carry":
+        elif step[0] == "chunk_size":
             self.step = step[1]
-        self.carry()
+        self.transfer()
 
     def settle(self) -> None:
-        """Open all windows and let everything end."""
+        """Open all flow-control windows, so that all pending data is delivered."""
         self.step = 1 << 20
         self.h2.update_settings({Codes.INITIAL_WINDOW_SIZE: 1 << 22})
         self.h2.increment_flow_control_window(1 << 24)
-        self.carry()
+        self.transfer()
 
 
 def send(wire: Wire, stream: int, data: bytes, padding: int | None) -> None:
-    """Send all of it and END_STREAM, as the windows permit."""
+    """Send `data` and END_STREAM, in frames that fit the flow-control windows."""
     while True:
         extra = 0 if padding is None else padding + 1
-        room = min(wire.h2.local_flow_control_window(stream), wire.h2.max_outbound_frame_size) - extra
-        assert room > 0, "our side has not opened its window"
-        piece, data = data[:room], data[room:]
+        capacity = min(wire.h2.local_flow_control_window(stream), wire.h2.max_outbound_frame_size) - extra
+        assert capacity > 0, "Quorate has not opened its window"
+        piece, data = data[:capacity], data[capacity:]
         wire.h2.send_data(stream, piece, end_stream=not data, pad_length=padding)
         if not data:
             return
-        wire.carry()
+        wire.transfer()
 
 
 @given(STEPS)
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_h2_as_a_client_of_our_server(steps):
+def test_server_handles_random_traffic_from_h2_client(steps):
     limits = Limits()
     limits.max_ping_strikes = 1000
     server = Server(limits)
     config = h2.config.H2Configuration(client_side=True, header_encoding=None)
     wire = Wire(h2.connection.H2Connection(config), server.conn)
     wire.h2.initiate_connection()
-    wire.carry()
+    wire.transfer()
     calls = {}
     cancelled = set()
     for step in steps:
@@ -125,11 +128,11 @@ def test_h2_as_a_client_of_our_server(steps):
             stream = wire.h2.get_next_available_stream_id()
             wire.h2.send_headers(stream, request_fields(f"/test.Echo/{kind}"))
             calls[stream] = (kind, size)
-            wire.carry()
+            wire.transfer()
             try:
                 send(wire, stream, grpc_message(b"m" * size), padding % 7 or None)
             except h2.exceptions.StreamClosedError:
-                assert kind == "Nope"  # it is answered before its message is there
+                assert kind == "Nope"  # an unknown method is rejected before its message arrives
         elif step[0] == "priority":
             wire.h2.prioritize(2 * step[1] + 1, weight=7)
         elif step[0] == "reset" and calls:
@@ -160,7 +163,7 @@ def test_h2_as_a_client_of_our_server(steps):
             assert bodies[stream] == grpc_message(b"m" * size)
 
 
-ANSWERS = st.lists(
+SERVER_STEPS = st.lists(
     st.one_of(
         st.tuples(st.just("call"), st.integers(0, 40_000)),
         st.tuples(st.just("answer"), st.integers(0, 40_000), st.sampled_from([b"0", b"5", b"14"]), st.integers(0, 50)),
@@ -169,15 +172,15 @@ ANSWERS = st.lists(
         st.tuples(st.just("ping")),
         st.tuples(st.just("window"), st.integers(1, 100_000)),
         st.tuples(st.just("refuse")),
-        st.tuples(st.just("carry"), st.integers(1, 5000)),
+        st.tuples(st.just("chunk_size"), st.integers(1, 5000)),
     ),
     max_size=25,
 )
 
 
-@given(ANSWERS)
+@given(SERVER_STEPS)
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_h2_as_a_server_of_our_client(steps):
+def test_client_handles_random_traffic_from_h2_server(steps):
     conn = ClientConnection(Limits(), Clock(), TransportStats(), b"localhost")
     config = h2.config.H2Configuration(client_side=False, header_encoding=None)
     wire = Wire(h2.connection.H2Connection(config), conn)
@@ -187,9 +190,9 @@ def test_h2_as_a_server_of_our_client(steps):
     answered = {}
 
     def waiting():
-        """Streams whose request is whole and not answered yet."""
-        whole = [event.stream_id for event in wire.events if isinstance(event, h2.events.StreamEnded)]
-        return [stream for stream in whole if stream not in answered]
+        """Return the streams that have a complete request and no response yet."""
+        complete = [event.stream_id for event in wire.events if isinstance(event, h2.events.StreamEnded)]
+        return [stream for stream in complete if stream not in answered]
 
     def begin(size):
         messages, ends = [], []
@@ -201,23 +204,23 @@ def test_h2_as_a_server_of_our_client(steps):
         call.send(b"q" * size)
         call.half_close()
 
-    def answer(stream, size, status, padding):
+    def respond(stream, size, status, padding):
         answered[stream] = (size, int(status))
         wire.h2.send_headers(stream, [(b":status", b"200"), (b"content-type", b"application/grpc")])
         data = grpc_message(b"a" * size)
         while data:
             extra = padding + 1 if padding else 0
-            room = min(wire.h2.local_flow_control_window(stream), wire.h2.max_outbound_frame_size) - extra
-            wire.h2.send_data(stream, data[:room], pad_length=padding or None)
-            data = data[room:]
-            wire.carry()
+            capacity = min(wire.h2.local_flow_control_window(stream), wire.h2.max_outbound_frame_size) - extra
+            wire.h2.send_data(stream, data[:capacity], pad_length=padding or None)
+            data = data[capacity:]
+            wire.transfer()
         wire.h2.send_headers(stream, [(b"grpc-status", status)], end_stream=True)
 
     for step in steps:
         if step[0] == "call":
             begin(step[1])
         elif step[0] == "answer" and waiting():
-            answer(waiting()[0], *step[1:])
+            respond(waiting()[0], *step[1:])
         elif step[0] == "refuse" and waiting():
             stream = waiting()[-1]
             answered[stream] = (None, 14)
@@ -227,15 +230,15 @@ def test_h2_as_a_server_of_our_client(steps):
         wire.do(step)
     wire.settle()
     while waiting():
-        answer(waiting()[0], 3, b"0", 0)
-        wire.carry()
+        respond(waiting()[0], 3, b"0", 0)
+        wire.transfer()
     assert not conn.closed
     assert conn.streams == {}
     requests = {}
     for event in wire.events:
         if isinstance(event, h2.events.DataReceived):
             requests[event.stream_id] = requests.get(event.stream_id, b"") + event.data
-    # Calls leave in the order they were made.
+    # Calls are sent in the order in which they were started.
     for number, (stream, (messages, ends)) in enumerate(zip(sorted(answered), results, strict=True)):
         size, code = answered[stream]
         assert requests[stream] == grpc_message(b"q" * sizes[number])

@@ -24,12 +24,12 @@ from tests.unit.storage.loop import FakeLoop
 
 KEYS = [b"a", b"b", b"c", b"d", b"e"]
 
-# One entry of the log: what it does to the store, and to the model.
+# A Raft entry, as two functions that apply it to the store and to the model.
 Entry = tuple[Callable[[Store], None], Callable[[Model], None]]
 
 
 class Machine:
-    """A member on a disk, which remembers its log apart from it, as the write-ahead log does."""
+    """A store on a simulated disk. Its list of entries stands in for the WAL, and survives power failures."""
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
@@ -40,7 +40,7 @@ class Machine:
         self.rev = 1
 
     def start(self) -> None:
-        """Open what is on the disk and apply the entries that it lacks."""
+        """Open the database and apply the entries after its consistent index."""
         self.loop = FakeLoop(self.rng.getrandbits(30))
         self.backend = Backend(self.loop, self.disk, "d/db", NullLog(), BackendOptions(batch_limit=30))
         for name in BUCKETS:
@@ -59,7 +59,7 @@ class Machine:
         self.backend.put(META, CONSISTENT_INDEX, (index + 1).to_bytes(8, "big"))
 
     def append(self) -> None:
-        """Make up an entry and apply it."""
+        """Generate a random entry and apply it."""
         key, value = self.rng.choice(KEYS), b"%d" % len(self.log) * self.rng.choice((1, 200))
         kind = self.rng.random()
         if kind < 0.7:
@@ -116,7 +116,7 @@ def hash_now(machine: Machine) -> int:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_power_cuts_while_writing_and_compacting(seed: int) -> None:
+def test_store_recovers_from_power_failures_during_writes_and_compactions(seed: int) -> None:
     machine = Machine(seed)
     for _ in range(4):
         machine.start()
@@ -145,7 +145,7 @@ def test_power_cuts_while_writing_and_compacting(seed: int) -> None:
     assert hash_now(machine) == before
 
 
-def test_large_values_take_little_memory_at_start_in_hashes_and_in_compactions(tmp_path: Path) -> None:
+def test_startup_hash_and_compaction_use_little_memory_with_large_values(tmp_path: Path) -> None:
     size, count = 1 << 20, 60
     path = str(tmp_path / "db")
 
