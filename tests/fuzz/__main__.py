@@ -22,9 +22,10 @@ from pathlib import Path
 from tests.fuzz import CORPUS, corpus_of, load
 from tests.fuzz.mutate import MAX_BYTES, mutate
 from tests.fuzz.target import Target
+from tests.support.oracle import ROOT
 
 WORK = Path(".fuzz")
-SOURCE = Path(__file__).resolve().parents[2] / "src"
+SOURCE = ROOT / "src"
 
 
 def run_plain(target: Target, seconds: float, seed: int) -> tuple[int, str]:
