@@ -5,7 +5,7 @@
 FOLDER contains Quorate's `etcd`, `etcdctl` and `etcdutl`. REGEXP selects tests by name, such as `e2e/TestCtlV3Put`.
 `make etcd-suites` builds the tests (tests/e2e and tests/common of 3.7.4) and upstream etcd in the user's cache
 directory. Each test's output is kept there and serves as its result. A test runs against upstream etcd only if it does
-not pass on Quorate, and that result is cached in the folder `real`.
+not pass on Quorate, and that result is cached in the folder `upstream`.
 
 The tests use fixed ports. If permitted, each runs in its own network and PID namespaces; otherwise they run one at a
 time. A test that fails in a parallel run is retried once on its own.
@@ -26,9 +26,9 @@ from pathlib import Path
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate"
 SUITES = CACHE / "suites-3.7.4"
-REAL, LAST = CACHE / "etcd-3.7.4", CACHE / "etcd-3.6.17"
+UPSTREAM, PREVIOUS_RELEASE = CACHE / "etcd-3.7.4", CACHE / "etcd-3.6.17"
 NETWORK = "ip link set lo up; ip address add 10.0.0.1 dev lo; ip route add default dev lo src 10.0.0.1"
-APART = [
+UNSHARE = [
     "unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc",
     "sh", "-c", f'{NETWORK}; "$@"; exit $?', "sh",
 ]  # fmt: skip
@@ -38,11 +38,11 @@ OUTCOME = re.compile(r"^\s*--- (PASS|FAIL|SKIP): (\S+)", re.MULTILINE)
 
 @dataclass(frozen=True)
 class Run:
-    """The tests with the commands of one folder; `kept` receives each test's output, which is also its result."""
+    """Runs tests with the binaries in `commands`, and saves each test's output in `output_dir`."""
 
     commands: Path
-    kept: Path
-    apart: bool
+    output_dir: Path
+    isolated: bool
 
     def run(self, test: str) -> None:
         """Run one test, given as suite/name."""
@@ -53,11 +53,11 @@ class Run:
             (folder.parent / "fixtures").symlink_to(SUITES / "fixtures")
             command = [
                 f"{SUITES}/{suite}.test", "-test.v", f"-test.run=^{name}$", f"-test.timeout={TIME_LIMIT}s",
-                f"-bin-dir={self.commands}", f"-bin-last-release={LAST}/etcd",
+                f"-bin-dir={self.commands}", f"-bin-last-release={PREVIOUS_RELEASE}/etcd",
             ]  # fmt: skip
             with open(f"{scratch}/output", "w") as output:
                 subprocess.run(
-                    [*(APART if self.apart else []), *command],
+                    [*(UNSHARE if self.isolated else []), *command],
                     cwd=folder, stdin=subprocess.DEVNULL, stdout=output, stderr=output, check=False,
                     env={**os.environ, "TMPDIR": scratch},
                 )  # fmt: skip
@@ -65,26 +65,28 @@ class Run:
 
     def output(self, test: str) -> Path:
         """Return the file with a test's output."""
-        return self.kept / test.replace("/", ".")
+        return self.output_dir / test.replace("/", ".")
 
     def outcomes(self, test: str) -> dict[str, str]:
-        """Return what became of a test and of its parts: PASS, FAIL or SKIP."""
-        found = {part: outcome for outcome, part in OUTCOME.findall(self.output(test).read_text(errors="replace"))}
+        """Return the outcomes of a test and of its subtests: PASS, FAIL or SKIP."""
+        found = {
+            subtest: outcome for outcome, subtest in OUTCOME.findall(self.output(test).read_text(errors="replace"))
+        }
         name = test.split("/")[1]
-        return {name: "FAIL", **found}  # FAIL: it ended without a word, by a panic or the time limit
+        return {name: "FAIL", **found}  # a test without a result line has panicked or timed out
 
     def outcome(self, test: str) -> str:
-        """Return what became of a test as a whole."""
+        """Return the outcome of a top-level test."""
         return self.outcomes(test)[test.split("/")[1]]
 
     def all(self, tests: list[str], jobs: int) -> None:
-        """Run the tests, some at a time, and those that failed once more alone."""
+        """Run the tests in parallel, then retry each failed test on its own."""
 
         def one(test: str) -> None:
             self.run(test)
-            print(f"{self.kept.name} {self.outcome(test)} {test}", flush=True)
+            print(f"{self.output_dir.name} {self.outcome(test)} {test}", flush=True)
 
-        with ThreadPoolExecutor(jobs if self.apart else 1) as pool:
+        with ThreadPoolExecutor(jobs if self.isolated else 1) as pool:
             list(pool.map(one, tests))
         for test in tests:
             if self.outcome(test) == "FAIL":
@@ -96,18 +98,21 @@ def main() -> int:
     parser.add_argument("--bin", type=Path, required=True)
     parser.add_argument("--run", default="")
     parser.add_argument("--jobs", type=int, default=2 * (os.cpu_count() or 1))
-    chosen = parser.parse_args()
-    apart = subprocess.run([*APART, "true"], capture_output=True, check=False).returncode == 0
-    upstream, quorate = Run(REAL, SUITES / "upstream", apart), Run(chosen.bin.resolve(), SUITES / "quorate", apart)
+    options = parser.parse_args()
+    isolated = subprocess.run([*UNSHARE, "true"], capture_output=True, check=False).returncode == 0
+    upstream, quorate = (
+        Run(UPSTREAM, SUITES / "upstream", isolated),
+        Run(options.bin.resolve(), SUITES / "quorate", isolated),
+    )
     for run in (upstream, quorate):
-        run.kept.mkdir(exist_ok=True)
-    tests = [test for test in listed() if re.search(chosen.run, test)]
-    quorate.all(tests, chosen.jobs)
-    doubtful = [test for test in tests if quorate.outcome(test) != "PASS"]
-    upstream.all([test for test in doubtful if not upstream.output(test).exists()], chosen.jobs)
-    failed = [test for test in doubtful if upstream.outcome(test) == "PASS"]
+        run.output_dir.mkdir(exist_ok=True)
+    tests = [test for test in listed() if re.search(options.run, test)]
+    quorate.all(tests, options.jobs)
+    not_passed = [test for test in tests if quorate.outcome(test) != "PASS"]
+    upstream.all([test for test in not_passed if not upstream.output(test).exists()], options.jobs)
+    failed = [test for test in not_passed if upstream.outcome(test) == "PASS"]
     report(failed, upstream, quorate)
-    print(f"\n{len(tests) - len(doubtful)} of {len(tests)} tests pass, {len(failed)} pass only on upstream etcd")
+    print(f"\n{len(tests) - len(not_passed)} of {len(tests)} tests pass, {len(failed)} pass only on upstream etcd")
     return min(len(failed), 1)
 
 
@@ -121,13 +126,13 @@ def listed() -> list[str]:
 
 
 def report(failed: list[str], upstream: Run, quorate: Run) -> None:
-    """Print the tests, and their parts, that pass on real etcd and not on ours."""
+    """Print the tests and subtests that pass on upstream etcd but not on Quorate."""
     for test in failed:
         print(f"\nfails only on Quorate: {test}, see {quorate.output(test)}")
-        there = upstream.outcomes(test)
-        for part, outcome in quorate.outcomes(test).items():
-            if "/" in part and outcome == "FAIL" and there.get(part) == "PASS":
-                print(f"  {part}")
+        upstream_outcomes = upstream.outcomes(test)
+        for subtest, outcome in quorate.outcomes(test).items():
+            if "/" in subtest and outcome == "FAIL" and upstream_outcomes.get(subtest) == "PASS":
+                print(f"  {subtest}")
 
 
 if __name__ == "__main__":

@@ -24,7 +24,7 @@ from pathlib import Path
 TABLE = Path(__file__).resolve().parent.parent / "src/quorate/ops/keys/kubernetes.json.gz"
 MODULES = ("k8s.io/apimachinery", "k8s.io/api", "k8s.io/apiextensions-apiserver", "k8s.io/kube-aggregator")
 
-# Types with a JSON form of their own, and the letters under which kubernetes.py knows them.
+# Types with a custom JSON encoding, and their type letters in kubernetes.py.
 META = "k8s.io/apimachinery/pkg/apis/meta/v1"
 EXTENSIONS = "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 SPECIAL = {
@@ -46,7 +46,7 @@ IMPORT = re.compile(r'^(?:import )?\s*(\w+)?\s*"(k8s\.io/[^"]+)"$', re.M)
 STRUCT = re.compile(r"^type (\w+) struct ?\{(?:\}|\n(.*?)^\})", re.M | re.S)
 NAMED = re.compile(r"^type (\w+) (?:= )?((?:\[\]|map\[[\w.]+\])?[\w.]+)$", re.M)
 FIELD = re.compile(r"^\t(?:(\w+)\s+)?(\S+)\s+`([^`]*)`", re.M)
-# A list with a name is a message of its own when nil and empty differ.
+# A named list type is wrapped in a protobuf message if nil and empty must be distinguished.
 NULLABLE = re.compile(r"^// \+protobuf\.nullable=true\n(?://.*\n|\n)*type (\w+) \[\]", re.M)
 TAG = re.compile(r'(\w+):"([^"]*)"')
 GROUP = re.compile(r'GroupName\s*=\s*"([^"]*)"')
@@ -54,12 +54,12 @@ GROUP = re.compile(r'GroupName\s*=\s*"([^"]*)"')
 
 @dataclass
 class Package:
-    """What the sources of one Go package say; types are named by their package's path."""
+    """The type declarations of one Go package. Type names are qualified with their package's path."""
 
     path: str
     structs: dict[str, list[tuple[str, str, dict[str, str]]]] = field(default_factory=dict)  # name, type, tags
     named: dict[str, str] = field(default_factory=dict)
-    nullable: set[str] = field(default_factory=set)  # lists
+    nullable: set[str] = field(default_factory=set)  # list types that distinguish nil from empty
     group: str | None = None
 
 
@@ -69,8 +69,8 @@ def modules(version: str) -> dict[str, Path]:
     with tempfile.TemporaryDirectory() as scratch:
         subprocess.run(["go", "mod", "init", "x"], cwd=scratch, check=True, capture_output=True)
         for name in MODULES:
-            words = ["go", "mod", "download", "-json", f"{name}@{version}"]
-            done = subprocess.run(words, cwd=scratch, check=True, capture_output=True)
+            args = ["go", "mod", "download", "-json", f"{name}@{version}"]
+            done = subprocess.run(args, cwd=scratch, check=True, capture_output=True)
             found[name] = Path(json.loads(done.stdout)["Dir"])
     return found
 
@@ -87,7 +87,7 @@ def read_package(folder: Path, path: str) -> Package:
         imports = {alias or where.rpartition("/")[2]: where for alias, where in IMPORT.findall(text)}
 
         def full(name: str, imports: dict[str, str] = imports) -> str:
-            """Write a type with the paths of its packages."""
+            """Qualify the names in a Go type with their package paths."""
             return re.sub(
                 r"\b(?:(\w+)\.)?([A-Z]\w*)\b",
                 lambda match: f"{imports.get(match[1], match[1]) if match[1] else path}.{match[2]}",
@@ -108,15 +108,15 @@ def read_package(folder: Path, path: str) -> Package:
 
 
 class Table:
-    """The messages that kinds need, each once."""
+    """The protobuf messages that the Kubernetes kinds use, each listed once."""
 
     def __init__(self, packages: dict[str, Package]) -> None:
         self.packages = packages
         self.messages: list[list[list[object]]] = []
-        self.places: dict[str, int] = {}
+        self.indexes: dict[str, int] = {}
 
     def kinds(self) -> Iterator[tuple[str, int]]:
-        """Give each stored kind, as `group/version/Kind`, and the place of its message."""
+        """Yield each stored kind, as `group/version/Kind`, and the index of its message."""
         for path, package in self.packages.items():
             version = path.rpartition("/")[2]
             if package.group is None or not re.fullmatch(r"v\d\w*", version) or "/test" in path:
@@ -127,16 +127,16 @@ class Table:
                     yield f"{package.group}/{version}/{name}", self.message(f"{path}.{name}")
 
     def message(self, name: str) -> int:
-        """Return the place of a struct's message."""
-        if name not in self.places:
-            self.places[name] = len(self.messages)
+        """Return the index of a struct's message."""
+        if name not in self.indexes:
+            self.indexes[name] = len(self.messages)
             fields: list[list[object]] = []
             self.messages.append(fields)
             path, _, own = name.rpartition(".")
             for _, kind, tags in self.packages[path].structs[own]:
                 if "protobuf" in tags:
                     fields.append(self.field(kind, tags))
-        return self.places[name]
+        return self.indexes[name]
 
     def field(self, kind: str, tags: dict[str, str]) -> list[object]:
         """Describe one field."""
@@ -150,20 +150,20 @@ class Table:
         path, _, own = kind.rpartition(".")
         package = self.packages.get(path)
         if package is not None and own not in package.nullable:
-            meant = package.named.get(own, "")
-            if meant.startswith(("map[", "[]")) and meant != "[]byte":
-                kind = meant
+            underlying = package.named.get(own, "")
+            if underlying.startswith(("map[", "[]")) and underlying != "[]byte":
+                kind = underlying
         if kind.startswith("map["):
             marks += "{"
             kind = kind.partition("]")[2]
         elif kind.startswith("[]") and kind != "[]byte":
             marks += "["
             kind = kind[2:].removeprefix("*")
-        letter, place = self.type_of(kind)
-        return [number, name, letter + marks, *([] if place is None else [place])]
+        letter, index = self.type_of(kind)
+        return [number, name, letter + marks, *([] if index is None else [index])]
 
     def type_of(self, kind: str) -> tuple[str, int | None]:
-        """Return a type's letter, and the place of its message if it is one."""
+        """Return a type's letter, and the index of its message if it is one."""
         if kind in SPECIAL:
             return SPECIAL[kind], self.message(kind) if SPECIAL[kind].isupper() else None
         if kind in SCALARS:
@@ -179,15 +179,15 @@ class Table:
 
 
 def merged(messages: list[list[list[object]]]) -> tuple[list[int], list[list[list[object]]]]:
-    """Return for each message its new place, and messages of which no two are alike: most versions of a kind are."""
-    places = [0] * len(messages)
+    """Deduplicate messages, which most versions of a kind share. Return the new indexes and the unique messages."""
+    indexes = [0] * len(messages)
     while True:
         known: dict[str, int] = {}
-        shapes = [[[*field[:3], *[places[inner] for inner in field[3:]]] for field in fields] for fields in messages]
+        shapes = [[[*field[:3], *[indexes[inner] for inner in field[3:]]] for field in fields] for fields in messages]
         found = [known.setdefault(json.dumps(shape), len(known)) for shape in shapes]
-        if found == places:
-            return places, [json.loads(shape) for shape in known]
-        places = found
+        if found == indexes:
+            return indexes, [json.loads(shape) for shape in known]
+        indexes = found
 
 
 def main() -> int:
@@ -199,8 +199,8 @@ def main() -> int:
             packages[path] = read_package(file, path)
     table = Table(packages)
     kinds = dict(sorted(table.kinds()))
-    places, messages = merged(table.messages)
-    kinds = {kind: places[place] for kind, place in kinds.items()}
+    indexes, messages = merged(table.messages)
+    kinds = {kind: indexes[index] for kind, index in kinds.items()}
     text = json.dumps({"kinds": kinds, "messages": messages}, separators=(",", ":"))
     TABLE.parent.mkdir(exist_ok=True)
     TABLE.write_bytes(gzip.compress(text.encode(), 9, mtime=0))

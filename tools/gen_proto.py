@@ -25,9 +25,9 @@ ROOT = Path(__file__).resolve().parent.parent
 SRC = ROOT / "src"
 PROTO = SRC / "quorate" / "proto"
 
-POOL_FROM = "_descriptor_pool.Default()"
+DEFAULT_POOL = "_descriptor_pool.Default()"
 POOL_IMPORT = "from google.protobuf import descriptor_pool as _descriptor_pool\n"
-POOL_OURS = "from quorate.proto.pool import POOL as _POOL\n"
+PRIVATE_POOL_IMPORT = "from quorate.proto.pool import POOL as _POOL\n"
 VERSION_CHECK = re.compile(
     r"^(# Protobuf Python Version: .*|from .* as _runtime_version|_runtime_version\.Validate\w+\([^)]*\))\n",
     re.MULTILINE,
@@ -45,9 +45,9 @@ def generate(out: Path) -> dict[str, str]:
         text = path.read_text()
         if path.suffix == ".py":
             text, removed = VERSION_CHECK.subn("", text)
-            if POOL_FROM not in text or POOL_IMPORT not in text or removed != 3:
+            if DEFAULT_POOL not in text or POOL_IMPORT not in text or removed != 3:
                 raise SystemExit(f"{path.name}: unexpected protoc output; update tools/gen_proto.py")
-            text = text.replace(POOL_IMPORT, POOL_OURS).replace(POOL_FROM, "_POOL")
+            text = text.replace(POOL_IMPORT, PRIVATE_POOL_IMPORT).replace(DEFAULT_POOL, "_POOL")
         result[path.name] = text
     return result
 

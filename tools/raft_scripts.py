@@ -115,34 +115,34 @@ def split_values(value: str) -> list[str]:
 
 def parse(text: str) -> Iterator[Block]:
     lines = text.splitlines()
-    place = 0
-    while place < len(lines):
-        line = lines[place]
+    position = 0
+    while position < len(lines):
+        line = lines[position]
         if not line.strip() or line.startswith("#"):
-            place += 1
+            position += 1
             continue
-        start = place + 1
+        start = position + 1
         command = line
         while command.endswith("\\"):
-            place += 1
-            command = command[:-1] + " " + lines[place].strip()
-        place += 1
+            position += 1
+            command = command[:-1] + " " + lines[position].strip()
+        position += 1
         data: list[str] = []
-        while lines[place] != "----":
-            data.append(lines[place])
-            place += 1
-        place += 1
+        while lines[position] != "----":
+            data.append(lines[position])
+            position += 1
+        position += 1
         expected: list[str] = []
-        if lines[place : place + 1] == ["----"]:
-            place += 1
-            while lines[place : place + 2] != ["----", "----"]:
-                expected.append(lines[place])
-                place += 1
-            place += 2
+        if lines[position : position + 1] == ["----"]:
+            position += 1
+            while lines[position : position + 2] != ["----", "----"]:
+                expected.append(lines[position])
+                position += 1
+            position += 2
         else:
-            while place < len(lines) and lines[place].strip():
-                expected.append(lines[place])
-                place += 1
+            while position < len(lines) and lines[position].strip():
+                expected.append(lines[position])
+                position += 1
         yield Block(start, command.strip(), "\n".join(data), "\n".join(expected))
 
 
@@ -150,7 +150,7 @@ def parse(text: str) -> Iterator[Block]:
 
 
 class Output(Logger):
-    """The text of one command: what the harness prints and what the members log."""
+    """The output of one command: what the harness prints and what the members log."""
 
     def __init__(self) -> None:
         super().__init__(0)
@@ -174,7 +174,7 @@ class Output(Logger):
 
 
 class Member:
-    """One member: its raft, its storage, its storage threads' queues, and the states its state machine went through."""
+    """One member: its Raft node, its storage, its storage threads' queues, and its state machine's history."""
 
     def __init__(self, config: Config, storage: MemoryStorage, snapshot: Snapshot) -> None:
         self.config = config
@@ -674,7 +674,7 @@ RUNNERS: dict[str, Callable[[], Interaction | ConfChangeScript | QuorumScript]] 
 
 
 def kind_of(path: Path, blocks: list[Block]) -> str:
-    """Tell what drives a script: its folder, or else its first command."""
+    """Return the name of a script's runner, chosen by its directory or else by its first command."""
     if path.parent.name in RUNNERS:
         return path.parent.name
     command = blocks[0].command if blocks else ""

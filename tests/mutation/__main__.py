@@ -18,21 +18,21 @@ _LIMIT_S = 1800.0
 
 
 class Outcome:
-    """What became of one fault: `by` names the test, or says after how many seeds and with which words."""
+    """The result of one mutation. `by` names the test or seed that detected it, or says why none did."""
 
-    def __init__(self, found: bool, by: str, said: str = "") -> None:
+    def __init__(self, found: bool, by: str, output: str = "") -> None:
         self.found = found
         self.by = by
-        self.said = said
+        self.output = output
 
 
-def look(fault: Fault, source: Path, limit_s: float = _LIMIT_S) -> Outcome:
-    """Plant a fault in a copy of the source and run its finder over that."""
-    with tempfile.TemporaryDirectory(prefix="quorate-planted-") as folder:
+def run_mutation(fault: Fault, source: Path, limit_s: float = _LIMIT_S) -> Outcome:
+    """Apply a mutation to a copy of the source, and run its tests or simulator seeds on that copy."""
+    with tempfile.TemporaryDirectory(prefix="quorate-mutated-") as folder:
         copy = Path(folder) / "src"
-        fault.plant(source, copy)
+        fault.inject(source, copy)
         environment = {**os.environ, "PYTHONPATH": f"{copy}{os.pathsep}{ROOT}", "PYTHONHASHSEED": "0"}
-        environment.pop("QUORATE_ETCD", None)  # tests that start a process are to start this source
+        environment.pop("QUORATE_ETCD", None)  # members that the tests start must not use the installed build
         command = [sys.executable, *fault.finder.arguments()]
         try:
             run = subprocess.run(
@@ -41,14 +41,14 @@ def look(fault: Fault, source: Path, limit_s: float = _LIMIT_S) -> Outcome:
         except subprocess.TimeoutExpired:
             return Outcome(False, f"timed out after {limit_s:.0f} s")
     if isinstance(fault.finder, Seeds):
-        return _of_seeds(run.stdout, run.stderr)
+        return _simulator_outcome(run.stdout, run.stderr)
     failed = re.search(r"^(?:FAILED|ERROR) (\S+)(.*)", run.stdout, re.MULTILINE)
     if run.returncode == 1 and failed is not None:
         return Outcome(True, failed[1], failed[2])
     return Outcome(False, "no test failed", run.stdout[-2000:] + run.stderr[-2000:])
 
 
-def _of_seeds(output: str, errors: str) -> Outcome:
+def _simulator_outcome(output: str, errors: str) -> Outcome:
     failed = re.search(r"^seed (\d+) FAILED: (.*)", output, re.MULTILINE)
     if failed is not None:
         return Outcome(True, f"seed {failed[1]}", failed[2])
@@ -56,7 +56,7 @@ def _of_seeds(output: str, errors: str) -> Outcome:
 
 
 def main() -> int:
-    """Run what the arguments name; 1 when a fault is not found."""
+    """Run the selected mutations. Return 1 if any of them is not detected."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.mutation", description="Check that the tests detect injected bugs."
     )
@@ -68,14 +68,14 @@ def main() -> int:
         parser.error(f"unknown mutation: {', '.join(sorted(unknown))}")
     faults = [fault for fault in FAULTS if not options.names or fault.name in options.names]
     missed = 0
-    with tempfile.TemporaryDirectory(prefix="quorate-sound-") as folder, ThreadPoolExecutor(options.jobs) as pool:
+    with tempfile.TemporaryDirectory(prefix="quorate-original-") as folder, ThreadPoolExecutor(options.jobs) as pool:
         source = compiled_source(Path(folder))
-        looks = {pool.submit(look, fault, source): fault for fault in faults}
-        for done in as_completed(looks):
-            fault, outcome = looks[done], done.result()
+        futures = {pool.submit(run_mutation, fault, source): fault for fault in faults}
+        for done in as_completed(futures):
+            fault, outcome = futures[done], done.result()
             missed += not outcome.found
             verdict = f"detected by {outcome.by}" if outcome.found else f"NOT DETECTED: {outcome.by}"
-            print(f"{fault.name:32} {verdict}: {outcome.said.strip()[: 160 if outcome.found else 4000]}")
+            print(f"{fault.name:32} {verdict}: {outcome.output.strip()[: 160 if outcome.found else 4000]}")
             sys.stdout.flush()
     print(f"{len(faults)} mutations, {len(faults) - missed} detected")
     return 1 if missed else 0

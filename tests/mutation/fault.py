@@ -16,9 +16,9 @@ MAX_SEEDS: Final = 100
 
 @dataclass(frozen=True)
 class Edit:
-    """A change of one file: `before` stands in it exactly once."""
+    """A replacement in one file, in which `before` must occur exactly once."""
 
-    path: str  # below src/quorate
+    path: str  # relative to src/quorate
     before: str
     after: str
 
@@ -32,34 +32,37 @@ class Edit:
 
 @dataclass(frozen=True)
 class Seeds:
-    """The simulator finds it in one of the seeds 1..MAX_SEEDS; when last measured, the first to do so was `found`."""
+    """Detection by the simulator, within the seeds 1..MAX_SEEDS.
+
+    `found` is the first seed that failed when measured.
+    """
 
     found: int
     options: str = ""
 
     def arguments(self) -> list[str]:
-        """Return what Python is to run."""
+        """Return the Python arguments that run the simulator."""
         seeds = f"1..{MAX_SEEDS}"
         return ["-m", "quorate.sim", "--jobs", "1", "--seeds", seeds, "--autopilot", "off", *self.options.split()]
 
 
 @dataclass(frozen=True)
 class Suite:
-    """Tests find it: a path that pytest takes."""
+    """Detection by tests. `path` holds the pytest arguments that select them."""
 
     path: str
 
     def arguments(self) -> list[str]:
-        """Return what Python is to run."""
+        """Return the Python arguments that run the tests."""
         return ["-m", "pytest", "-x", "-p", "no:cacheprovider", "-o", "pythonpath=", *shlex.split(self.path)]
 
 
 @dataclass(frozen=True)
 class Fault:
-    """A fault, in a sentence, and who finds it."""
+    """A mutation: its description, the tests or seeds that must detect it, and its source edits."""
 
     name: str
-    sentence: str
+    description: str
     finder: Seeds | Suite
     edits: tuple[Edit, ...]
 
@@ -71,16 +74,16 @@ class Fault:
             texts[edit.path] = edit.apply(text)
         return texts
 
-    def plant(self, source: Path, copy: Path) -> None:
-        """Copy the source, with the fault in it."""
+    def inject(self, source: Path, copy: Path) -> None:
+        """Copy the source, and apply the mutation to the copy."""
         shutil.copytree(source, copy)
         for path, text in self.edited().items():
             (copy / "quorate" / path).write_text(text)
 
 
 def compiled_source(folder: Path) -> Path:
-    """Copy our source and its bytecode, so that with each fault Python has to compile what that changes alone."""
-    copy = folder / "sound"
+    """Copy the source and compile it to bytecode, so that each mutation recompiles only the files that it changes."""
+    copy = folder / "original"
     shutil.copytree(SOURCE, copy, ignore=shutil.ignore_patterns("*.so", "*.egg-info", "__pycache__"))
     compileall.compile_dir(copy, quiet=1)
     return copy

@@ -1,7 +1,7 @@
-"""The table: faults that Quorate or etcd had, or that any raft store may have.
+"""The mutations: bugs that Quorate or etcd once had, or that any Raft store could have.
 
-Each edit is the smallest that brings the fault back. `Seeds(found, options)`: the simulator sees it, with these
-options, in that seed when it was last measured, and must do so within the first 100.
+Each edit is the smallest one that reintroduces the bug. `Seeds(found, options)` means that the simulator, with these
+options, must detect it within the first 100 seeds, and did so at seed `found` when last measured.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from tests.mutation.fault import Edit, Fault, Seeds, Suite
 CLUSTER: Final = (
     Fault(
         "replaced-means-removed",
-        "A member leaves when its message reaches the successor of another one at the same URL.",
+        "A member exits as removed when its message reaches a peer's replacement at the same URL.",
         Suite("tests/unit/peer/test_network.py -k explicit_removal"),
         (
             Edit("peer/inbox.py", "if refusal == FROM_REMOVED:", "if refusal:"),
@@ -22,7 +22,7 @@ CLUSTER: Final = (
     ),
     Fault(
         "own-write-twice",
-        "A member executes its own proposals again when its database has seen them already.",
+        "A member applies its own proposals again although its database already contains them.",
         Suite("tests/unit/server/test_behind.py -k own_proposal"),
         (
             Edit("server/apply/applier.py", "elif data and index > consistent:", "elif data:"),
@@ -41,13 +41,13 @@ CLUSTER: Final = (
     ),
     Fault(
         "old-change-over-new-snapshot",
-        "A change that waits behind a long write is made to the configuration of a newer snapshot.",
+        "A configuration change that is queued after a long write is applied on top of a newer snapshot.",
         Suite("tests/unit/server/test_behind.py -k outlive_a_newer_snapshot"),
         (Edit("raft/node.py", "late = raft.log.snapshot is not None", "late = False"),),
     ),
     Fault(
         "commit-forgotten",
-        "A restarted member does not count as committed what its database has seen, and may never lead again.",
+        "A restarted member does not count applied entries as committed, and may never become leader again.",
         Suite("tests/unit/server/test_behind.py"),
         (
             Edit(
@@ -59,7 +59,7 @@ CLUSTER: Final = (
     ),
     Fault(
         "lost-log-runs-on",
-        "An error of raft's that comes up over a peer's message goes to whoever delivered it, and the member stays.",
+        "A fatal Raft error caused by a peer's message is raised to the transport, and the member keeps running.",
         Suite("tests/unit/server/test_cluster.py -k lost_its_log"),
         (
             Edit(
@@ -72,19 +72,19 @@ CLUSTER: Final = (
     ),
     Fault(
         "log-without-its-end-leads",
-        "A member whose log has lost its end leads, and puts new entries in the places of executed ones.",
+        "A member with a truncated WAL becomes leader, and reuses the indexes of applied entries.",
         Suite("tests/unit/server/test_behind.py -k lost_its_end"),
         (Edit("server/consensus/durable_log.py", "if last < seen:", "if False:"),),
     ),
     Fault(
         "proposals-without-room",
-        "A member proposes more than its connection to the leader takes, and what is dropped is lost.",
+        "A follower forwards more proposals than its connection to the leader can queue, and the excess is lost.",
         Seeds(2),
         (Edit("server/consensus/raft_loop.py", " or not self._can_forward()", ""),),
     ),
     Fault(
         "hand-over-to-the-dead",
-        "A stopping leader hands over to a member that is not there.",
+        "A stopping leader transfers leadership to a member that is down.",
         Suite("tests/unit/server/test_cluster.py -k stopping_leader"),
         (
             Edit(
@@ -113,7 +113,7 @@ CLUSTER: Final = (
     ),
     Fault(
         "checkpoints-end",
-        "A lease whose checkpoint was due once gets no other one.",
+        "A lease is checkpointed only once.",
         Suite("tests/unit/lease/test_lessor.py -k checkpoints"),
         (
             Edit(
@@ -125,13 +125,13 @@ CLUSTER: Final = (
     ),
     Fault(
         "entries-while-installing",
-        "A member that installs a snapshot hands out entries to a state that is being replaced.",
+        "A member applies entries while a snapshot is replacing its state.",
         Suite("tests/unit/peer/test_network.py -k counts_while"),
         (Edit("server/consensus/raft_loop.py", "self._node.restoring(True)", "self._node.restoring(False)"),),
     ),
     Fault(
         "proposals-before-heartbeats",
-        "A large value that a follower sends on over a slow link keeps back its answers to heartbeats.",
+        "A large proposal that a follower forwards over a slow link delays its heartbeat responses.",
         Suite("tests/unit/peer/test_network.py -k large_put"),
         (Edit("peer/peer.py", "(message.type == MSG_APP or message.type == MSG_PROP)", "message.type == MSG_APP"),),
     ),
@@ -146,13 +146,13 @@ DISK: Final = (
     ),
     Fault(
         "log-believed-from-the-cache",
-        "After a failed sync a restart believes a log that is in the page cache alone, and a power cut takes it.",
+        "After a failed fsync, a restart trusts WAL data that is only in the page cache, and a power cut loses it.",
         Seeds(1, "--faults bad-disk,power-all,kill"),
         (Edit("storage/wal.py", "        _copy(tail, tail, reader.synced, self.offset)\n", ""),),
     ),
     Fault(
         "replaced-tail-comes-back",
-        "After a restart a log has entries behind its snapshot that a newer leader had replaced.",
+        "After a restart, the log has entries after its snapshot that a newer leader had overwritten.",
         Suite("tests/unit/storage/test_wal.py -k ends_the_old_log"),
         (
             Edit(
@@ -164,25 +164,25 @@ DISK: Final = (
     ),
     Fault(
         "snapshot-keeps-the-old-log",
-        "After a restart a log has entries behind a leader's snapshot that the snapshot had replaced.",
+        "After a restart, the log has entries that a snapshot from the leader had discarded.",
         Suite("tests/unit/storage/test_wal.py -k leaders_snapshot_ends"),
         (Edit("storage/wal_reader.py", "if self._start_term not in (0, start.term):", "if False:"),),
     ),
     Fault(
         "entry-newer-than-the-hard-state",
-        "An entry that a power cut has parted from the hard state of its term ends the member one start later.",
+        "If a power cut keeps an entry but loses the hard state of its term, the member crashes on a later start.",
         Suite("tests/unit/storage/test_wal.py -k lost_its_hard_state"),
         (Edit("storage/wal_reader.py", "return state if state.term >= self._top_term", "return state if True"),),
     ),
     Fault(
         "gap-behind-a-received-snapshot",
-        "A power cut while a snapshot is recorded leaves entries behind it without its commit index.",
+        "A power cut while a snapshot is recorded keeps later entries, but loses the snapshot's commit index.",
         Suite("tests/unit/storage/test_wal.py -k without_a_gap"),
         (Edit("server/consensus/received_snapshot.py", "if state is not None:", "if False:"),),
     ),
     Fault(
         "database-believed-from-the-cache",
-        "After a failed sync a restart believes a database whose last commit is in the page cache alone.",
+        "After a failed fsync, a restart trusts a database commit that is only in the page cache.",
         Suite("tests/unit/storage/test_backend.py -k never_synced"),
         (Edit("storage/bolt/db.py", "                _make_durable(file, meta)", "                pass"),),
     ),
@@ -194,7 +194,7 @@ DISK: Final = (
     ),
     Fault(
         "received-file-stays-open",
-        "Each snapshot that a full disk refuses leaves an open file behind.",
+        "Each snapshot that cannot be received because the disk is full leaks a file descriptor.",
         Suite("tests/unit/peer/test_network.py -k disk_refuses"),
         (
             Edit(
@@ -220,10 +220,10 @@ DISK: Final = (
     ),
 )
 
-STRANGERS: Final = (
+UNTRUSTED_INPUT: Final = (
     Fault(
         "deep-transactions-ignored",
-        "An entry that protobuf does not decode is taken for a v2 request and passed over, on some members.",
+        "Some members mistake an entry that protobuf cannot decode for a v2 request, and skip it.",
         Suite("tests/unit/server/test_entry.py -k deep"),
         (
             Edit(
@@ -233,7 +233,7 @@ STRANGERS: Final = (
     ),
     Fault(
         "callbacks-end-the-member",
-        "An exception in what is given to a client ends the member.",
+        "An exception while a response is delivered to a client crashes the member.",
         Suite("tests/unit/server/test_giving.py"),
         (
             Edit(
@@ -245,13 +245,13 @@ STRANGERS: Final = (
     ),
     Fault(
         "names-checked-on-one-side",
-        "A member whose certificate has no allowed name is refused when it dials, and dialed all the same.",
+        "A peer certificate's name is checked on incoming connections, but not on outgoing ones.",
         Suite("tests/e2e/runtime/test_peers.py -k allowed_name"),
         (Edit("runtime/tls/contexts.py", "self.info.check_allowed(sent[0].identity)", "pass"),),
     ),
     Fault(
         "odd-claims-reach-the-log",
-        "A signed token's revision is written to the log although it does not fit.",
+        "A JWT's revision claim is written to the Raft log although it is out of range.",
         Suite("tests/unit/auth/test_tokens.py -k fits_into"),
         (Edit("auth/jwt.py", "min(max(0, int(revision)), _MAX_REVISION)", "max(0, int(revision))"),),
     ),
@@ -260,7 +260,7 @@ STRANGERS: Final = (
 HISTORY: Final = (
     Fault(
         "answer-before-sync",
-        "Writes are acknowledged before the log is on the disk.",
+        "Writes are acknowledged before the WAL is fsynced.",
         Seeds(1, "--faults crash,power-all"),
         (
             Edit(
@@ -272,7 +272,7 @@ HISTORY: Final = (
     ),
     Fault(
         "vote-not-stored",
-        "The log does not hold for whom a member has voted.",
+        "A member's vote is not stored in the WAL.",
         Seeds(1, "--faults crash,kill,isolate-leader"),
         (
             Edit(
@@ -284,19 +284,19 @@ HISTORY: Final = (
     ),
     Fault(
         "votes-asked-too-early",
-        "A candidate asks for votes before its own is on the disk.",
+        "A candidate requests votes before its own vote is durable.",
         Suite("tests/sim/test_regressions.py -k asks_for_votes"),
         (Edit("raft/node.py", "len(ready.messages) if raft.role == LEADER else 0", "len(ready.messages)"),),
     ),
     Fault(
         "two-votes-a-term",
-        "A member votes for everybody who asks until somebody leads.",
+        "A member votes for every candidate until a leader is known.",
         Seeds(2, "--faults isolate-leader,partition"),
         (Edit("raft/election.py", "(raft.vote == NONE and raft.lead == NONE)", "raft.lead == NONE"),),
     ),
     Fault(
         "vote-for-a-shorter-log",
-        "A member votes for a candidate that lacks what is committed.",
+        "A member votes for a candidate that lacks committed entries.",
         Seeds(2, "--faults isolate-leader,partition,kill"),
         (
             Edit(
@@ -314,19 +314,19 @@ HISTORY: Final = (
     ),
     Fault(
         "appends-cut-the-log",
-        "An append that is older than what follows it in the log cuts that off.",
+        "A delayed append message truncates newer entries from the log.",
         Seeds(9, "--faults partition,one-way,pause"),
         (Edit("raft/log.py", "        if index == self.last_index():", "        if True:"),),
     ),
     Fault(
         "reads-without-a-quorum",
-        "A leader answers linearizable reads without asking whether it still leads.",
+        "A leader serves linearizable reads without confirming its leadership.",
         Seeds(9, "--faults isolate-leader"),
         (Edit("raft/leader.py", "alone = config.is_singleton() and config.voters[0] == raft.id", "alone = True"),),
     ),
     Fault(
         "index-ahead",
-        "The database is committed with the index of an entry that it has not seen (etcd 3.5.0 to 3.5.2).",
+        "The database is committed with the index of an entry that is not applied yet (etcd 3.5.0 to 3.5.2).",
         Seeds(1, "--faults kill,crash"),
         (
             Edit(
@@ -338,7 +338,7 @@ HISTORY: Final = (
     ),
     Fault(
         "index-left-out",
-        "The database is committed without the index of what it has seen, and that is executed twice (etcd 3.5.5).",
+        "The database is committed without its consistent index, so entries are applied twice (etcd 3.5.5).",
         Seeds(1, "--faults kill,crash"),
         (
             Edit(
@@ -350,7 +350,7 @@ HISTORY: Final = (
     ),
     Fault(
         "snapshot-label-off-by-one",
-        "A snapshot for a follower is named after the entry behind its state.",
+        "A snapshot for a follower has an index that is one higher than that of its state.",
         Seeds(2, "--faults left-behind"),
         (
             Edit(
@@ -386,7 +386,7 @@ HISTORY: Final = (
     ),
     Fault(
         "defragmented-beside-a-snapshot",
-        "A defragmentation asked for while a snapshot is put in place swaps in the old database (etcd's issue 20271).",
+        "A defragmentation requested during a snapshot install brings back the old database (etcd's issue 20271).",
         Suite("tests/unit/storage/test_defrag.py -k put_in_place"),
         (
             Edit(
@@ -398,7 +398,7 @@ HISTORY: Final = (
     ),
     Fault(
         "compaction-drops-live-revisions",
-        "A compaction deletes the revision that a key has had since before it.",
+        "A compaction deletes a key's current revision if that is older than the compacted revision.",
         Seeds(1, "--faults kill"),
         (
             Edit(
@@ -410,7 +410,7 @@ HISTORY: Final = (
     ),
     Fault(
         "tombstone-purged",
-        "A compaction deletes a tombstone of just its revision, which watches from there need (etcd's issue 19179).",
+        "A compaction deletes a tombstone at the compacted revision, which watches still need (etcd's issue 19179).",
         Suite("tests/unit/mvcc/test_watch.py -k sees_the_deletion"),
         (
             Edit("mvcc/key_index.py", "if packed_sub & 1 == 0 or main == rev:", "if packed_sub & 1 == 0:"),
@@ -423,13 +423,13 @@ HISTORY: Final = (
     ),
     Fault(
         "revision-goes-back",
-        "A restart takes for current the last revision that a compaction has left (etcd's issue 17780).",
+        "After a restart, the revision falls back to the last one that survived compaction (etcd's issue 17780).",
         Suite("tests/unit/mvcc/test_store.py -k backwards"),
         (Edit("mvcc/loading.py", "max(self._main, self.finished, self.scheduled, 1)", "max(self._main, 1)"),),
     ),
     Fault(
         "events-lost-by-slow-watchers",
-        "A watcher that falls behind misses the transaction that it had no room for.",
+        "A watcher that becomes unsynced misses the transaction that did not fit into its buffer.",
         Seeds(2, "--faults cut-client"),
         (
             Edit(
@@ -441,7 +441,7 @@ HISTORY: Final = (
     ),
     Fault(
         "progress-before-events",
-        "A watch is told of a revision before its events (etcd's issue 15220).",
+        "A progress notification is sent before the events of its revision (etcd's issue 15220).",
         Seeds(1, "--faults cut-client"),
         (Edit("api/watch.py", "if self._stream.progress_all():", "if self._stream.watchers:"),),
     ),
@@ -465,7 +465,7 @@ HISTORY: Final = (
     ),
     Fault(
         "deposed-leader-ends-leases",
-        "A leader that was replaced ends leases that were renewed elsewhere (etcd's issue 15247).",
+        "A deposed leader revokes leases that were renewed on the new leader (etcd's issue 15247).",
         Seeds(1, "--faults isolate-leader,pause"),
         (
             Edit("server/cluster/leasing.py", "        self._lessor.demote()\n", ""),
@@ -484,7 +484,7 @@ HISTORY: Final = (
     ),
     Fault(
         "renewals-forgotten",
-        "A renewal is acknowledged, and the lease ends at its old time.",
+        "A renewal is acknowledged, but the lease still expires at its old time.",
         Seeds(1, "--faults kill"),
         (
             Edit(
@@ -520,7 +520,7 @@ HISTORY: Final = (
     ),
     Fault(
         "compares-ignored",
-        "A transaction succeeds whatever its compares say.",
+        "A transaction succeeds even if its compares are false.",
         Seeds(1, "--faults kill"),
         (
             Edit(
@@ -532,7 +532,7 @@ HISTORY: Final = (
     ),
     Fault(
         "list-of-many-revisions",
-        "A long list shows what was written while it was read.",
+        "A long range read includes writes that were made while it ran.",
         Suite("tests/unit/server/test_long_reads.py -k one_revision"),
         (
             Edit(
@@ -544,7 +544,7 @@ HISTORY: Final = (
     ),
     Fault(
         "compaction-under-readers",
-        "A compaction deletes what a long list has still to read.",
+        "A compaction deletes revisions that a long range read still needs.",
         Suite("tests/unit/server/test_long_reads.py -k one_revision"),
         (Edit("mvcc/compaction.py", "self._pins.hold(job.rev, now_ns - job.due_ns)", "False"),),
     ),
@@ -590,4 +590,4 @@ AUTOPILOT: Final = (
     ),
 )
 
-FAULTS: Final = (*AUTOPILOT, *CLUSTER, *DISK, *STRANGERS, *HISTORY)
+FAULTS: Final = (*AUTOPILOT, *CLUSTER, *DISK, *UNTRUSTED_INPUT, *HISTORY)

@@ -6,30 +6,30 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutation.__main__ import look
+from tests.mutation.__main__ import run_mutation
 from tests.mutation.fault import Fault, compiled_source
 from tests.mutation.faults import FAULTS
 
-# One for each kind of check, all found by the first seeds.
+# One mutation for each kind of simulator check. The first few seeds detect them all.
 QUICK = ("answer-before-sync", "index-left-out", "two-votes-a-term", "compares-ignored", "renewals-forgotten")
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
-def test_a_fault_can_be_planted(fault: Fault) -> None:
+def test_mutation_still_applies_to_the_source(fault: Fault) -> None:
     for path, text in fault.edited().items():
         compile(text, path, "exec")
 
 
-def test_names_are_unique() -> None:
+def test_mutation_names_are_unique() -> None:
     assert len({fault.name for fault in FAULTS}) == len(FAULTS)
 
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return compiled_source(tmp_path_factory.mktemp("planted"))
+    return compiled_source(tmp_path_factory.mktemp("mutated"))
 
 
 @pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault.name in QUICK], ids=lambda fault: fault.name)
-def test_the_simulator_sees(fault: Fault, source: Path) -> None:
-    outcome = look(fault, source)
-    assert outcome.found, outcome.said
+def test_simulator_detects_the_mutation(fault: Fault, source: Path) -> None:
+    outcome = run_mutation(fault, source)
+    assert outcome.found, outcome.output

@@ -11,10 +11,13 @@ PAUSE_S = 0.05
 Found = TypeVar("Found")
 
 
-def until(condition: Callable[[], Found], limit_s: float = 30, why: object = "it does not come") -> Found:
-    """Wait until a condition is true, and return what it gives; `why` is said, or asked if it is a function, if not."""
-    end_s = time.monotonic() + limit_s
+def until(condition: Callable[[], Found], limit_s: float = 30, why: object = "timed out") -> Found:
+    """Poll a condition until its result is truthy, and return that result.
+
+    On a timeout, the assertion message is `why`, or its result if `why` is a function.
+    """
+    deadline_s = time.monotonic() + limit_s
     while not (found := condition()):
-        assert time.monotonic() < end_s, why() if callable(why) else why
+        assert time.monotonic() < deadline_s, why() if callable(why) else why
         time.sleep(PAUSE_S)
     return found

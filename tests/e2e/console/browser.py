@@ -22,19 +22,19 @@ from typing import Any
 
 import pytest
 
-NAMES = ("chromium", "chromium-browser", "google-chrome", "chrome")
+EXECUTABLES = ("chromium", "chromium-browser", "google-chrome", "chrome")
 FLAGS = (
     "--headless=new", "--no-sandbox", "--remote-debugging-pipe", "--disable-gpu", "--hide-scrollbars",
     "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-dev-shm-usage",
     "--force-color-profile=srgb",
 )  # fmt: skip
-KEY_CODES = {"Enter": 13, "Escape": 27}  # without which a browser does nothing of its own
-HIGH = 64  # descriptors from here on are not 3 and 4, which the browser reads and writes
+KEY_CODES = {"Enter": 13, "Escape": 27}  # without a key code, the browser skips the key's default action
+FIRST_SPARE_FD = 64  # well above descriptors 3 and 4, which Chromium uses for the DevTools pipe
 
 
 def chromium() -> str | None:
-    """Return the path of a Chromium, None where there is none."""
-    return next((found for name in NAMES if (found := shutil.which(name))), None)
+    """Return the path of Chromium, or None if it is not installed."""
+    return next((found for name in EXECUTABLES if (found := shutil.which(name))), None)
 
 
 class Browser:
@@ -43,25 +43,25 @@ class Browser:
     def __enter__(self) -> Browser:
         command = chromium()
         if command is None:
-            pytest.skip("no Chromium is at hand (Debian's package is called chromium)")
+            pytest.skip("Chromium is not installed (Debian's package is called chromium)")
         self._profile = tempfile.mkdtemp(prefix="quorate-browser-")
-        quorate, theirs = os.pipe(), os.pipe()
-        read, write = [fcntl.fcntl(each, fcntl.F_DUPFD, HIGH) for each in (quorate[0], theirs[1])]
+        to_browser, from_browser = os.pipe(), os.pipe()
+        read, write = [fcntl.fcntl(each, fcntl.F_DUPFD, FIRST_SPARE_FD) for each in (to_browser[0], from_browser[1])]
         actions = [(os.POSIX_SPAWN_DUP2, read, 3), (os.POSIX_SPAWN_DUP2, write, 4)]
-        quiet = os.open(os.devnull, os.O_RDWR)
-        actions += [(os.POSIX_SPAWN_DUP2, quiet, number) for number in (0, 1, 2)]
-        words = [command, *FLAGS, f"--user-data-dir={self._profile}", "about:blank"]
-        self._pid = os.posix_spawn(command, words, dict(os.environ), file_actions=actions, setpgroup=0)
-        for each in (quorate[0], theirs[1], read, write, quiet):
+        devnull = os.open(os.devnull, os.O_RDWR)
+        actions += [(os.POSIX_SPAWN_DUP2, devnull, number) for number in (0, 1, 2)]
+        args = [command, *FLAGS, f"--user-data-dir={self._profile}", "about:blank"]
+        self._pid = os.posix_spawn(command, args, dict(os.environ), file_actions=actions, setpgroup=0)
+        for each in (to_browser[0], from_browser[1], read, write, devnull):
             os.close(each)
-        self._to, self._from = quorate[1], theirs[0]
+        self._to, self._from = to_browser[1], from_browser[0]
         self._numbers = itertools.count(1)
         self._buffer = b""
         self._session = ""
         self.problems: list[str] = []
-        """What the page complained of: exceptions, and what its Content-Security-Policy has blocked."""
-        self.questions: list[str] = []
-        """What the page has asked in dialogs of the browser, all of which are answered with no."""
+        """The page's uncaught exceptions and Content-Security-Policy violations."""
+        self.confirmations: list[str] = []
+        """The texts of the page's confirm() dialogs. Every dialog is dismissed."""
         target = next(each for each in self._call("Target.getTargets")["targetInfos"] if each["type"] == "page")
         attached = self._call("Target.attachToTarget", targetId=target["targetId"], flatten=True)
         self._session = attached["sessionId"]
@@ -78,7 +78,7 @@ class Browser:
         shutil.rmtree(self._profile, ignore_errors=True)
 
     def _send(self, method: str, **params: Any) -> int:
-        """Send a request, and return its number."""
+        """Send a DevTools request, and return its ID."""
         number = next(self._numbers)
         request = {"id": number, "method": method, "params": params}
         if self._session:
@@ -91,18 +91,18 @@ class Browser:
     def _call(self, method: str, **params: Any) -> Any:
         number = self._send(method, **params)
         while True:
-            answer = self._receive(60)
-            if answer.get("id") == number:
-                assert "error" not in answer, f"{method}: {answer}"
-                return answer["result"]
+            response = self._receive(60)
+            if response.get("id") == number:
+                assert "error" not in response, f"{method}: {response}"
+                return response["result"]
 
     def _receive(self, limit_s: float) -> dict[str, Any]:
-        until_s = time.monotonic() + limit_s
+        deadline_s = time.monotonic() + limit_s
         while b"\0" not in self._buffer:
-            ready, _, _ = select.select([self._from], [], [], max(until_s - time.monotonic(), 0))
-            assert ready, "the browser does not answer"
+            ready, _, _ = select.select([self._from], [], [], max(deadline_s - time.monotonic(), 0))
+            assert ready, "the browser does not respond"
             data = os.read(self._from, 1 << 20)
-            assert data, "the browser has ended"
+            assert data, "the browser has exited"
             self._buffer += data
         line, self._buffer = self._buffer.split(b"\0", 1)
         message: dict[str, Any] = json.loads(line)
@@ -112,45 +112,45 @@ class Browser:
         elif message.get("method") == "Log.entryAdded" and message["params"]["entry"]["source"] == "security":
             self.problems.append(message["params"]["entry"]["text"])
         elif message.get("method") == "Page.javascriptDialogOpening":
-            self.questions.append(message["params"]["message"])
+            self.confirmations.append(message["params"]["message"])
             self._send("Page.handleJavaScriptDialog", accept=False)
         return message
 
-    # -- What a person does
+    # -- User actions
 
     def open(self, address: str) -> None:
         """Go to a page."""
         self._call("Page.navigate", url=address)
 
-    def open_beside(self, address: str) -> None:
+    def open_tab(self, address: str) -> None:
         """Open a page in another tab."""
         session, self._session = self._session, ""
         self._call("Target.createTarget", url=address, background=True)
         self._session = session
 
     def run(self, script: str) -> Any:
-        """Return what an expression gives, once its promise is kept."""
-        answer = self._call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
-        assert "exceptionDetails" not in answer, answer["exceptionDetails"]["exception"].get("description")
-        return answer["result"].get("value")
+        """Evaluate a JavaScript expression and return its value. A promise is awaited."""
+        response = self._call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
+        assert "exceptionDetails" not in response, response["exceptionDetails"]["exception"].get("description")
+        return response["result"].get("value")
 
     def until(self, script: str, limit_s: float = 15) -> Any:
-        """Wait until an expression gives something true, and return it."""
-        until_s = time.monotonic() + limit_s
+        """Wait until a JavaScript expression is truthy, and return its value."""
+        deadline_s = time.monotonic() + limit_s
         while True:
             try:
                 found = self.run(f"(found => found instanceof Node || found)({script})")
-            except AssertionError:  # the page is being replaced
+            except AssertionError:  # the browser is navigating to another page
                 found = None
             if found:
                 return found
-            assert time.monotonic() < until_s, (
+            assert time.monotonic() < deadline_s, (
                 f"{script} stays {found}; the page: {self.run('document.body.innerText')}"
             )
             time.sleep(0.03)
 
     def click(self, text: str) -> None:
-        """Press the button or follow the link that has this text, once it is there."""
+        """Wait for a visible button or link with this text, and click it."""
         what = "[...document.querySelectorAll('dialog[open] button, button, a, [role=treeitem]')]"
         self.until(f"{what}.some(each => each.checkVisibility() && each.textContent.trim() === {json.dumps(text)})")
         self.run(
@@ -158,7 +158,7 @@ class Browser:
         )
 
     def double_click(self, text: str) -> None:
-        """Click twice with the mouse, where a button of a dialog is before the first click."""
+        """Double-click a dialog's button. The second click hits whatever is at that position by then."""
         button = (
             f"[...document.querySelectorAll('dialog button')].find(each => each.textContent === {json.dumps(text)})"
         )
@@ -176,18 +176,18 @@ class Browser:
         self._call("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
 
     def type(self, text: str) -> None:
-        """Write into what has the focus."""
+        """Type text into the focused element."""
         self._call("Input.insertText", text=text)
 
     def press(self, key: str) -> None:
-        """Press and release a key: a letter, or a name as ArrowDown."""
+        """Press and release a key, given as a letter or as a name such as ArrowDown."""
         text = {"text": key} if len(key) == 1 else {"text": "\r"} if key == "Enter" else {}
         what = {"key": key, "code": key, "windowsVirtualKeyCode": KEY_CODES.get(key, 0)}
         self._call("Input.dispatchKeyEvent", type="keyDown", **what, **text)
         self._call("Input.dispatchKeyEvent", type="keyUp", **what)
 
     def size(self, width: int, height: int, scale: float = 1) -> None:
-        """Make the window so large."""
+        """Resize the window."""
         self._call(
             "Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=scale, mobile=False
         )
@@ -198,7 +198,7 @@ class Browser:
         self._call("Emulation.setEmulatedMedia", features=features)
 
     def picture(self, path: str | Path, form: str = "png", quality: int | None = None) -> None:
-        """Save what the window shows."""
+        """Save a screenshot of the window."""
         options = {"quality": quality} if quality else {}
         data = self._call("Page.captureScreenshot", format=form, **options)["data"]
         Path(path).write_bytes(base64.b64decode(data))

@@ -1,4 +1,4 @@
-"""One console for the tests of a module, before our member and then a real one."""
+"""Fixtures that give each test module a browser and a console, connected to Quorate and then to upstream etcd."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def served(member: Member) -> Iterator[Console]:
 
 @pytest.fixture
 def page(browser: Browser, served: Console, client: BlockingClient) -> Iterator[Browser]:
-    """The console, entered, with nothing of earlier tests; it may not complain of anything."""
+    """A browser that is signed in to the console of an empty member. The test fails if the page logs an error."""
     browser.open(f"http://127.0.0.1:{served.port}/")
     if browser.until("document.querySelector('nav') ? 'in' : document.body.innerText") != "in":
         browser.open(served.next_address())

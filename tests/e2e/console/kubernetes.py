@@ -1,4 +1,4 @@
-"""A small Kubernetes cluster's objects, written as its API server writes them: the console's pictures show them."""
+"""Sample objects of a small Kubernetes cluster, encoded as the API server stores them, for tests and screenshots."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from typing import Any
 from quorate.base.protowire import bytes_field, message_field, varint_field
 from quorate.ops.keys.kubernetes import PROTOBUF, _table
 
-BORN = datetime(2026, 3, 2, 8, 0, tzinfo=UTC)
+CREATED = datetime(2026, 3, 2, 8, 0, tzinfo=UTC)
 SHOP = ("cart", "checkout", "search", "catalog", "payments", "web", "mail", "stock")
 NODES = tuple(f"worker-{number}" for number in range(1, 7))
 
 
 def stored(found: dict[str, Any]) -> bytes:
-    """Return an object as it is stored: the reverse of `read_value`."""
+    """Encode an object as the API server stores it. This is the inverse of `read_value`."""
     table = _table()
     group, _, version = found["apiVersion"].rpartition("/")
-    place = table["kinds"][f"{group}/{version}/{found['kind']}"]
+    index = table["kinds"][f"{group}/{version}/{found['kind']}"]
     names = bytes_field(1, found["apiVersion"].encode()) + bytes_field(2, found["kind"].encode())
-    return PROTOBUF + message_field(1, names) + message_field(2, _message(table["messages"], place, found))
+    return PROTOBUF + message_field(1, names) + message_field(2, _message(table["messages"], index, found))
 
 
-def _message(messages: Any, place: int, found: dict[str, Any]) -> bytes:
+def _message(messages: Any, index: int, found: dict[str, Any]) -> bytes:
     data = b""
-    for number, name, form, *inner in messages[place]:
+    for number, name, form, *inner in messages[index]:
         value = found if not name else found.get(name)
         if value is None:
             continue
@@ -62,14 +62,14 @@ def _field(messages: Any, number: int, letter: str, value: Any, inner: list[int]
 
 
 def objects(pods: int = 120) -> Iterator[tuple[str, bytes]]:
-    """Give keys and values as they stand below /registry; the same ones each time."""
-    chance = random.Random(7)
+    """Yield the keys and values under /registry. The result is the same on every call."""
+    rng = random.Random(7)
 
     def meta(name: str, namespace: str = "", **more: Any) -> dict[str, Any]:
-        born = BORN + timedelta(minutes=chance.randrange(100_000))
-        uid = str(uuid.UUID(int=chance.getrandbits(128), version=4))
-        told = {"name": name, "uid": uid, "creationTimestamp": born.isoformat(), **more}
-        return told | ({"namespace": namespace} if namespace else {})
+        created = CREATED + timedelta(minutes=rng.randrange(100_000))
+        uid = str(uuid.UUID(int=rng.getrandbits(128), version=4))
+        fields = {"name": name, "uid": uid, "creationTimestamp": created.isoformat(), **more}
+        return fields | ({"namespace": namespace} if namespace else {})
 
     def row(kind: str, namespace: str, found: dict[str, Any]) -> tuple[str, bytes]:
         where = f"/{namespace}" if namespace else ""
@@ -104,7 +104,7 @@ def objects(pods: int = 120) -> Iterator[tuple[str, bytes]]:
             "shop",
             {"apiVersion": "v1", "kind": "Service", "metadata": meta(name, "shop"), "spec": spec},
         )
-        secret = {"username": name, "password": f"{chance.getrandbits(80):x}"}
+        secret = {"username": name, "password": f"{rng.getrandbits(80):x}"}
         data = {key: base64.b64encode(value.encode()).decode() for key, value in secret.items()}
         found = {
             "apiVersion": "v1",
@@ -133,14 +133,14 @@ def objects(pods: int = 120) -> Iterator[tuple[str, bytes]]:
         }
         yield row("configmaps", "monitoring", found)
     for name in SHOP:
-        release = base64.b64encode(chance.randbytes(3000 + chance.randrange(3000))).decode()
+        release = base64.b64encode(rng.randbytes(3000 + rng.randrange(3000))).decode()
         labels = {"owner": "helm", "status": "deployed"}
         metadata = meta(f"sh.helm.release.v1.{name}.v14", "shop", labels=labels)
         found = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"release": release}}
         yield row("secrets", "shop", found | {"type": "helm.sh/release.v1"})
     for number in range(pods):
         app = SHOP[number % len(SHOP)]
-        name = f"{app}-{chance.getrandbits(36):09x}-{chance.getrandbits(20):05x}"
+        name = f"{app}-{rng.getrandbits(36):09x}-{rng.getrandbits(20):05x}"
         labels = {"app.kubernetes.io/name": app, "pod-template-hash": name.split("-")[1]}
         spec = {"nodeName": NODES[number % len(NODES)], "restartPolicy": "Always", "containers": [container(app)]}
         status = {"phase": "Running", "podIP": f"10.244.{number % 6 + 1}.{number % 250 + 2}", "qosClass": "Burstable"}
@@ -166,10 +166,10 @@ def objects(pods: int = 120) -> Iterator[tuple[str, bytes]]:
         found = {
             "apiVersion": "v1",
             "kind": "Event",
-            "metadata": meta(f"{app}.{chance.getrandbits(64):016x}", "shop"),
+            "metadata": meta(f"{app}.{rng.getrandbits(64):016x}", "shop"),
             "involvedObject": {"kind": "Deployment", "namespace": "shop", "name": app},
             "reason": "ScalingReplicaSet",
-            "message": f"Scaled up replica set {app}-{chance.getrandbits(36):09x} to 3",
+            "message": f"Scaled up replica set {app}-{rng.getrandbits(36):09x} to 3",
             "type": "Normal",
             "count": 1,
         }
@@ -177,7 +177,7 @@ def objects(pods: int = 120) -> Iterator[tuple[str, bytes]]:
 
 
 def container(name: str) -> dict[str, Any]:
-    """Return a container as a pod has it."""
+    """Return a container spec for a pod."""
     return {
         "name": name,
         "image": f"registry.example.com/shop/{name}:2.14.3",

@@ -1,6 +1,6 @@
-"""The console's pictures in docs/pictures, of three members with a small Kubernetes in them: make pictures.
+"""Takes the console screenshots in docs/pictures (`make pictures`), on three members with sample Kubernetes data.
 
-They are taken after some minutes of work, so that the graphs have something to show.
+A workload runs for some minutes first, so that the charts have data.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tests.support.oracle import ROOT
 
 FOLDER = ROOT / "docs/pictures"
 WIDTH, HEIGHT, SCALE = 1200, 760, 1.5
-PLACES = {
+PAGES = {
     "overview": (
         "#/overview",
         "document.querySelectorAll('.chart').length && document.querySelector('h1').innerText === 'No problems found'",
@@ -32,17 +32,17 @@ PLACES = {
 }
 
 
-def work(endpoints: str, ended: threading.Event) -> None:
-    """Write and read in waves, as a cluster's day goes."""
-    chance = random.Random(1)
+def generate_load(endpoints: str, stop: threading.Event) -> None:
+    """Write and read at a rate that rises and falls, until `stop` is set."""
+    rng = random.Random(1)
     data = list(objects())
     with BlockingClient(endpoints) as client:
         for step in itertools.count():
-            key, value = chance.choice(data)
+            key, value = rng.choice(data)
             client.put(key, value)
             for _ in range(3):
                 client.get(key)
-            if ended.wait(0.02 + 0.02 * math.sin(step / 900) ** 2):
+            if stop.wait(0.02 + 0.02 * math.sin(step / 900) ** 2):
                 return
 
 
@@ -51,34 +51,34 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, default=5)
     minutes = parser.parse_args().minutes
     FOLDER.mkdir(exist_ok=True)
-    ended = threading.Event()
+    stop = threading.Event()
     with cluster(["quorate"] * 3, ["--autopilot"]) as members, Browser() as browser:
         endpoints = ",".join([member.endpoint for member in members.members])
         with BlockingClient(endpoints) as client:
             for key, value in objects():
                 client.put(key, value)
-        worker = threading.Thread(target=work, args=(endpoints, ended))
+        worker = threading.Thread(target=generate_load, args=(endpoints, stop))
         worker.start()
         try:
             with console(endpoints) as served:
                 time.sleep(60 * minutes)
                 browser.open(served.next_address())
                 browser.until("document.querySelector('nav')")
-                take(browser)
+                take_screenshots(browser)
         finally:
-            ended.set()
+            stop.set()
             worker.join()
 
 
-def take(browser: Browser) -> None:
-    """Save each page in both colours."""
+def take_screenshots(browser: Browser) -> None:
+    """Save a screenshot of each page in the light and the dark theme."""
     browser.size(WIDTH, HEIGHT, SCALE)
-    for name, (place, there) in PLACES.items():
-        browser.run(f"location.hash = {place!r}")
-        browser.until(there)
+    for name, (fragment, loaded) in PAGES.items():
+        browser.run(f"location.hash = {fragment!r}")
+        browser.until(loaded)
         for dark in (False, True):
             browser.dark(dark)
-            time.sleep(0.5)  # what moves comes to rest
+            time.sleep(0.5)  # let CSS transitions finish
             path = Path(FOLDER / f"console-{name}-{'dark' if dark else 'light'}.webp")
             browser.picture(path, "webp", 70)
             print(f"{path.relative_to(ROOT)}: {path.stat().st_size} bytes", flush=True)

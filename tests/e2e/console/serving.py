@@ -1,4 +1,4 @@
-"""A console as a process, and requests to it as a browser or a stranger sends them."""
+"""Runs the console as a process, and sends it HTTP requests with or without a session."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "spa
 
 
 class Console:
-    """One console, and what its first browser has."""
+    """A running console, with the cookie and the key of one browser session."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self._process = process
@@ -40,45 +40,45 @@ class Console:
         self._process.stdout.close()
 
     def enter(self) -> None:
-        """Take the cookie and the key that the address gives."""
+        """Open the one-time URL, and keep the session's cookie and key."""
         status, headers, _ = self.send("GET", self.address.partition(str(self.port))[2])
         assert status == 303
         self.cookie = headers["set-cookie"].partition(";")[0]
         self.key = headers["location"].partition("#key=")[2]
 
     def send(self, method: str, path: str, body: Any = None, **headers: str) -> tuple[int, dict[str, str], Any]:
-        """Return status, headers and body of an answer; header names have _ for -."""
+        """Send a request, and return the response's status, headers and body. In header names, write _ for -."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
         sent = {"Cookie": self.cookie, "X-Console-Key": self.key}
         sent |= {name.replace("_", "-"): value for name, value in headers.items()}
         try:
             connection.request(method, path, None if body is None else json.dumps(body), sent)
-            answer = connection.getresponse()
-            data = answer.read()
-            told = {name.lower(): value for name, value in answer.getheaders()}
-            return answer.status, told, json.loads(data) if "json" in told.get("content-type", "") else data
+            response = connection.getresponse()
+            data = response.read()
+            received = {name.lower(): value for name, value in response.getheaders()}
+            return response.status, received, json.loads(data) if "json" in received.get("content-type", "") else data
         finally:
             connection.close()
 
     def get(self, path: str) -> Any:
-        """Return what a page gets."""
+        """GET an API path and return the JSON body. The status must be 200."""
         status, _, found = self.send("GET", f"/api/{path}")
         assert status == 200, (path, status, found)
         return found
 
     def post(self, path: str, **body: Any) -> tuple[int, Any]:
-        """Return what a page gets for something that may change the cluster."""
+        """POST to an API path, and return the status and the JSON body."""
         status, _, found = self.send("POST", f"/api/{path}", body, Origin=f"http://127.0.0.1:{self.port}")
         return status, found
 
     def delete(self, key: str, prefix: bool = False) -> tuple[int, Any]:
-        """Delete what there is, as a page does, and return what that gets."""
+        """Preview a deletion and confirm it, as the Keys page does. Return the status and the JSON body."""
         return self.post("delete", **self.get(f"doomed?key={key}{prefix * '&prefix=1'}")["what"])
 
 
 @contextmanager
 def console(endpoint: str, *flags: str) -> Iterator[Console]:
-    """Run `etcdctl console` for the length of a with block, and enter."""
+    """Run `etcdctl console` during a with block, and start a session."""
     command = [*QUORATE_ETCDCTL, f"--endpoints={endpoint}", "console", "--no-browser"]
     with subprocess.Popen([*command, *flags], stdout=subprocess.PIPE, text=True, env=environment()) as process:
         try:

@@ -20,7 +20,7 @@ from quorate.ops.probe.access import Access
 from tests.e2e.cluster.harness import cluster
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.serving import Console, console
-from tests.e2e.console.test_pages import HTML, TEXT, at, sign_in
+from tests.e2e.console.test_pages import HTML, TEXT, navigate, sign_in
 from tests.e2e.ops.archives import QUORATE
 from tests.support.oracle import Member, run, running
 
@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.process, pytest.mark.long]
 ROWS = "[...document.querySelectorAll('.records tbody tr')].map(row => [...row.cells].map(cell => cell.innerText))"
 FITS = "(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))"
 ALL_SLOW = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"]
-EVE = f"-{HTML}\u202e'{'e' * 200}"  # may read and write /app/ and /log/
+EVE = f"-{HTML}\u202e'{'e' * 200}"  # a user with a hostile name, who may read and write /app/ and /log/
 EVE_SHOWN = EVE.replace("\u202e", r"\u{202e}")
 
 
@@ -76,7 +76,7 @@ def client_of(member: Member, user: str) -> BlockingClient:
 
 
 def check_layout(page: Browser) -> None:
-    """Check that names stay text, and that the page fits a phone."""
+    """Check that HTML in names is not rendered, and that the page fits a phone screen."""
     assert page.run("document.querySelectorAll('main img').length") == 0
     page.size(360, 700)
     try:
@@ -116,14 +116,14 @@ def test_refreshing_does_not_log_in_again(active: Member) -> None:
     asyncio.run(work())
 
 
-def test_audit_from_a_key_to_filters_and_older_records(page: Browser, active: Member) -> None:
+def test_audit_page_opens_from_a_key_and_supports_filters_and_paging(page: Browser, active: Member) -> None:
     key = f"/log/{HTML}"
     with client_of(active, "root") as root, client_of(active, EVE) as eve:
         root.txn([], [put(f"/many/{number}", "") for number in range(PAGE + 5)])
         root.put(key, "")
         eve.put("/log/other", "")
         revision = eve.delete("/log/", prefix=True).header.revision
-    at(page, "#/keys?in=/log/")
+    navigate(page, "#/keys?in=/log/")
     page.click("Audit log")
     rows = page.until(f"{ROWS}.length === 3 && {ROWS}")
     assert [rows[0][1], *rows[0][3:]] == [str(revision), "DeleteRange", "delete /log/… (2 keys)", "ok", "m1"]
@@ -149,11 +149,11 @@ def test_audit_from_a_key_to_filters_and_older_records(page: Browser, active: Me
     assert len({row[4] for row in first + rest}) == PAGE + 5
 
 
-def test_clients_and_slow_requests(page: Browser, active: Member) -> None:
+def test_clients_page_shows_list_requests_and_slow_requests(page: Browser, active: Member) -> None:
     with client_of(active, EVE) as eve:
         eve.put(f"/app/{HTML}/big", "x" * 200_000)
         eve.range(f"/app/{HTML}/", prefix=True)
-        at(page, "#/clients?order=lists")
+        navigate(page, "#/clients?order=lists")
         row = page.until(f"{ROWS}[0]")
         assert row[0].startswith(f"{EVE_SHOWN}\n127.0.0.1:")
         assert row[-1] == f"Listed /app/{HTML}/… 1 time in the last minute, 200 kB"
@@ -166,13 +166,13 @@ def test_clients_and_slow_requests(page: Browser, active: Member) -> None:
         eve.delete("/app/", prefix=True)
 
 
-def test_pages_follow_the_signed_in_user(page: Browser, active: Member) -> None:
+def test_pages_respect_the_permissions_of_the_signed_in_user(page: Browser, active: Member) -> None:
     with client_of(active, "root") as root:
         lease = root.lease_grant(600).ID
         root.put("/secret", "", lease=lease)
         root.put("/app/own", "")
     sign_in(page, EVE)
-    for place, text in {
+    for fragment, text in {
         "clients": "Only users with the root role can see clients",
         "audit": "Only users with the root role can see all records",
         "clients?slow=1": "Only users with the root role can see clients",
@@ -184,13 +184,13 @@ def test_pages_follow_the_signed_in_user(page: Browser, active: Member) -> None:
         "space?in=/other/": "only if you may read all of its keys",
         "space": "Only users who may read all keys",
     }.items():
-        page.run(f"location.hash = '#/{place}'")
-        assert "/secret" not in page.until(f"{TEXT}.includes({text!r}) && {TEXT}"), place
+        page.run(f"location.hash = '#/{fragment}'")
+        assert "/secret" not in page.until(f"{TEXT}.includes({text!r}) && {TEXT}"), fragment
     page.click("/app/")
     page.until(f"{TEXT}.startsWith('Space /app/') && / in \\d+ keys?/.test({TEXT})")
 
 
-def test_autopilot_actions_and_warnings(browser: Browser) -> None:
+def test_overview_shows_autopilot_actions_and_warnings(browser: Browser) -> None:
     """This needs its own member, because it fills the quota."""
     page, flags = browser, ["--autopilot", "--quota-backend-bytes=8000000"]
     with (
@@ -215,13 +215,13 @@ def test_autopilot_actions_and_warnings(browser: Browser) -> None:
 @pytest.mark.parametrize(
     "path", ["audit?older=[]", "audit?older=x", "audit?method=x", "audit?user=%FF", "clients?order=x", "leases?from=x"]
 )
-def test_invalid_parameters(served: Console, path: str) -> None:
+def test_invalid_query_parameter_returns_400(served: Console, path: str) -> None:
     assert served.send("GET", f"/api/{path}")[0] == 400
 
 
 @pytest.mark.oracle
 @pytest.mark.slow
-def test_mixed_cluster_with_a_member_down(browser: Browser, tmp_path: Path) -> None:
+def test_audit_and_clients_pages_name_upstream_and_down_members(browser: Browser, tmp_path: Path) -> None:
     with cluster(["quorate", "3.7", "quorate"]) as made:
         first, _, third = made.members
         first.stop()
@@ -232,8 +232,8 @@ def test_mixed_cluster_with_a_member_down(browser: Browser, tmp_path: Path) -> N
         with console(first.endpoint) as served:
             browser.open(served.next_address())
             browser.until(f"location.port === '{served.port}' && document.querySelector('nav')")
-            for place in ("audit", "clients"):
-                at(browser, f"#/{place}")
+            for fragment in ("audit", "clients"):
+                navigate(browser, f"#/{fragment}")
                 text = browser.until(f"{ROWS}.length && {TEXT}", 60)
                 assert "Not included: m2 (upstream etcd" in text
                 assert "No response from m3: " in text

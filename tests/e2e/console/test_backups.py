@@ -66,11 +66,13 @@ def click_on(browser: Browser, selector: str) -> None:
     }})))(document.querySelector({selector!r}))""")
 
 
-def test_copied_command_restores(browser: Browser, etcd: EmbeddedMember, tmp_path: Path) -> None:
+def test_restore_and_undo_commands_shown_on_the_page_work(
+    browser: Browser, etcd: EmbeddedMember, tmp_path: Path
+) -> None:
     folder = tmp_path / "it's <b>100% $HOME & more"
     with agent(etcd.endpoint, folder), opened(browser, etcd.endpoint, f"--backup-url={folder}"):
         assert str(folder) in browser.run(TEXT)
-        browser.run("document.querySelector('details button').click()")  # the very start of the window
+        browser.run("document.querySelector('details button').click()")  # selects the earliest restorable time
         restore, undo = map(shlex.split, browser.run(COMMANDS))
     assert restore[:4] == ["quorate", "restore", str(folder), "--to"]
     assert undo[:8] == ["quorate", "undo", "--prefix", "PREFIX", "--from", str(folder), "--to", restore[4]]
@@ -81,7 +83,9 @@ def test_copied_command_restores(browser: Browser, etcd: EmbeddedMember, tmp_pat
     assert done.returncode == 0, done.stderr
 
 
-def test_timeline_with_gaps_and_histories(browser: Browser, etcd: EmbeddedMember, tmp_path: Path) -> None:
+def test_timeline_shows_gaps_and_selects_only_restorable_times(
+    browser: Browser, etcd: EmbeddedMember, tmp_path: Path
+) -> None:
     now_s = time.time()
     FakeHistory(tmp_path, 1, now_s).retained_year().finish(verify_error="<i>bad</i>")
     own = FakeHistory(tmp_path, cluster_id(etcd), now_s, 2).window(DAY, HOUR).window(600, 1, "gap").finish()
@@ -90,7 +94,8 @@ def test_timeline_with_gaps_and_histories(browser: Browser, etcd: EmbeddedMember
         assert f"History {own.name} this cluster" in text
         assert "revisions 201 to 299 cannot be restored" in text
         assert "<i>bad</i>" in text
-        assert browser.run("document.querySelectorAll('rect.gap').length") == 1  # retention makes none
+        # Changes deleted by retention are not shown as gaps.
+        assert browser.run("document.querySelectorAll('rect.gap').length") == 1
         click_on(browser, "rect.gap")
         chosen = shlex.split(browser.run(COMMANDS)[0])
         windows = json.loads(run(*QUORATE, "backup", "list", str(tmp_path), "-w", "json").stdout)
@@ -108,7 +113,7 @@ def test_timeline_with_gaps_and_histories(browser: Browser, etcd: EmbeddedMember
         assert all(older["right"] < newer["left"] for newer, older in pairwise(labels))
 
 
-def test_member_with_a_backup_url(browser: Browser, tmp_path: Path) -> None:
+def test_page_shows_the_backups_of_a_member_with_backup_url(browser: Browser, tmp_path: Path) -> None:
     """A separate console has only the member's metrics. The member's own console has the archive."""
     with running("quorate", flags=[f"--backup-url={tmp_path}", "--listen-console-url=http://127.0.0.1:0"]) as member:
         until(lambda: value(scrape(member.url), "quorate_backup_last_upload_timestamp_seconds"))
@@ -126,7 +131,7 @@ def test_page_says_how_to_enable_backups(browser: Browser, etcd: EmbeddedMember)
         assert "quorate backup run URL" in browser.run(TEXT)
 
 
-def test_only_root_sees_backups_and_no_request_names_the_archive(etcd: EmbeddedMember, tmp_path: Path) -> None:
+def test_backups_api_requires_root_and_ignores_a_url_parameter(etcd: EmbeddedMember, tmp_path: Path) -> None:
     FakeHistory(tmp_path / "other", 1, time.time()).window(DAY, 1).finish()
     with etcd.client() as client:
         client.user_add("root", "r")
@@ -143,7 +148,7 @@ def test_only_root_sees_backups_and_no_request_names_the_archive(etcd: EmbeddedM
         assert served.send("GET", "/api/backups")[0] == 403
 
 
-def test_slow_listing_runs_once_and_outlives_the_cluster(
+def test_slow_archive_listing_runs_once_and_is_served_while_the_cluster_is_down(
     etcd: EmbeddedMember, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     release, listings = threading.Event(), []
@@ -176,7 +181,7 @@ def test_slow_listing_runs_once_and_outlives_the_cluster(
     assert listings == [str(tmp_path)]
 
 
-def test_metrics_give_the_newest_window(etcd: EmbeddedMember) -> None:
+def test_newest_restorable_time_range_is_derived_from_metrics(etcd: EmbeddedMember) -> None:
     health: Any = SimpleNamespace(state=AsyncMock(return_value=reporting(GOOD)))
 
     async def work() -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The tree of keys: each level has what a full listing would give, whatever there is below it."""
+"""Browsing and searching the key tree. A level is the list of keys and sub-prefixes directly under a prefix."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ KEYS = st.lists(
 )
 
 
-async def walk(endpoint: str, prefix: bytes, wanted: int, strategy: QueryStrategy) -> list[Entry]:
-    """Read a level, page by page."""
+async def read_all_pages(endpoint: str, prefix: bytes, wanted: int, strategy: QueryStrategy) -> list[Entry]:
+    """Read one level of the key tree, page by page."""
     found: list[Entry] = []
     start = b""
     async with Client(endpoint) as client:
@@ -47,7 +47,7 @@ async def walk(endpoint: str, prefix: bytes, wanted: int, strategy: QueryStrateg
             found += page.entries
             if not page.next:
                 return found
-            assert page.entries, "a page without entries would be asked for again and again"
+            assert page.entries, "an empty page would make the browser loop"
             start = page.next
 
 
@@ -65,7 +65,7 @@ def write(client: BlockingClient, keys: list[bytes]) -> None:
     longest=st.sampled_from([1, 3, 99]),
     strategy=st.builds(QueryStrategy, st.integers(1, 99), st.booleans()),
 )
-def test_a_level_is_what_a_listing_gives(
+def test_tree_level_matches_a_full_key_listing(
     etcd_session: EmbeddedMember,
     keys: list[bytes],
     prefix: bytes,
@@ -81,7 +81,7 @@ def test_a_level_is_what_a_listing_gives(
     small = {"FIRST_KEYS": limit, "MORE_KEYS": limit, "FEW": 3 * limit, "NAME_BYTES": longest}
     with patch.multiple(browse, **small):
         expected = list(dict.fromkeys([entry(prefix, key) for key in keys if key.startswith(prefix)]))
-        assert asyncio.run(walk(etcd_session.endpoint, prefix, wanted, strategy)) == expected
+        assert asyncio.run(read_all_pages(etcd_session.endpoint, prefix, wanted, strategy)) == expected
 
 
 @pytest.mark.parametrize(
@@ -92,8 +92,10 @@ def test_a_level_is_what_a_listing_gives(
         ([chr(0x4E00 + 89 * number) for number in range(200)], 30, 7),
     ],
 )
-def test_what_is_below_a_level_is_passed_over(etcd: EmbeddedMember, names: list[str], keys: int, most: int) -> None:
-    """Many levels with many keys each take a few round trips, for the cluster may be far away."""
+def test_listing_a_tree_level_skips_the_keys_nested_below_it(
+    etcd: EmbeddedMember, names: list[str], keys: int, most: int
+) -> None:
+    """Listing many large sub-prefixes must take few round trips, because the cluster may have a high latency."""
     with etcd.client() as client:
         write(client, [f"/registry/{name}/{key}".encode() for name in names for key in range(keys)])
 
@@ -101,12 +103,12 @@ def test_what_is_below_a_level_is_passed_over(etcd: EmbeddedMember, names: list[
         async with Client(etcd.endpoint) as client:
             return (await read_level(client, await strategy_for(client), b"/registry/")).entries
 
-    with patch.object(browse, "_read_ranges", wraps=browse._read_ranges) as asked:
+    with patch.object(browse, "_read_ranges", wraps=browse._read_ranges) as requests:
         assert len(asyncio.run(read())) == len(names)
-    assert asked.await_count <= most
+    assert requests.await_count <= most
 
 
-def test_a_member_that_takes_small_transactions_has_a_tree() -> None:
+def test_tree_can_be_listed_with_a_low_max_txn_ops() -> None:
     with running("quorate", flags=["--max-txn-ops=32"]) as member, BlockingClient(member.endpoint) as client:
         client.put("/a/b", "")
 
@@ -117,8 +119,8 @@ def test_a_member_that_takes_small_transactions_has_a_tree() -> None:
         assert asyncio.run(read()) == [Entry(b"/a/", is_level=True)]
 
 
-def test_a_learner_has_a_tree() -> None:
-    """Which takes no transactions."""
+def test_tree_can_be_listed_on_a_learner() -> None:
+    """A learner rejects transactions, so the console must fall back to range requests."""
     with cluster(["quorate"]) as made:
         made.puts(made.members[0], ["/a/b"])
         learner = made.join("quorate", "--learner")
@@ -130,28 +132,28 @@ def test_a_learner_has_a_tree() -> None:
         until(lambda: asyncio.run(read()) == [Entry(b"/a/", is_level=True)])
 
 
-def test_ranges_are_read_side_by_side_and_as_of_one_revision(etcd: EmbeddedMember) -> None:
-    """Not in a transaction, which ends real members before 3.5.7 when it is cancelled."""
-    asked: list[int] = []
-    asking = most = 0
+def test_ranges_are_read_concurrently_at_one_revision(etcd: EmbeddedMember) -> None:
+    """No transaction is used, because canceling one crashes upstream etcd before 3.5.7."""
+    requests: list[int] = []
+    in_flight = most = 0
 
     async def read(meanwhile: Callable[[], object]) -> list[bytes]:
-        class Disturbed(Client):
+        class InterruptedClient(Client):
             async def txn(self, *_, **__):  # type: ignore[no-untyped-def]
                 raise AssertionError
 
-            async def range(self, *words, revision=0, **options):  # type: ignore[no-untyped-def]
-                nonlocal asking, most
-                asked.append(revision)
-                asking += 1
-                most = max(most, asking)
-                found = await super().range(*words, revision=revision, **options)
-                asking -= 1
-                if len(asked) == 2:  # the first one of those that are read together
+            async def range(self, *args, revision=0, **options):  # type: ignore[no-untyped-def]
+                nonlocal in_flight, most
+                requests.append(revision)
+                in_flight += 1
+                most = max(most, in_flight)
+                found = await super().range(*args, revision=revision, **options)
+                in_flight -= 1
+                if len(requests) == 2:  # this is the first of the concurrent reads
                     meanwhile()
                 return found
 
-        async with Disturbed(etcd.endpoint) as client:
+        async with InterruptedClient(etcd.endpoint) as client:
             with patch.multiple(browse, FIRST_KEYS=2, FEW=1):
                 return [each.name for each in (await read_level(client, QueryStrategy(), b"/")).entries]
 
@@ -159,32 +161,32 @@ def test_ranges_are_read_side_by_side_and_as_of_one_revision(etcd: EmbeddedMembe
         write(client, [b"/a/1", b"/a/2", b"/b", b"/z"])
         before = client.get("/z").mod_revision  # type: ignore[union-attr]
         assert asyncio.run(read(lambda: client.delete("/z"))) == [b"/a/", b"/b", b"/z"]
-        assert set(asked[2:]) == {before}
+        assert set(requests[2:]) == {before}
         assert 1 < most <= browse.CONCURRENT_READS
-        asked.clear()
+        requests.clear()
         assert asyncio.run(read(lambda: client.compact(client.put("/y", "").header.revision))) == [b"/a/", b"/b", b"/y"]
 
 
 @pytest.mark.oracle
 @pytest.mark.parametrize(("kind", "most"), [("3.6", 100), ("3.7", READ_KEYS), ("quorate", READ_KEYS)])
-def test_who_reads_values_is_asked_for_few_keys(kind: str, most: int) -> None:
-    """Until 3.7, etcd reads values even where names are asked."""
-    asked = [0]  # at the same time
+def test_batches_are_small_on_servers_that_load_values_for_keys_only_ranges(kind: str, most: int) -> None:
+    """Before 3.7, etcd reads the values even for a keys-only range."""
+    requests = [0]  # the sum of the limits of all requests in flight, after each change
 
-    class Counting(Client):
-        async def range(self, *words, limit=0, **options):  # type: ignore[no-untyped-def]
-            asked.append(asked[-1] + limit)
+    class CountingClient(Client):
+        async def range(self, *args, limit=0, **options):  # type: ignore[no-untyped-def]
+            requests.append(requests[-1] + limit)
             try:
-                return await super().range(*words, limit=limit, **options)
+                return await super().range(*args, limit=limit, **options)
             finally:
-                asked.append(asked[-1] - limit)
+                requests.append(requests[-1] - limit)
 
-        async def txn(self, compare, success, *words, **options):  # type: ignore[no-untyped-def]
-            asked.extend([sum(each.request_range.limit for each in success), 0])
-            return await super().txn(compare, success, *words, **options)
+        async def txn(self, compare, success, *args, **options):  # type: ignore[no-untyped-def]
+            requests.extend([sum(each.request_range.limit for each in success), 0])
+            return await super().txn(compare, success, *args, **options)
 
     async def work(endpoint: str) -> browse.Matches:
-        async with Counting(endpoint) as client:
+        async with CountingClient(endpoint) as client:
             strategy = await strategy_for(client)
             assert len((await read_level(client, strategy, b"/")).entries) == 40
             return await browse.search(client, strategy, b"missing")
@@ -193,16 +195,17 @@ def test_who_reads_values_is_asked_for_few_keys(kind: str, most: int) -> None:
         with BlockingClient(member.endpoint) as client:
             for number in range(400):
                 client.put(f"/{number % 40}/{number}", "x" * 10_000)
-            until(lambda: client.status().dbSizeInUse > 4_000_000)  # they are in the file
+            # Wait until the values are committed to the database.
+            until(lambda: client.status().dbSizeInUse > 4_000_000)
         with patch.object(browse, "READ_BYTES", 500_000):
             assert asyncio.run(work(member.endpoint)).searched == 400
-    assert max(asked) <= most
+    assert max(requests) <= most
 
 
 @pytest.mark.oracle
 @pytest.mark.parametrize(("kinds", "use_txn"), [(["3.5"], False), (["3.6", "3.5"], False), (["3.6"], True)])
-def test_transactions_ask_only_where_all_members_are_new(kinds: list[str], use_txn: bool) -> None:
-    """Also when the one that was asked is."""
+def test_transactions_are_used_only_if_no_member_runs_etcd_3_5(kinds: list[str], use_txn: bool) -> None:
+    """It is not enough that the member that the console connects to is newer."""
     with cluster(kinds) as made:
         made.agree()
 
@@ -216,8 +219,8 @@ def test_transactions_ask_only_where_all_members_are_new(kinds: list[str], use_t
             assert not asyncio.run(find()).use_txn
 
 
-def test_no_transaction_asks_once_a_downgrade_has_begun() -> None:
-    """A console may be open for weeks."""
+def test_transactions_are_not_used_after_a_downgrade_to_3_5_starts() -> None:
+    """A console may stay open for weeks, so it must check the cluster's version again."""
     client = AsyncMock(spec=Client)
     client.times_of.side_effect = EtcdError(UNIMPLEMENTED, "unknown method")
     access = Access(["127.0.0.1:1"])
@@ -235,13 +238,13 @@ def test_no_transaction_asks_once_a_downgrade_has_begun() -> None:
     assert not use_txn(storageVersion="3.5.0")
 
 
-def test_who_is_cut_off_is_left_for_another_member() -> None:
-    """Such a member answers reads that need no other one, and knows nothing new."""
+def test_console_fails_over_from_a_partitioned_member() -> None:
+    """A partitioned member still serves serializable reads, but its data is stale."""
     made = CuttableCluster(["quorate"] * 3)
 
     async def work() -> None:
-        cut, other = made.followers()
-        access = Access([cut.endpoint])
+        partitioned, other = made.followers()
+        access = Access([partitioned.endpoint])
         session = Session(access, access.client(), Health(access))
 
         async def names() -> tuple[list[str], bool]:
@@ -252,10 +255,10 @@ def test_who_is_cut_off_is_left_for_another_member() -> None:
         made.puts(other, ["/old"])
         while await names() != (["/old"], True):
             await asyncio.sleep(0.05)
-        made.network.cut_off([cut])
+        made.network.cut_off([partitioned])
         made.puts(other, ["/new"])
         assert await names() == (["/old"], False)
-        session.client.channel.set_endpoints([cut.endpoint, other.endpoint])
+        session.client.channel.set_endpoints([partitioned.endpoint, other.endpoint])
         while await names() != (["/new", "/old"], True):
             await asyncio.sleep(0.05)
         await session.close()
@@ -267,8 +270,7 @@ def test_who_is_cut_off_is_left_for_another_member() -> None:
         made.close()
 
 
-def test_who_is_far_away_answers(etcd: EmbeddedMember) -> None:
-    """However long it takes to connect."""
+def test_slow_connect_does_not_count_toward_the_response_timeout(etcd: EmbeddedMember) -> None:
     connect = Channel._connect
 
     async def connect_late(channel: Channel, target: Target) -> Link:
@@ -277,40 +279,40 @@ def test_who_is_far_away_answers(etcd: EmbeddedMember) -> None:
 
     async def work() -> tuple[bytes, bool]:
         async with Client(etcd.endpoint) as client:
-            return await browse.from_quorum(client, AsyncMock(return_value=b"told"))
+            return await browse.from_quorum(client, AsyncMock(return_value=b"value"))
 
     with patch.object(Channel, "_connect", autospec=True, side_effect=connect_late) as connecting:
-        assert asyncio.run(work()) == (b"told", True)
+        assert asyncio.run(work()) == (b"value", True)
     assert connecting.call_count == 1
 
 
-def test_who_hangs_holds_up_no_answer_of_another_member(etcd: EmbeddedMember) -> None:
-    asked = []
+def test_read_from_a_hung_member_is_canceled_and_retried_on_another(etcd: EmbeddedMember) -> None:
+    requests = []
 
     async def read() -> str:
-        asked.append(asyncio.current_task())
-        if len(asked) == 1:
+        requests.append(asyncio.current_task())
+        if len(requests) == 1:
             await asyncio.Event().wait()
-        return "told"
+        return "value"
 
     async def work() -> None:
         async with asyncio.timeout(20), Client([etcd.endpoint, etcd.endpoint]) as client:
             with patch.object(browse, "agrees", side_effect=[False, True]):
-                assert await browse.from_quorum(client, read) == ("told", True)
-            assert asked[0] is not None
-            assert asked[0].cancelled()
+                assert await browse.from_quorum(client, read) == ("value", True)
+            assert requests[0] is not None
+            assert requests[0].cancelled()
 
     asyncio.run(work())
 
 
-def test_a_search_is_as_of_one_revision(etcd: EmbeddedMember) -> None:
+def test_continued_search_keeps_its_revision_until_that_is_compacted(etcd: EmbeddedMember) -> None:
     with etcd.client() as client:
         for number in range(6):
             revision = client.put(f"/{number}", "").header.revision
 
         async def find(start: bytes = b"", at: int = 0) -> browse.Matches:
-            async with Client(etcd.endpoint) as asking:
-                return await browse.search(asking, QueryStrategy(batch_size=2), b"/", start, at)
+            async with Client(etcd.endpoint) as searcher:
+                return await browse.search(searcher, QueryStrategy(batch_size=2), b"/", start, at)
 
         with patch.object(browse, "MATCHES", 4):
             first = asyncio.run(find())
@@ -321,7 +323,7 @@ def test_a_search_is_as_of_one_revision(etcd: EmbeddedMember) -> None:
             assert asyncio.run(find(first.next, first.revision)).keys == [b"/5", b"/9"]
 
 
-def test_a_search_looks_at_names_alone(etcd: EmbeddedMember) -> None:
+def test_search_matches_key_names_ignoring_case(etcd: EmbeddedMember) -> None:
     with etcd.client() as client:
         write(client, [f"/a/{number}/Cart".encode() for number in range(300)] + [b"/b/cart\xff", b"/c/other"])
 
@@ -337,21 +339,21 @@ def test_a_search_looks_at_names_alone(etcd: EmbeddedMember) -> None:
     assert (last.keys, last.next, last.searched) == ([], b"", 302)
 
 
-def test_a_search_lets_members_count_few_keys_twice(etcd: EmbeddedMember) -> None:
-    """Real ones count all keys of a range for each page of it."""
+def test_search_limits_how_many_keys_the_server_has_to_count(etcd: EmbeddedMember) -> None:
+    """Upstream etcd counts all keys of the requested range for every page, so the ranges must be narrow."""
     with etcd.client() as client:
         write(client, [f"/{level:02}/{key:02}".encode() for level in range(50) for key in range(40)])
     counted = 0
 
-    class Counting(Client):
-        async def range(self, *words, **options):  # type: ignore[no-untyped-def]
+    class CountingClient(Client):
+        async def range(self, *args, **options):  # type: ignore[no-untyped-def]
             nonlocal counted
-            found = await super().range(*words, **options)
+            found = await super().range(*args, **options)
             counted += found.count
             return found
 
     async def find() -> browse.Matches:
-        async with Counting(etcd.endpoint) as client:
+        async with CountingClient(etcd.endpoint) as client:
             return await browse.search(client, QueryStrategy(batch_size=10), b"missing")
 
     with patch.object(browse, "SEARCH_S", 60):
@@ -359,8 +361,7 @@ def test_a_search_lets_members_count_few_keys_twice(etcd: EmbeddedMember) -> Non
     assert counted < 20 * 2000
 
 
-def test_a_search_of_many_ranges_takes_a_moment(etcd: EmbeddedMember) -> None:
-    """Whoever has many permissions goes on as others do."""
+def test_search_of_many_permitted_ranges_stops_at_its_time_limit_and_resumes(etcd: EmbeddedMember) -> None:
     ranges = [(f"/{level}/".encode(), f"/{level}0".encode()) for level in range(5)]
     with etcd.client() as client:
         write(client, [start + b"key" for start, _ in ranges])

@@ -1,4 +1,4 @@
-"""How long the console watches over a cluster."""
+"""When the console starts and stops polling the members' metrics."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from quorate.ops.probe.access import Access
 from quorate.testing import EmbeddedMember
 
 
-def test_members_are_asked_for_as_long_as_somebody_looks(etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else each sign-in would cost the cluster until the console ends."""
+def test_polling_stops_when_idle_and_restarts_on_the_next_request(
+    etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise every sign-in would add load to the cluster until the console exits."""
     monkeypatch.setattr(health, "IDLE_TIMEOUT_S", 0.01)
     monkeypatch.setattr(recorder, "SOON_S", 0.01)
 

@@ -1,4 +1,4 @@
-"""The console by https."""
+"""The console over HTTPS."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quorate.ops.probe.access import Access
 from tests.e2e.tls.certs import Authority
 
 
-def test_a_renewed_certificate_is_shown_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_renewed_certificate_is_served_without_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     authority = Authority(tmp_path)
     pair, new = authority.issue("old"), authority.issue("new", key="rsa")
     site = Site(listen("127.0.0.1", 0), "127.0.0.1", cert_file=str(pair.cert), key_file=str(pair.key))

@@ -14,7 +14,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.serving import Console
-from tests.e2e.console.test_pages import HTML, TEXT, at
+from tests.e2e.console.test_pages import HTML, TEXT, navigate
 from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
@@ -29,7 +29,7 @@ def revoked(client: BlockingClient) -> Iterator[None]:
 
 @pytest.mark.usefixtures("revoked")
 def test_leases_link_to_their_keys_and_back(page: Browser, client: BlockingClient) -> None:
-    at(page, "#/leases")
+    navigate(page, "#/leases")
     page.until(f"{TEXT}.includes('No leases')")
     for lease_id in [*range(1, leases.PAGE + 1), -2]:
         client.lease_grant(7260, lease_id=lease_id)
@@ -89,7 +89,7 @@ def test_keys_of_a_lease_need_read_permission(etcd: EmbeddedMember) -> None:
 
 
 @pytest.mark.slow
-def test_100_000_real_leases(served: Console, member: Member) -> None:
+def test_leases_api_pages_through_100_000_leases_of_a_running_member(served: Console, member: Member) -> None:
     """This is the last test of the module, because it leaves its leases behind."""
 
     async def grant() -> None:

@@ -1,4 +1,4 @@
-"""The console's pages in a headless Chromium, before our member and a real one."""
+"""The console's pages in headless Chromium, against Quorate and upstream etcd."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ HTML = "<img src=x onerror=document.title='hurt'>"
 TEXT = "document.querySelector('main').innerText"
 
 
-def at(page: Browser, place: str) -> None:
-    """Go to a place in the console, as a link from elsewhere does."""
+def navigate(page: Browser, fragment: str) -> None:
+    """Load the console afresh at a URL fragment, as an external link does."""
     address = page.run("location.origin")
     page.open("about:blank")
-    page.open(f"{address}/{place}")
+    page.open(f"{address}/{fragment}")
     page.until("document.querySelector('nav')")
 
 
 def edit(page: Browser, key: str) -> None:
     """Open a key's editor."""
-    at(page, f"#/keys?key={key}")
+    navigate(page, f"#/keys?key={key}")
     page.click("Edit")
     page.until("document.activeElement.matches('textarea')")
 
@@ -51,7 +51,7 @@ def test_a_browser_without_a_session_gets_instructions(browser: Browser, member:
         assert "read-only" in browser.run("document.querySelector('nav').innerText")
 
 
-def test_the_file_that_is_opened_leads_in(
+def test_redirect_file_opened_in_the_browser_starts_a_session(
     browser: Browser, member: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     opened: Queue[str] = Queue()
@@ -63,9 +63,9 @@ def test_the_file_that_is_opened_leads_in(
         browser.until("document.querySelector('main h1')")
 
 
-def test_a_page_asks_no_later_console_at_its_address(browser: Browser) -> None:
-    """Which may show another cluster; and an open question is not for it."""
-    where = "document.querySelector('.where').textContent"
+def test_open_delete_dialog_does_not_act_on_a_new_console_at_the_same_address(browser: Browser) -> None:
+    """The new console may be connected to another cluster."""
+    shown_endpoint = "document.querySelector('.where').textContent"
     with running("quorate") as old, running("quorate") as new, BlockingClient(new.endpoint) as client:
         listen = f"--listen=127.0.0.1:{free_port()}"
         with console(old.endpoint, "--write", listen) as served, BlockingClient(old.endpoint) as other:
@@ -76,31 +76,32 @@ def test_a_page_asks_no_later_console_at_its_address(browser: Browser) -> None:
             browser.run("location.hash = '#/keys?in=/d/'")
             browser.click("Delete all")
             browser.until("document.querySelector('dialog')")
-            entered = browser.run("localStorage.entry")
-            browser.open_beside(served.next_address())  # the same console goes on
-            browser.until(f"localStorage.entry !== {entered!r}")
+            session_key = browser.run("localStorage.entry")
+            # A new session of the same console leaves the first tab working.
+            browser.open_tab(served.next_address())
+            browser.until(f"localStorage.entry !== {session_key!r}")
             browser.run("document.querySelector('dialog').close()")
             browser.click("Delete all")
             browser.until("document.querySelector('dialog')")
-            entered = browser.run("localStorage.entry")
+            session_key = browser.run("localStorage.entry")
         with console(new.endpoint, "--write", listen) as served:
-            browser.open_beside(served.next_address())
-            browser.until(f"localStorage.entry !== {entered!r}")
+            browser.open_tab(served.next_address())
+            browser.until(f"localStorage.entry !== {session_key!r}")
             browser.click("Delete")
-            browser.until(f"{where} === {new.endpoint.removeprefix('http://')!r}")
+            browser.until(f"{shown_endpoint} === {new.endpoint.removeprefix('http://')!r}")
             browser.until("document.querySelector('page-overview')")
             assert client.get("/d/1") is not None
 
 
-def test_the_overview_says_how_the_cluster_is(page: Browser) -> None:
-    at(page, "#/overview")
+def test_overview_shows_cluster_health(page: Browser) -> None:
+    navigate(page, "#/overview")
     page.until(f"{TEXT}.includes('No problems found')")
     page.until(f"{TEXT}.includes('Database in use')")
     assert "1 member" in page.run(TEXT)
 
 
-def test_charts_have_axes_and_hovering_moves_nothing(page: Browser) -> None:
-    at(page, "#/overview")
+def test_charts_have_axes_and_hovering_does_not_shift_the_layout(page: Browser) -> None:
+    navigate(page, "#/overview")
     database = "document.querySelector('svg[aria-label=\"Database in use\"]')"
     page.until(database)
     assert page.run(f"[...{database}.querySelectorAll('text.y')].map(each => each.textContent)")[::4] == [
@@ -135,17 +136,17 @@ def test_charts_have_axes_and_hovering_moves_nothing(page: Browser) -> None:
         page.size(1280, 800)
 
 
-def test_first_load_needs_no_on_demand_file(page: Browser) -> None:
-    at(page, "#/overview")
+def test_first_page_load_fetches_no_lazily_loaded_file(page: Browser) -> None:
+    navigate(page, "#/overview")
     page.until(f"{TEXT}.includes('No problems found') && document.querySelector('.plot')")
     assert page.run("document.querySelector('section .note').textContent").startswith(("Off.", "Upstream etcd has no"))
     loaded = page.run("performance.getEntriesByType('resource').map(each => each.name)")
     assert {Path(name).stem for name in loaded if name.endswith((".js", ".css"))}.isdisjoint(ON_DEMAND)
 
 
-def test_pages_without_their_feature_say_why(page: Browser, member: Member) -> None:
-    for place, text in {"audit": "The audit log is off", "clients": "open connection"}.items():
-        at(page, f"#/{place}")
+def test_audit_and_clients_pages_explain_why_they_are_unavailable(page: Browser, member: Member) -> None:
+    for fragment, text in {"audit": "The audit log is off", "clients": "open connection"}.items():
+        navigate(page, f"#/{fragment}")
         page.until(f"{TEXT}.includes({text if member.kind == 'quorate' else 'This page needs Quorate members'!r})")
 
 
@@ -168,17 +169,17 @@ def test_every_page_names_dead_members_and_lost_quorum(browser: Browser) -> None
         with console(survivor.endpoint) as served:
             browser.open(served.next_address())
             browser.until(f"{banner}.includes('1 member down: m3 (ID {ids['m3']})')", 60)
-            for place in browser.run("[...document.querySelectorAll('nav a:not(.brand)')].map(each => each.hash)"):
-                browser.run(f"location.hash = {place!r}")
-                browser.until(f"document.querySelector('page-{place[2:]}')")
+            for fragment in browser.run("[...document.querySelectorAll('nav a:not(.brand)')].map(each => each.hash)"):
+                browser.run(f"location.hash = {fragment!r}")
+                browser.until(f"document.querySelector('page-{fragment[2:]}')")
                 nav, note, main = browser.run(
                     "[...document.body.children].map(each => each.getBoundingClientRect().toJSON())"
                 )[:3]
-                assert nav["right"] <= note["left"] == main["left"], place
-                assert 0 == note["top"] < note["bottom"] <= main["top"], place
+                assert nav["right"] <= note["left"] == main["left"], fragment
+                assert 0 == note["top"] < note["bottom"] <= main["top"], fragment
         second.kill()
         survivor.kill()
-        survivor.start(wait=False)  # without quorum
+        survivor.start(wait=False)  # it cannot become healthy, because there is no quorum
         with BlockingClient(survivor.endpoint) as client:
             client.status(timeout_s=60)
         with console(survivor.endpoint) as served:
@@ -190,14 +191,14 @@ def test_every_page_names_dead_members_and_lost_quorum(browser: Browser) -> None
 def test_a_key_is_found_in_the_tree_by_keyboard(page: Browser, client: BlockingClient) -> None:
     for key, value in objects(pods=8):
         client.put(key, value)
-    at(page, "#/keys")
-    page.until(f"{TEXT}.includes('deployments/')")  # the only first level is open
+    navigate(page, "#/keys")
+    page.until(f"{TEXT}.includes('deployments/')")  # the only top-level prefix is expanded automatically
     page.press("/")
     for name in ("/registry/", "configmaps/", "deployments/"):
         page.press("ArrowDown")
         assert page.run("document.activeElement.textContent") == name
     page.press("ArrowRight")
-    page.until(f"{TEXT}.includes('checkout')")  # what is alone in its level is opened, too
+    page.until(f"{TEXT}.includes('checkout')")  # an only child is expanded automatically too
     for name in ("shop/", "cart"):
         page.press("ArrowRight")
         assert page.run("document.activeElement.textContent") == name
@@ -209,19 +210,19 @@ def test_a_key_is_found_in_the_tree_by_keyboard(page: Browser, client: BlockingC
     page.until(f"{TEXT}.includes('only-in-a-picture')")
 
 
-def test_a_link_leads_to_a_key(page: Browser, client: BlockingClient) -> None:
+def test_link_to_a_key_shows_its_value_and_selects_it_in_the_tree(page: Browser, client: BlockingClient) -> None:
     client.put("/a/b/c", "here")
     client.put("/a/x", "")
-    at(page, "#/keys?key=/a/b/c")
+    navigate(page, "#/keys?key=/a/b/c")
     page.until(f"{TEXT}.includes('here')")
     assert page.until("document.querySelector('.tree [aria-selected]')?.textContent") == "c"
 
 
-def test_a_search_finds_names(page: Browser, client: BlockingClient) -> None:
+def test_search_finds_keys_by_substring_and_by_prefix(page: Browser, client: BlockingClient) -> None:
     for number in range(30):
         client.put(f"/shop/{number}/Cart", "")
     client.put("/shop/7/mail", "")
-    at(page, "#/keys")
+    navigate(page, "#/keys")
     page.until("document.querySelector('[role=treeitem]')")
     page.press("/")
     page.type("cart")
@@ -231,17 +232,17 @@ def test_a_search_finds_names(page: Browser, client: BlockingClient) -> None:
     page.until(f"{TEXT}.includes('/shop/7/mail') && !{TEXT}.includes('Cart')")
 
 
-def test_keys_and_values_full_of_html_stay_text(page: Browser, client: BlockingClient) -> None:
+def test_html_in_keys_and_values_is_shown_as_text(page: Browser, client: BlockingClient) -> None:
     key = f"/{HTML}/{HTML}"
     client.put(key, HTML)
     client.put(b"/\xff\x00", b"\x00")
-    for place in ("keys", "space", "live"):
-        at(page, f"#/{place}")
+    for fragment in ("keys", "space", "live"):
+        navigate(page, f"#/{fragment}")
         page.until("document.querySelector('main h1, main .tree a')")
     page.until(f"{TEXT}.includes('Waiting for changes')")
     client.put(key, f"{HTML}{HTML}")
     page.until(f"{TEXT}.includes({HTML!r})")
-    at(page, "#/keys")
+    navigate(page, "#/keys")
     page.click(HTML[:0] + f"/{HTML}/")
     page.click(HTML)
     page.until(f"document.querySelector('pre')?.textContent.includes({HTML!r})")
@@ -253,7 +254,7 @@ def test_keys_and_values_full_of_html_stay_text(page: Browser, client: BlockingC
     assert page.run("document.title") == "Keys · etcd console"
 
 
-def test_a_write_with_a_conflict(page: Browser, client: BlockingClient) -> None:
+def test_saving_a_concurrently_modified_key_shows_the_conflict(page: Browser, client: BlockingClient) -> None:
     client.put("/k", "old")
     edit(page, "/k")
     page.run("document.activeElement.select()")
@@ -271,7 +272,7 @@ def test_a_write_with_a_conflict(page: Browser, client: BlockingClient) -> None:
     assert client.range("/k").kvs[0].value == b"mine"
 
 
-def test_a_double_click_changes_nothing_that_was_not_looked_at(page: Browser, client: BlockingClient) -> None:
+def test_double_click_does_not_confirm_an_unreviewed_change(page: Browser, client: BlockingClient) -> None:
     client.put("/k", "1\n" * 9)
     edit(page, "/k")
     page.run("document.activeElement.value = '2\\n'.repeat(9)")
@@ -280,7 +281,7 @@ def test_a_double_click_changes_nothing_that_was_not_looked_at(page: Browser, cl
     assert client.range("/k").kvs[0].value == b"1\n" * 9
     page.run("document.querySelector('dialog').close()")
     client.put("/d/1", "")
-    at(page, "#/keys?in=/d/")
+    navigate(page, "#/keys?in=/d/")
     page.click("Delete all")
     page.until("document.querySelector('dialog')")
     client.put("/d/1", "new")
@@ -290,8 +291,8 @@ def test_a_double_click_changes_nothing_that_was_not_looked_at(page: Browser, cl
     page.run("document.querySelector('dialog').close()")
 
 
-def test_what_is_saved_was_shown(page: Browser, client: BlockingClient) -> None:
-    """Nothing can be typed while the difference is on its way."""
+def test_saved_value_is_the_one_shown_in_the_diff(page: Browser, client: BlockingClient) -> None:
+    """The editor accepts no input while the diff is loading."""
     client.put("/k", "3")
     edit(page, "/k")
     page.run("document.activeElement.value = '4'")
@@ -305,21 +306,22 @@ def test_what_is_saved_was_shown(page: Browser, client: BlockingClient) -> None:
     page.until("document.querySelector('dialog .diff')")
     assert page.run("document.querySelector('dialog ins').textContent") == "+4\n"
     page.click("Save")
-    assert page.run("document.querySelector('dialog .main').parentElement.inert")  # no way back until it is answered
+    # The buttons are disabled until the response arrives.
+    assert page.run("document.querySelector('dialog .main').parentElement.inert")
     page.run("answer()")
     page.until("!document.querySelector('dialog')")
     assert client.range("/k").kvs[0].value == b"4"
 
 
-def test_a_long_name_fits_into_its_editor(page: Browser, client: BlockingClient) -> None:
+def test_long_key_name_fits_into_the_edit_dialog(page: Browser, client: BlockingClient) -> None:
     name = f"/{'name' * 60}"
     client.put(name, "")
     edit(page, name)
     assert page.run("(box => box.scrollWidth <= box.clientWidth)(document.querySelector('dialog'))")
 
 
-def test_a_flag_without_a_value(page: Browser, client: BlockingClient) -> None:
-    at(page, "#/keys")
+def test_key_can_be_created_with_an_empty_value(page: Browser, client: BlockingClient) -> None:
+    navigate(page, "#/keys")
     page.click("New key")
     page.until("document.querySelector('dialog input')")
     page.run("document.querySelector('dialog input').value = '/flag'")
@@ -331,10 +333,10 @@ def test_a_flag_without_a_value(page: Browser, client: BlockingClient) -> None:
     assert client.range("/flag").kvs[0].value == b""
 
 
-def test_a_deletion_is_shown_first_and_undone(page: Browser, client: BlockingClient) -> None:
+def test_deletion_is_previewed_and_can_be_undone(page: Browser, client: BlockingClient) -> None:
     for number in range(3):
         client.put(f"/d/{number}", str(number))
-    at(page, "#/keys?in=/d/")
+    navigate(page, "#/keys?in=/d/")
     page.click("Delete all")
     page.until("document.querySelector('dialog')?.innerText.includes('Delete 3 keys?')")
     assert "/d/2" in page.run("document.querySelector('dialog').innerText")
@@ -348,12 +350,12 @@ def test_deletions_can_be_undone_later(page: Browser, client: BlockingClient) ->
     lease = client.lease_grant(100).ID
     client.put("/d/lock", "", lease=lease)
     client.put("/d/x", "1")
-    at(page, "#/keys?in=/d/")
+    navigate(page, "#/keys?in=/d/")
     page.click("Delete all")
     page.click("Delete")
     page.until("document.querySelector('.toast:popover-open')")
     client.lease_revoke(lease)
-    at(page, "#/keys")
+    navigate(page, "#/keys")
     page.click("Deletions")
     page.click("Undo")
     page.until("document.querySelector('dialog')?.innerText.includes('Some keys were not restored')")
@@ -361,22 +363,22 @@ def test_deletions_can_be_undone_later(page: Browser, client: BlockingClient) ->
     assert [pair.key for pair in client.range("/d/", prefix=True).kvs] == [b"/d/x"]
 
 
-def test_what_is_typed_stays(page: Browser, client: BlockingClient) -> None:
-    """A click ends outside the editor when text is marked with the mouse."""
+def test_editor_does_not_discard_changes_without_confirmation(page: Browser, client: BlockingClient) -> None:
+    """A click outside the editor must not close it, because selecting text with the mouse can end there."""
     client.put("/k", "old")
     edit(page, "/k")
     page.type("new ")
     page.run("document.querySelector('dialog').click()")
-    page.questions.clear()
+    page.confirmations.clear()
     for _ in range(3):
         page.press("Escape")
     page.click("✕")
-    assert page.questions == 4 * ["Discard your changes?"]
+    assert page.confirmations == 4 * ["Discard your changes?"]
     assert page.run("document.querySelector('dialog textarea')?.value") in ("new old", "oldnew ")
     page.run("document.querySelector('dialog').close()")
 
 
-def test_a_key_that_went_with_its_lease_while_it_was_edited(page: Browser, client: BlockingClient) -> None:
+def test_editor_offers_to_create_a_key_whose_lease_ended_during_editing(page: Browser, client: BlockingClient) -> None:
     lease = client.lease_grant(100).ID
     client.put("/service", "old", lease=lease)
     edit(page, "/service")
@@ -392,15 +394,17 @@ def test_a_key_that_went_with_its_lease_while_it_was_edited(page: Browser, clien
     assert client.get("/service") is not None
 
 
-def test_a_strange_key_locks_nobody_out(page: Browser) -> None:
-    """Any website can lead a browser here."""
-    at(page, "#key=x")
+def test_invalid_session_key_in_the_url_does_not_end_the_session(page: Browser) -> None:
+    """Any website can send the browser to such a URL."""
+    navigate(page, "#key=x")
     page.until("document.querySelector('main h1')")
 
 
-def test_a_value_comes_back_although_the_page_is_older_than_the_last_one(page: Browser, client: BlockingClient) -> None:
+def test_restoring_an_old_value_reports_a_concurrent_write_and_can_be_retried(
+    page: Browser, client: BlockingClient
+) -> None:
     client.put("/k", "good")
-    at(page, "#/keys?key=/k")
+    navigate(page, "#/keys?key=/k")
     page.until(f"{TEXT}.includes('good')")
     client.put("/k", "bad")
     page.click("History")
@@ -416,9 +420,9 @@ def test_a_value_comes_back_although_the_page_is_older_than_the_last_one(page: B
     assert client.range("/k").kvs[0].value == b"good"
 
 
-def test_a_deletion_that_was_overtaken_is_shown_anew(page: Browser, client: BlockingClient) -> None:
+def test_delete_preview_is_shown_again_after_a_concurrent_write(page: Browser, client: BlockingClient) -> None:
     client.put("/d/1", "")
-    at(page, "#/keys?in=/d/")
+    navigate(page, "#/keys?in=/d/")
     page.click("Delete all")
     page.until("document.querySelector('dialog')?.innerText.includes('Delete 1 key?')")
     client.put("/d/2", "")
@@ -430,8 +434,8 @@ def test_a_deletion_that_was_overtaken_is_shown_anew(page: Browser, client: Bloc
     page.until(f"{TEXT}.includes('0 keys under this prefix') || {TEXT}.includes('No keys yet')")
 
 
-def test_a_deletion_whose_answer_was_lost(browser: Browser) -> None:
-    """It happens once the members find each other again, and can be undone."""
+def test_deletion_whose_response_was_lost_can_be_undone(browser: Browser) -> None:
+    """The request times out without quorum, but the deletion is applied when quorum returns."""
     with cluster(["quorate"] * 3) as made, BlockingClient([each.endpoint for each in made.members]) as client:
         ids = {}
         for member in made.members:
@@ -451,7 +455,8 @@ def test_a_deletion_whose_answer_was_lost(browser: Browser) -> None:
             try:
                 browser.click("Delete")
                 browser.until("document.querySelector('.toast').innerText.includes('may still have been applied')")
-                next(iter(ids.values())).process.send_signal(signal.SIGCONT)  # it can only follow who knows more
+                # Resume only one follower, so that the old leader, whose log is longer, must win the election.
+                next(iter(ids.values())).process.send_signal(signal.SIGCONT)
                 until(lambda: client.range("/d/", prefix=True, count_only=True, timeout_s=30).count == 0)
             finally:
                 for member in ids.values():
@@ -462,8 +467,8 @@ def test_a_deletion_whose_answer_was_lost(browser: Browser) -> None:
             browser.until("document.querySelector('.toast').innerText.includes('Restored 3 keys')")
 
 
-def test_a_key_is_named_before_it_is_read(browser: Browser) -> None:
-    """What stands beside the tree is what its buttons act on."""
+def test_selected_key_is_named_while_its_value_is_loading(browser: Browser) -> None:
+    """Otherwise the panel would still show the previous key, while its buttons act on the new one."""
     with running("quorate") as member, BlockingClient(member.endpoint) as client, console(member.endpoint) as served:
         client.put("/a", "value of a")
         client.put("/b", "value of b")
@@ -481,11 +486,11 @@ def test_a_key_is_named_before_it_is_read(browser: Browser) -> None:
         browser.until(f"{TEXT}.includes('value of b')")
 
 
-def test_long_levels_and_long_searches(page: Browser, client: BlockingClient) -> None:
+def test_tree_and_search_load_more_than_one_page_of_keys(page: Browser, client: BlockingClient) -> None:
     for start in range(0, 400, 100):
         client.txn([], [put(f"/many/{number:03}/cart", "") for number in range(start, start + 100)])
         client.txn([], [put(f"/flat/{number:03}", "") for number in range(start, start + 100)])
-    at(page, "#/keys?key=/flat/350")
+    navigate(page, "#/keys?key=/flat/350")
     page.until("document.querySelector('.tree [aria-selected]')?.textContent === '350'")
     page.press("/")
     page.type("cart")
@@ -493,40 +498,40 @@ def test_long_levels_and_long_searches(page: Browser, client: BlockingClient) ->
     page.until(f"{TEXT}.includes('400 keys found, 800 searched')")
 
 
-def test_a_deep_level_opens_a_few_steps(page: Browser, client: BlockingClient) -> None:
+def test_deeply_nested_prefix_is_expanded_only_a_few_levels(page: Browser, client: BlockingClient) -> None:
     client.put("/" + "a/" * 30, "")
-    at(page, "#/keys")
+    navigate(page, "#/keys")
     page.until("document.querySelector('[role=treeitem]')")
     opened = "document.querySelector('page-keys').ready.then(() => document.querySelectorAll('[role=treeitem]').length)"
     assert 3 < page.run(opened) < 10
 
 
-def test_empty_lines_belong_to_no_name(page: Browser, client: BlockingClient) -> None:
-    """They were looked at again and again, which took the square of their number."""
+def test_highlighted_yaml_field_names_exclude_preceding_blank_lines(page: Browser, client: BlockingClient) -> None:
+    """A pattern that includes blank lines takes quadratic time in their number."""
     found = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": {"a": "b: 1\n\n\nc: 2"}}
     client.put("/k", json.dumps(found))
-    at(page, "#/keys?key=/k")
+    navigate(page, "#/keys?key=/k")
     page.until("document.querySelector('pre i')")
     names = page.run("[...document.querySelectorAll('pre i')].map(each => each.textContent)")
     assert "    c:" in names
 
 
-def test_a_value_of_many_lines(page: Browser, client: BlockingClient) -> None:
-    """A function takes only so many arguments."""
+def test_value_with_66_000_lines_is_rendered(page: Browser, client: BlockingClient) -> None:
+    """JavaScript limits the number of arguments of a call, so the lines cannot be spread into one call."""
     client.put("/many", "a:\n" * 66_000)
-    at(page, "#/keys?key=/many")
+    navigate(page, "#/keys?key=/many")
     page.until("document.querySelector('key-value pre, key-value .empty')")
     assert page.run("document.querySelectorAll('key-value pre i').length") == 66_000
 
 
-def test_there_is_no_page_of_that_name(page: Browser) -> None:
-    at(page, "#/constructor")
+def test_unknown_page_name_opens_the_overview(page: Browser) -> None:
+    navigate(page, "#/constructor")
     page.until("document.title === 'Overview · etcd console' && document.querySelector('main h1')")
 
 
-def test_a_new_key_below_a_name_that_is_no_text(page: Browser, client: BlockingClient) -> None:
+def test_key_can_be_created_under_a_prefix_that_is_not_utf8(page: Browser, client: BlockingClient) -> None:
     client.put(b"/level\xff/a", "")
-    at(page, "#/keys?in=/level%FF/")
+    navigate(page, "#/keys?in=/level%FF/")
     page.click("New key")
     page.until("document.querySelector('dialog input')")
     page.run("document.querySelector('dialog input').value += 'b:c'")
@@ -539,8 +544,7 @@ def test_a_new_key_below_a_name_that_is_no_text(page: Browser, client: BlockingC
     assert [pair.key for pair in client.range("/level", prefix=True).kvs] == [b"/level\xff/a", b"/level\xff/b:c"]
 
 
-def test_a_cluster_that_does_not_answer(browser: Browser) -> None:
-    """Pages that stay open say so, and so does what was clicked."""
+def test_pages_and_actions_report_an_unresponsive_cluster(browser: Browser) -> None:
     with running("quorate") as member, console(member.endpoint, "--write") as served:
         browser.open(served.next_address())
         browser.until("document.querySelector('h1')?.innerText === 'No problems found'")
@@ -555,8 +559,7 @@ def test_a_cluster_that_does_not_answer(browser: Browser) -> None:
         browser.until("document.querySelector('.toast').checkVisibility()")
 
 
-def test_keys_that_one_member_alone_tells(browser: Browser) -> None:
-    """They may be old."""
+def test_keys_read_without_quorum_are_shown_with_a_warning(browser: Browser) -> None:
     with cluster(["quorate"] * 3) as made, console(made.members[0].endpoint) as served:
         made.puts(made.members[0], ["/a"])
         for member in made.members[1:]:
@@ -567,8 +570,8 @@ def test_keys_that_one_member_alone_tells(browser: Browser) -> None:
         browser.until(f"{TEXT}.includes('/a') && {TEXT}.includes('No response from a quorum')")
 
 
-def test_members_that_others_reach_are_not_down(browser: Browser) -> None:
-    """As through `kubectl port-forward` to one of them."""
+def test_members_reachable_only_by_their_peers_are_not_shown_as_down(browser: Browser) -> None:
+    """This happens when the console connects through `kubectl port-forward` to one member."""
     with cluster(["quorate"] * 3, [NOWHERE]) as made, console(made.members[0].endpoint) as served:
         browser.open(served.next_address())
         browser.until(f"{TEXT}.includes('tolerates 1 member failure') && {TEXT}.includes('No problems found')")
@@ -578,13 +581,13 @@ def test_members_that_others_reach_are_not_down(browser: Browser) -> None:
         browser.until("document.querySelectorAll('.dot.down').length === 1")
 
 
-def test_narrow_windows_have_it_all(page: Browser) -> None:
+def test_whole_navigation_is_visible_in_a_narrow_window(page: Browser) -> None:
     page.size(360, 700)
     try:
         boxes = page.run("""[...document.querySelectorAll('nav a:not(.brand), nav button')].map(
             each => each.getBoundingClientRect().toJSON()
         )""")
-        assert len(boxes) == 10 + 3  # the pages, the user, the theme and the help
+        assert len(boxes) == 10 + 3  # 10 page links, and the user, theme and help buttons
         top = page.run("document.querySelector('main').getBoundingClientRect().top")
         for box in boxes:
             assert 0 <= box["left"] < box["right"] <= 360
@@ -593,11 +596,11 @@ def test_narrow_windows_have_it_all(page: Browser) -> None:
         page.size(1280, 800)
 
 
-def test_a_deleted_key_has_its_history(page: Browser, client: BlockingClient) -> None:
+def test_deleted_key_can_be_restored_from_its_history(page: Browser, client: BlockingClient) -> None:
     client.put("/gone", "one")
     client.put("/gone", "two")
     client.delete("/gone")
-    at(page, "#/keys?key=/gone")
+    navigate(page, "#/keys?key=/gone")
     page.until(f"{TEXT}.includes('Key not found')")
     page.until(f"{TEXT}.includes('Deleted')")
     page.click("Restore")
@@ -605,25 +608,25 @@ def test_a_deleted_key_has_its_history(page: Browser, client: BlockingClient) ->
     assert client.range("/gone").kvs[0].value == b"two"
 
 
-def test_space_shows_what_is_large(page: Browser, client: BlockingClient) -> None:
+def test_space_page_draws_prefixes_in_proportion_to_their_size(page: Browser, client: BlockingClient) -> None:
     client.put("/big/a", "x" * 8000)
     revision = client.put("/small/a", "x" * 2000).header.revision
     client.compact(revision, physical=True)
-    at(page, "#/space")
+    navigate(page, "#/space")
     page.click("Rescan")
-    # What was counted before may stand there for a moment.
+    # The result of an earlier scan may still be shown for a moment.
     sizes = "[...document.querySelectorAll('.tile')].map(each => each.offsetWidth * each.offsetHeight)"
     page.until(f"((sizes) => sizes.length === 2 && 3.5 < sizes[0] / sizes[1] && sizes[0] / sizes[1] < 4.5)({sizes})")
     assert page.run("document.querySelector('tbody').innerText").split()[:4] == ["/big/", "8.0", "kB", "80%"]
 
 
-def test_space_areas_agree_with_their_labels(page: Browser, client: BlockingClient) -> None:
-    """With history, with nested prefixes, and with keys that are under no listed prefix."""
+def test_space_page_tile_areas_match_their_size_labels(page: Browser, client: BlockingClient) -> None:
+    """The data has old revisions, nested prefixes, and keys that are under no listed prefix."""
     client.compact(client.put("/start", "").header.revision, physical=True)
     for key, size_kb in [*[("/rewritten/k", 50)] * 4, ("/nested/a/k", 150), ("/nested/b/k", 90), ("/nested/k", 60)]:
         client.put(key, "x" * 1000 * size_kb)
     client.put("top", "x" * 120_000)
-    at(page, "#/space")
+    navigate(page, "#/space")
     page.click("Rescan")
     page.until("document.querySelector('.tile[title^=\"/nested/b/\"]') && !document.querySelector('progress')")
     tiles = page.run("""[...document.querySelectorAll('.tile:has(small)')].map(tile => {
@@ -638,20 +641,20 @@ def test_space_areas_agree_with_their_labels(page: Browser, client: BlockingClie
     assert (other[0], other[3], other[5]) == ("(other keys)", "120 kB", "1")  # "/start" is in the row "/"
 
 
-def test_space_parts_what_has_nearly_all(page: Browser, client: BlockingClient) -> None:
-    """Kubernetes has its objects below /registry/, and one key that is below nothing."""
+def test_space_page_splits_a_prefix_that_holds_nearly_all_data(page: Browser, client: BlockingClient) -> None:
+    """Kubernetes stores its objects under /registry/, and one key outside any prefix."""
     for key in ("/registry/pods/a", "/registry/leases/a"):
         client.put(key, "x" * 200_000)
     client.put("compact_rev_key", "1")
-    at(page, "#/space")
+    navigate(page, "#/space")
     page.click("Rescan")
     for name in ("pods", "leases"):
         page.until(f"document.querySelector('.tile[title^=\"/registry/{name}/\"]')")
 
 
-def test_changes_show_as_they_happen(page: Browser, client: BlockingClient) -> None:
+def test_live_page_shows_changes_under_its_prefix(page: Browser, client: BlockingClient) -> None:
     client.put("/watched/k", '{"n": 1}')
-    at(page, "#/live?in=/watched/")
+    navigate(page, "#/live?in=/watched/")
     page.until(f"{TEXT}.includes('Waiting for changes')")
     client.put("/other", "")
     client.put("/watched/k", '{"n": 2}')
@@ -663,7 +666,7 @@ def test_changes_show_as_they_happen(page: Browser, client: BlockingClient) -> N
 
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
-def test_changes_go_on_after_an_outage(browser: Browser, kind: str) -> None:
+def test_live_page_resumes_after_an_outage(browser: Browser, kind: str) -> None:
     with cluster([kind] * 3) as made:
         endpoints = ",".join([each.endpoint for each in made.members])
         with console(endpoints) as served, BlockingClient(endpoints) as client:
@@ -677,15 +680,17 @@ def test_changes_go_on_after_an_outage(browser: Browser, kind: str) -> None:
                 browser.until(f"{TEXT}.includes('The cluster is not responding')")
                 for member in lost:
                     member.start(wait=False)
-                client.get("/after", timeout_s=60)  # a put is tried once, and an election may last
+                client.get("/after", timeout_s=60)  # wait for the election with a get, because a put is not retried
                 client.put(f"/after/{len(lost)}", "", timeout_s=30)
                 browser.until(f"{TEXT}.includes('/after/{len(lost)}')")
 
 
-def test_members_and_users(page: Browser, client: BlockingClient, member: Member) -> None:
-    at(page, "#/members")
+def test_members_and_users_pages_list_members_users_and_permissions(
+    page: Browser, client: BlockingClient, member: Member
+) -> None:
+    navigate(page, "#/members")
     page.until(f"{TEXT}.includes('leader') && {TEXT}.includes({member.endpoint!r})")
-    at(page, "#/users")
+    navigate(page, "#/users")
     page.until(f"{TEXT}.includes('No users')")
     client.user_add("ada", "a")
     client.role_add("reader")
@@ -693,7 +698,7 @@ def test_members_and_users(page: Browser, client: BlockingClient, member: Member
     client.role_grant("reader", "read", "/app/" + 300 * "x")
     client.user_grant_role("ada", "reader")
     try:
-        at(page, "#/users")
+        navigate(page, "#/users")
         page.until(f"{TEXT}.includes('ada') && {TEXT}.includes('read /app/…')")
         assert page.run("(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))")
     finally:
@@ -702,14 +707,16 @@ def test_members_and_users(page: Browser, client: BlockingClient, member: Member
 
 
 def sign_in(page: Browser, user: str) -> None:
-    """Do what another page of the same browser does."""
+    """Sign in through the API, as another tab of the same browser would."""
     body = json.dumps(json.dumps({"user": user, "password": "word"}))
     page.run(
         f"fetch('api/sign-in', {{method: 'POST', body: {body}, headers: {{'x-console-key': localStorage.entry}}}})"
     )
 
 
-def test_signing_in(page: Browser, client: BlockingClient, member: Member) -> None:
+def test_signing_in_switches_the_user_and_the_visible_keys_in_all_tabs(
+    page: Browser, client: BlockingClient, member: Member
+) -> None:
     client.put("/app/x", "for ada")
     client.put("/other", "for root")
     for user, role in (("root", "root"), ("ada", "app")):
@@ -721,7 +728,7 @@ def test_signing_in(page: Browser, client: BlockingClient, member: Member) -> No
     client.auth_enable()
     try:
         for view in ("live", "space?in=/other", "keys"):
-            at(page, f"#/{view}")
+            navigate(page, f"#/{view}")
             page.until("document.querySelector('dialog[open]')?.innerText.includes('requires authentication')")
         page.run("document.querySelector('dialog input').focus()")
         page.type("ada")
@@ -737,16 +744,16 @@ def test_signing_in(page: Browser, client: BlockingClient, member: Member) -> No
         page.until(f"{TEXT}.includes('for ada')")
         assert "/other" not in page.run(TEXT)
         sign_in(page, "root")
-        page.open_beside(page.run("location.href"))
+        page.open_tab(page.run("location.href"))
         page.until("document.querySelector('nav .user').textContent === 'root'")
         page.until(f"{TEXT}.includes('/other')")
         page.click("?")
         page.until("document.querySelector('dialog')")
         sign_in(page, "ada")
-        page.open_beside(page.run("location.href"))
+        page.open_tab(page.run("location.href"))
         page.until("document.querySelector('nav .user').textContent === 'ada'")
         assert not page.run("document.querySelector('dialog')?.open")
-        at(page, "#/space")
+        navigate(page, "#/space")
         page.until(f"{TEXT}.includes('Only users who may read all keys')")
         page.size(1000, 800)
         page.run("new Promise(drawn => requestAnimationFrame(() => requestAnimationFrame(drawn)))")
@@ -759,7 +766,7 @@ def test_signing_in(page: Browser, client: BlockingClient, member: Member) -> No
             root.role_delete("app")
 
 
-def test_signing_in_leaves_the_editor(browser: Browser) -> None:
+def test_signing_in_keeps_unsaved_text_in_the_editor(browser: Browser) -> None:
     with (
         running("quorate") as member,
         BlockingClient(member.endpoint) as client,
@@ -787,32 +794,34 @@ def test_signing_in_leaves_the_editor(browser: Browser) -> None:
         browser.until(f"!document.querySelector('dialog') && {TEXT}.includes('an hour of typing')")
 
 
-def test_a_view_as_a_command(page: Browser, client: BlockingClient, member: Member) -> None:
+def test_copy_command_gives_a_correctly_quoted_command_for_the_page(
+    page: Browser, client: BlockingClient, member: Member
+) -> None:
     client.put("/it's", "")
-    at(page, "#/keys?key=/it's")
+    navigate(page, "#/keys?key=/it's")
     page.click("Copy command")
     command = page.until("document.querySelector('output.command code')?.textContent")
     assert command == f"etcdctl --endpoints={member.endpoint} get '/it'\\''s'"
-    at(page, "#/keys?key=--endpoints%3Dhttp://other")
+    navigate(page, "#/keys?key=--endpoints%3Dhttp://other")
     page.click("Copy command")
     command = page.until("document.querySelector('output.command code')?.textContent")
     assert command == f"etcdctl --endpoints={member.endpoint} get -- --endpoints=http://other"
-    at(page, "#/")
+    navigate(page, "#/")
     page.click("Copy command")
     command = page.until("document.querySelector('output.command code')?.textContent")
     assert command == f"quorate --endpoints={member.endpoint} doctor"
     client.put(b"a\0b", "")
-    at(page, "#/keys?key=a%00b")
+    navigate(page, "#/keys?key=a%00b")
     page.click("Copy command")
     page.until("document.querySelector('.toast').innerText.includes('The key contains a NUL byte')")
 
 
-def test_a_long_name_leaves_room_for_the_tree(page: Browser, client: BlockingClient) -> None:
+def test_long_prefix_does_not_hide_the_tree_in_a_narrow_window(page: Browser, client: BlockingClient) -> None:
     level = "x" * 600 + "/"
     client.put(f"{level}k", "")
     page.size(400, 600)
     try:
-        at(page, f"#/keys?in={level}")
+        navigate(page, f"#/keys?in={level}")
         page.until(f"{TEXT}.includes('1 key under this prefix')")
         tree = "document.querySelector('.list').getBoundingClientRect()"
         detail = "document.querySelector('key-value').getBoundingClientRect()"

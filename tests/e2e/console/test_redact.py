@@ -1,4 +1,4 @@
-"""Which parts of a value are hidden until somebody asks to see them."""
+"""Which parts of a value the console masks until the user reveals them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 
 def check(found: Any) -> None:
-    """Assert that nothing is left of what is called "hidden", and all of what is called "open"."""
+    """Assert that redaction removes every occurrence of "hidden", and keeps every occurrence of "open"."""
     shown = json.dumps(redact(found, "/app/a"))
     assert "hidden" not in shown
     assert shown.count("open") == json.dumps(found).count("open")
@@ -63,31 +63,31 @@ def test_secrets_are_hidden_and_nothing_else(found: Any) -> None:
         ("/app/account", False),
     ],
 )
-def test_what_a_key_says_of_its_value(key: str, hidden: bool) -> None:
+def test_key_name_decides_whether_a_plain_value_is_masked(key: str, hidden: bool) -> None:
     assert (redact("value", key) == masked("value")) is hidden
 
 
-def test_numbers_are_secrets_too() -> None:
+def test_numeric_secrets_are_masked() -> None:
     shown = redact({"password": 123456, "port": 5432, "token": True, "token_ttl": 60, "secret": None}, "/app/a")
     assert "123456" not in str(shown)
     assert {**shown, "password": ""} == {"password": "", "port": 5432, "token": True, "token_ttl": 60, "secret": None}
 
 
-def test_where_kubernetes_keeps_a_secret_is_none() -> None:
+def test_kubernetes_volume_reference_to_a_secret_is_not_masked() -> None:
     volume = {"secret": {"secretName": "db", "defaultMode": 420, "items": [{"key": "tls.crt", "path": "a"}]}}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {}, "spec": {"volumes": [volume], "nodeName": "a"}}
     assert redact(pod, "/registry/pods/a/b") == pod
 
 
 @pytest.mark.parametrize("kind", ["Deployment", "Secret"])
-def test_what_kubectl_apply_leaves_beside_an_object(kind: str) -> None:
+def test_secrets_in_the_last_applied_annotation_are_masked(kind: str) -> None:
     found: dict[str, Any] = {"apiVersion": "v1", "kind": kind, "metadata": {"name": "open"}, "data": {"a": "hidden"}}
     if kind != "Secret":
         found |= {"apiVersion": "apps/v1", "data": {"env": [{"name": "DB_PASSWORD", "value": "hidden"}]}}
     check({**found, "metadata": {"name": "open", "annotations": {LAST_APPLIED: json.dumps(found) + "\n"}}})
 
 
-def test_nobody_can_tell_what_is_secret_in_a_value_that_cannot_be_read() -> None:
+def test_undecodable_value_is_masked_completely() -> None:
     names = bytes_field(1, b"v1") + bytes_field(2, b"Secret")
     entry = bytes_field(1, b"password") + bytes_field(2, b"hidden")
     secret = PROTOBUF + bytes_field(1, names) + bytes_field(2, bytes_field(2, entry))
@@ -106,7 +106,7 @@ def test_nobody_can_tell_what_is_secret_in_a_value_that_cannot_be_read() -> None
 
 
 @pytest.mark.parametrize("text", ['{"price": 1.10, "big": 1e400}', '{"a": 1, "a": 2}'])
-def test_json_that_would_change_is_shown_as_it_is(text: str) -> None:
+def test_json_that_reformatting_would_alter_is_shown_verbatim(text: str) -> None:
     def show(value: str, reveal: bool = False) -> dict[str, Any]:
         return display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=reveal, whole=False)
 
@@ -131,7 +131,7 @@ def test_json_that_would_change_is_shown_as_it_is(text: str) -> None:
         '"{\\"password\\": \\"hidden\\", \\"host\\": \\"open\\"}"',
     ],
 )
-def test_json_that_is_not_quite_json_has_secrets_too(value: str) -> None:
+def test_secrets_in_malformed_or_unusual_json_are_masked(value: str) -> None:
     shown = display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
     assert ("hidden" in shown["text"], shown["text"].count("open"), shown["veiled"]) == (
         False,
@@ -141,15 +141,15 @@ def test_json_that_is_not_quite_json_has_secrets_too(value: str) -> None:
 
 
 @pytest.mark.parametrize("value", ['{"deny": "\u202e0/0"}', '{"deny": "\u202e0/0", "price": 1.10}'])
-def test_letters_that_turn_the_direction_of_writing_are_escaped(value: str) -> None:
+def test_bidirectional_control_characters_are_escaped(value: str) -> None:
     shown = display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
     assert json.loads(shown["text"]) == json.loads(value)
     assert shown["text"].isascii()
 
 
-def test_secrets_among_bytes_are_hidden() -> None:
+def test_secrets_in_binary_values_are_masked() -> None:
     value, secret = b'{"password":"hunter2"}', b"hunter2".hex()
-    for odd in (value + b"\xff", b"\xef\xbb\xbf" + value):  # no text, and a mark that begins one
+    for odd in (value + b"\xff", b"\xef\xbb\xbf" + value):  # invalid UTF-8, and a byte order mark
         shown, open_ = [display.shown(KeyValue(key=b"/a", value=odd), reveal, whole=False) for reveal in (False, True)]
         assert (shown["form"], shown["veiled"]) == ("hex", True)
         assert (secret in _digits(shown), secret in _digits(open_)) == (False, True)
@@ -163,7 +163,7 @@ def test_secrets_in_other_encodings_are_hidden(text: str) -> None:
     assert (shown["form"], shown["note"], b"hidden".hex() in _digits(shown)) == ("hex", "", False)
 
 
-def test_a_field_that_is_repeated_a_thousand_times() -> None:
+def test_json_with_1200_duplicate_fields_is_shown_verbatim() -> None:
     value = "{" + ",".join(['"a":1'] * 1200) + "}"
     shown = display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
     assert (shown["text"], shown["note"]) == (value + "\n", "")
@@ -181,7 +181,7 @@ def test_a_value_that_cannot_be_shown_is_masked(monkeypatch: pytest.MonkeyPatch)
     assert _digits(display.shown(pair, reveal=True, whole=False)) == pair.value.hex()
 
 
-def test_no_note_has_what_an_error_says() -> None:
+def test_decoding_error_message_does_not_leak_the_value() -> None:
     def fail(found: Any) -> Any:
         raise ValueError(found)
 
@@ -189,50 +189,50 @@ def test_no_note_has_what_an_error_says() -> None:
 
 
 def _digits(shown: dict[str, Any]) -> str:
-    """Return the bytes that a dump shows."""
+    """Return the hexadecimal digits of a hex dump."""
     return "".join(line[10:49].replace(" ", "") for line in shown["text"].splitlines())
 
 
-def test_each_name_is_looked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a long one with much below it keeps the console busy for hours."""
+def test_each_field_name_is_checked_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a long field name with many nested values would keep the console busy for hours."""
     found = {"password" + "x" * 1000: {str(number): ["hidden"] * 3 for number in range(100)}}
     seen = []
 
-    def noting(name: str, *rest: Any) -> bool:
+    def recording(name: str, *rest: Any) -> bool:
         seen.append(name)
         return names_secret(name, *rest)
 
-    monkeypatch.setattr("quorate.console.redact.names_secret", noting)
+    monkeypatch.setattr("quorate.console.redact.names_secret", recording)
     assert "hidden" not in str(redact(found, "/app/a"))
     assert seen == ["a", *found, *next(iter(found.values()))]
 
 
-def test_texts_in_one_another_are_read_a_few_times(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each level took twice the time of the one in it, and a small value kept the console busy for ever."""
+def test_nested_json_strings_are_parsed_a_bounded_number_of_times(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If each level of nesting doubled the time, a small value could hang the console."""
     text = '{"password":"hidden"}'
     for _ in range(12):
         text = '"' + text.replace("\\", "\\u005c").replace('"', "\\u0022") + '"'
     read = []
 
-    def noting(*given: Any) -> Any:
+    def recording(*given: Any) -> Any:
         read.append(given)
         return read_json(*given)
 
-    monkeypatch.setattr("quorate.console.redact.read_json", noting)
+    monkeypatch.setattr("quorate.console.redact.read_json", recording)
     shown = redact(text, "/app/a")
     assert "hidden" not in shown
     assert (len(read) < 20, len(shown) < len(text)) == (True, True)
 
 
 @pytest.mark.parametrize("mark", ["\u0301", "\u0e48", "\u05b0", "\u20dd", "\U000e0100"])
-def test_letters_above_one_another_are_escaped_where_they_are_many(mark: str) -> None:
-    """A browser takes seconds to draw a few ten thousand."""
+def test_long_runs_of_combining_characters_are_escaped(mark: str) -> None:
+    """A browser takes seconds to draw tens of thousands of combining characters."""
     for value in ("a" + mark * 1000, json.dumps({"a": mark * 1000}, ensure_ascii=False)):
         shown = display.shown(KeyValue(key=b"/a", value=value.encode()), reveal=False, whole=False)
         assert (shown["text"].count(ascii(mark)[1:-1]), shown["text"].isascii(), shown["veiled"]) == (1000, True, False)
         assert not shown["editable"]
 
 
-def test_few_letters_above_one_another_stay() -> None:
+def test_short_runs_of_combining_characters_are_kept() -> None:
     shown = display.shown(KeyValue(key=b"/a", value="Vie\u0323\u0302t".encode()), reveal=False, whole=False)
     assert shown["text"] == "Vie\u0323\u0302t\n"

@@ -1,4 +1,4 @@
-"""The console's server without a browser: who gets in, what is refused, and what is written."""
+"""The console's HTTP API, without a browser: sessions, refused requests, reads and writes."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ HTML = "<img src=x onerror=alert(1)>"
 pytestmark = pytest.mark.process
 
 
-def test_each_address_lets_one_browser_in(served: Console) -> None:
+def test_sign_in_url_works_only_once(served: Console) -> None:
     first = served.address.partition(str(served.port))[2]
     status, headers, _ = served.send("GET", first)
     assert (status, "set-cookie" in headers) == (303, False)
@@ -50,41 +50,41 @@ def test_each_address_lets_one_browser_in(served: Console) -> None:
     assert served.next_address() != second
 
 
-def test_without_cookie_and_key_there_is_no_data(served: Console) -> None:
-    """Browsers send the cookie to whatever listens on the same host."""
+def test_api_requires_both_the_cookie_and_the_session_key(served: Console) -> None:
+    """The cookie alone is not enough, because browsers send it to every port of the same host."""
     for without in ({"Cookie": ""}, {"Cookie": f"quorate_console_{served.port}=guess"}, {"X_Console_Key": "guess"}):
-        status, _, answer = served.send("GET", "/api/level?in=", **without)
-        assert (status, answer["locked"]) == (401, True)
+        status, _, response = served.send("GET", "/api/level?in=", **without)
+        assert (status, response["locked"]) == (401, True)
 
 
-def test_strangers_who_only_connect_lock_nobody_out(served: Console) -> None:
-    """The oldest of them have to go; a browser that was let in keeps its connection."""
-    begun = f"GET /api/session HTTP/1.1\r\nHost: localhost:{served.port}\r\nCookie: {served.cookie}\r\n".encode()
+def test_idle_unauthenticated_connections_do_not_lock_out_a_session(served: Console) -> None:
+    """The oldest unauthenticated connections are closed, and a signed-in browser keeps its connection."""
+    start = f"GET /api/session HTTP/1.1\r\nHost: localhost:{served.port}\r\nCookie: {served.cookie}\r\n".encode()
     rest = f"X-Console-Key: {served.key}\r\n\r\n".encode()
 
     def status(connection: socket.socket) -> int:
-        with HTTPResponse(connection) as answer:
-            answer.begin()
-            answer.read()
-            return answer.status
+        with HTTPResponse(connection) as response:
+            response.begin()
+            response.read()
+            return response.status
 
-    with ExitStack() as ending:
+    with ExitStack() as stack:
 
         def connect() -> socket.socket:
-            return ending.enter_context(socket.create_connection(("127.0.0.1", served.port), 20))
+            return stack.enter_context(socket.create_connection(("127.0.0.1", served.port), 20))
 
         browser = connect()
-        browser.sendall(begun + rest)
+        browser.sendall(start + rest)
         assert status(browser) == 200
-        browser.sendall(begun)
+        browser.sendall(start)
         unauthenticated = [connect() for _ in range(UNAUTHENTICATED_MAX + 50)]
-        assert [stranger.recv(1) for stranger in unauthenticated[:50]] == [b""] * 50
+        assert [each.recv(1) for each in unauthenticated[:50]] == [b""] * 50
         browser.sendall(rest)
         assert status(browser) == 200
 
 
 @pytest.mark.parametrize("path", ["/", "/main.js", "/api/level?in="])
-def test_a_foreign_host_is_refused(served: Console, path: str) -> None:
+def test_unknown_host_header_is_refused(served: Console, path: str) -> None:
     for host in (
         "evil.example",
         f"evil.example:{served.port}",
@@ -98,7 +98,7 @@ def test_a_foreign_host_is_refused(served: Console, path: str) -> None:
         assert served.send("GET", path, Host=host)[0] in (200, 401), host
 
 
-def test_a_foreign_page_is_refused(served: Console) -> None:
+def test_cross_origin_request_is_refused(served: Console) -> None:
     for origin in ("http://evil.example", "null", "http://[", f"http://127.0.0.1:{served.port + 1}"):
         assert served.send("GET", "/api/level?in=", Origin=origin)[0] == 403
         assert served.send("POST", "/api/save", {"key": "k", "text": "", "mod": 0}, Origin=origin)[0] == 403
@@ -108,7 +108,7 @@ def test_a_foreign_page_is_refused(served: Console) -> None:
 
 
 @pytest.mark.parametrize("path", ["/", "/main.js", "/none", "/api/level?in=", "/api/value"])
-def test_browsers_are_told_what_pages_may_do(served: Console, path: str) -> None:
+def test_responses_have_a_strict_content_security_policy(served: Console, path: str) -> None:
     policy = served.send("GET", path)[1]["content-security-policy"]
     assert "default-src 'none'; script-src 'self'; style-src 'self'" in policy
     assert "frame-ancestors 'none'" in policy
@@ -116,8 +116,8 @@ def test_browsers_are_told_what_pages_may_do(served: Console, path: str) -> None
     assert "http" not in policy
 
 
-def test_no_page_speaks_of_other_hosts() -> None:
-    """But for the name of SVG's elements."""
+def test_static_files_are_small_and_use_no_external_url_or_inner_html() -> None:
+    """The only URL allowed is the SVG namespace."""
     static = Path(__file__).parents[3] / "src/quorate/console/static"
     files = list(static.iterdir())
     assert sum(path.stat().st_size for path in files if path.stem not in ON_DEMAND) < 60_000
@@ -129,18 +129,18 @@ def test_no_page_speaks_of_other_hosts() -> None:
         assert "innerHTML" not in text
 
 
-def test_it_only_reads_unless_told_otherwise(member: Member, client: BlockingClient) -> None:
+def test_console_is_read_only_without_the_write_flag(member: Member, client: BlockingClient) -> None:
     client.put("k", "v")
     with console(member.endpoint) as served:
         assert served.get("session")["write"] is False
         seen = client.range("k").header.revision
         for path in ("preview", "save", "delete", "restore", "bring-back"):
-            status, answer = served.post(path, key="k", text="w", mod=seen, revision=seen, at=seen)
-            assert (status, "--write" in answer["error"]) == (403, True), path
+            status, response = served.post(path, key="k", text="w", mod=seen, revision=seen, at=seen)
+            assert (status, "--write" in response["error"]) == (403, True), path
     assert client.range("k").kvs[0].value == b"v"
 
 
-def test_keys_and_values_of_any_bytes(served: Console, client: BlockingClient) -> None:
+def test_keys_and_values_may_contain_any_bytes(served: Console, client: BlockingClient) -> None:
     client.put(f"/{HTML}/{HTML}", HTML)
     client.put(b"/\xff\x00/%2F?&=#+", b"\x00\xff")
     entries = served.get("level?in=")["entries"]
@@ -159,8 +159,8 @@ def test_keys_and_values_of_any_bytes(served: Console, client: BlockingClient) -
     assert served.get("value?key=/none")["missing"] is True
 
 
-def test_names_of_a_megabyte(served: Console, client: BlockingClient) -> None:
-    """They stand as levels that begin alike, and hide no others."""
+def test_megabyte_key_names_are_truncated(served: Console, client: BlockingClient) -> None:
+    """A truncated name is listed as a prefix, and does not hide other keys."""
     for number in range(3):
         client.put(b"a%d" % number + b"\0" * 1_000_000, "")
     client.put("a1/b", "")
@@ -183,20 +183,20 @@ def test_secrets_are_hidden_until_asked_for(served: Console, client: BlockingCli
     assert "hunter2" in served.get("value?key=/app/settings&reveal=1")["text"]
 
 
-def test_a_write_that_somebody_else_was_faster_with(served: Console, client: BlockingClient) -> None:
+def test_save_is_refused_after_a_concurrent_write(served: Console, client: BlockingClient) -> None:
     lease = client.lease_grant(100).ID
     client.put("k", "1", lease=lease)
     seen = served.get("value?key=k")["mod"]
-    status, answer = served.post("preview", key="k", text="mine", mod=seen)
-    assert (status, answer) == (
+    status, response = served.post("preview", key="k", text="mine", mod=seen)
+    assert (status, response) == (
         200,
         {"lines": ["@@ -1 +1 @@", "-1", "+mine"], "same": False, "mod": seen, "problem": ""},
     )
     client.put("k", "theirs", lease=lease)
     assert "another client has modified" in served.post("preview", key="k", text="mine", mod=seen)[1]["problem"]
-    status, answer = served.post("save", key="k", text="mine", mod=seen)
+    status, response = served.post("save", key="k", text="mine", mod=seen)
     assert status == 409
-    assert served.post("save", key="k", text="mine", mod=answer["current"]["mod"])[0] == 200
+    assert served.post("save", key="k", text="mine", mod=response["current"]["mod"])[0] == 200
     found = client.get("k")
     assert found is not None
     assert (found.value, found.lease) == (b"mine", lease)
@@ -215,24 +215,24 @@ def test_a_write_that_somebody_else_was_faster_with(served: Console, client: Blo
         (None, "", []),
     ],
 )
-def test_every_change_of_a_text_can_be_saved(
+def test_changes_to_line_endings_and_escapes_appear_in_the_diff_and_can_be_saved(
     served: Console, client: BlockingClient, old: str | None, new: str, shown: list[str]
 ) -> None:
     seen = 0 if old is None else client.put("k", old).header.revision
-    told = served.post("preview", key="k", text=new, mod=seen)[1]
-    assert (told["lines"][1:], told["same"]) == (shown, False)
+    result = served.post("preview", key="k", text=new, mod=seen)[1]
+    assert (result["lines"][1:], result["same"]) == (shown, False)
     assert served.post("save", key="k", text=new, mod=seen)[0] == 200
     assert served.post("preview", key="k", text=new, mod=0)[1]["same"]
 
 
-def test_a_long_difference_is_cut(served: Console, client: BlockingClient) -> None:
-    """A browser takes many seconds for a hundred thousand lines."""
+def test_long_diff_is_truncated(served: Console, client: BlockingClient) -> None:
+    """A browser takes many seconds to render a hundred thousand lines."""
     seen = client.put("k", "1\n" * 9000).header.revision
     lines = served.post("preview", key="k", text="2\n" * 9000, mod=seen)[1]["lines"]
     assert (len(lines), lines[-1]) == (5001, " ... and 13001 more lines")
 
 
-def test_a_deletion_and_its_undoing(served: Console, client: BlockingClient) -> None:
+def test_undo_restores_deleted_keys_except_those_written_since(served: Console, client: BlockingClient) -> None:
     before = {f"/d/{number:03}".encode(): b"x" * number for number in range(150)}
     for key, value in before.items():
         client.put(key, value)
@@ -243,43 +243,45 @@ def test_a_deletion_and_its_undoing(served: Console, client: BlockingClient) -> 
     assert served.post("delete", **delete_preview["what"])[0] == 409
     client.put("/d/007", before[b"/d/007"])
     delete_preview = served.get("doomed?key=/d/&prefix=1")
-    status, gone = served.post("delete", **delete_preview["what"])
-    assert (status, gone["count"]) == (200, 150)
+    status, deletion = served.post("delete", **delete_preview["what"])
+    assert (status, deletion["count"]) == (200, 150)
     assert [pair.key for pair in client.range("", prefix=True).kvs] == [b"/e"]
     client.put("/d/008", "written since")
-    status, back = served.post("bring-back", id=gone["id"])
-    assert (status, back) == (200, {"written": 149, "more": False, "away": {"keys": [], "count": 0}})
+    status, undone = served.post("bring-back", id=deletion["id"])
+    assert (status, undone) == (200, {"written": 149, "more": False, "away": {"keys": [], "count": 0}})
     found = {pair.key: pair.value for pair in client.range("/d/", prefix=True).kvs}
     assert found == before | {b"/d/008": b"written since"}
 
 
-def test_what_is_not_brought_back(served: Console, client: BlockingClient) -> None:
-    """Locks whose holder has gone would stay for ever; what others have deleted is theirs; history may be compacted."""
+def test_undo_does_not_restore_expired_leases_other_deletions_or_compacted_keys(
+    served: Console, client: BlockingClient
+) -> None:
+    """A lock key that was restored without its lease would never expire."""
     lease = client.lease_grant(100).ID
     client.put("/locks/a", "holder", lease=lease)
     client.put("/locks/b", "free")
     assert served.delete("/locks/", prefix=True)[0] == 200
     client.lease_revoke(lease)
-    (told,) = served.get("deletions")
-    assert (told["key"], told["prefix"], told["count"], told["sure"]) == ("/locks/", True, 2, True)
-    back = served.post("bring-back", id=told["id"])
-    assert back == (200, {"written": 1, "more": False, "away": {"keys": ["/locks/a"], "count": 1}})
+    (result,) = served.get("deletions")
+    assert (result["key"], result["prefix"], result["count"], result["sure"]) == ("/locks/", True, 2, True)
+    undone = served.post("bring-back", id=result["id"])
+    assert undone == (200, {"written": 1, "more": False, "away": {"keys": ["/locks/a"], "count": 1}})
     assert [pair.key for pair in client.range("/locks/", prefix=True).kvs] == [b"/locks/b"]
     assert served.get("deletions") == []
-    assert served.post("bring-back", id=told["id"])[1] == {"error": "this deletion has already been undone"}
+    assert served.post("bring-back", id=result["id"])[1] == {"error": "this deletion has already been undone"}
 
     client.delete("/locks/b")
     assert served.delete("/locks/b")[1]["count"] == 0
     assert served.get("deletions") == []
 
     client.put("k", "1")
-    gone = served.delete("k")[1]
-    client.compact(gone["revision"])
-    status, answer = served.post("bring-back", id=gone["id"])
-    assert (status, answer["error"]) == (410, "the history has been compacted: this deletion cannot be undone")
+    deletion = served.delete("k")[1]
+    client.compact(deletion["revision"])
+    status, response = served.post("bring-back", id=deletion["id"])
+    assert (status, response["error"]) == (410, "the history has been compacted: this deletion cannot be undone")
 
 
-def test_a_restored_key_goes_with_its_owner(served: Console, client: BlockingClient) -> None:
+def test_restoring_an_old_value_keeps_the_current_lease_of_the_key(served: Console, client: BlockingClient) -> None:
     first, second = [client.lease_grant(100).ID for _ in range(2)]
     old = client.put("/services/web", "one", lease=first).header.revision
     client.lease_revoke(first)
@@ -288,21 +290,21 @@ def test_a_restored_key_goes_with_its_owner(served: Console, client: BlockingCli
     found = client.range("/services/web").kvs[0]
     assert (found.value, found.lease) == (b"one", second)
     client.delete("/services/web")
-    status, answer = served.post("restore", key="/services/web", at=old, mod=0)
+    status, response = served.post("restore", key="/services/web", at=old, mod=0)
     assert status == 502
-    assert "cannot restore this key: its lease expired" in answer["error"]
+    assert "cannot restore this key: its lease expired" in response["error"]
 
 
-def test_changes_are_told_when_a_page_asks(served: Console, client: BlockingClient) -> None:
-    """No answer waits for them: a browser has six connections for all pages."""
-    begun = served.get("changes?in=/w/")
-    assert (begun["ready"], begun["events"], begun["problem"]) == (True, [], "")
+def test_live_feed_returns_changes_when_polled(served: Console, client: BlockingClient) -> None:
+    """There is no long polling, because all tabs of a browser share six connections."""
+    start = served.get("changes?in=/w/")
+    assert (start["ready"], start["events"], start["problem"]) == (True, [], "")
     client.put("/w/a", "1")
     client.put("/other", "1")
     client.put("/w/a", "x" * 100_000)
     client.delete("/w/a")
 
-    def ask(feed: int, after: int) -> list[tuple[str, list[str]]]:
+    def poll(feed: int, after: int) -> list[tuple[str, list[str]]]:
         events: list[tuple[str, list[str]]] = []
         while len(events) < 3:
             found = served.get(f"changes?in=/w/&feed={feed}&after={after}")
@@ -311,80 +313,80 @@ def test_changes_are_told_when_a_page_asks(served: Console, client: BlockingClie
         return events
 
     expected = [("created", ["@@ -0,0 +1 @@", "+1"]), ("changed", []), ("deleted", [])]
-    assert ask(begun["feed"], begun["after"]) == expected
+    assert poll(start["feed"], start["after"]) == expected
     last = client.range("k").header.revision
-    assert ask(begun["feed"] + 1000, last - 4) == expected  # a feed that has ended goes on where the page was
+    assert poll(start["feed"] + 1000, last - 4) == expected  # an unknown feed ID resumes after the given revision
 
 
-def test_changes_whose_answer_was_lost_are_told_again(served: Console, client: BlockingClient) -> None:
-    begun = told = served.get("changes?in=/w/")
+def test_live_feed_resends_changes_after_a_lost_response(served: Console, client: BlockingClient) -> None:
+    start = result = served.get("changes?in=/w/")
 
-    def ask(after: int) -> list[str]:
-        nonlocal told
-        told = served.get(f"changes?in=/w/&feed={told['feed']}&after={after}")
-        return [each["key"] for each in told["events"]]
+    def poll(after: int) -> list[str]:
+        nonlocal result
+        result = served.get(f"changes?in=/w/&feed={result['feed']}&after={after}")
+        return [each["key"] for each in result["events"]]
 
     client.put("/w/a", "")
-    until(lambda: ask(begun["after"]))
+    until(lambda: poll(start["after"]))
     client.put("/w/b", "")
-    found = ask(begun["after"])
+    found = poll(start["after"])
     while "/w/b" not in found:
-        found += ask(told["after"])
+        found += poll(result["after"])
     assert found == ["/w/a", "/w/b"]
 
 
-def test_changes_that_nobody_saw(served: Console, client: BlockingClient) -> None:
-    """A page that has slept goes on where it was, also when nothing had happened; what is compacted is said to be."""
-    begun = served.get("changes?in=/w/")
+def test_live_feed_catches_up_and_reports_compacted_changes_as_lost(served: Console, client: BlockingClient) -> None:
+    """A suspended browser tab resumes at its last revision, even if it had received no event yet."""
+    start = served.get("changes?in=/w/")
     client.put("/w/a", "1")
     revision = client.put("/w/a", "2").header.revision
 
-    def told() -> tuple[list[str], bool]:
-        given = served.get(f"changes?in=/w/&after={begun['after']}")
+    def catch_up() -> tuple[list[str], bool]:
+        given = served.get(f"changes?in=/w/&after={start['after']}")
         lost = given["lost"]
         while not given["events"]:
             given = served.get(f"changes?in=/w/&after={given['after']}&feed={given['feed']}")
             lost |= given["lost"]
         return [each["kind"] for each in given["events"]], lost
 
-    assert told() == (["created", "changed"], False)
+    assert catch_up() == (["created", "changed"], False)
     client.compact(revision)
-    assert told() == (["changed"], True)
+    assert catch_up() == (["changed"], True)
 
 
-def test_changes_go_on_once_the_cluster_has_a_shorter_history() -> None:
-    """As after it was restored from a backup."""
+def test_live_feed_resumes_after_the_cluster_revision_goes_back() -> None:
+    """This happens when the cluster is restored from a backup."""
     with running("quorate") as member, console(member.endpoint) as served:
         with BlockingClient(member.endpoint) as client:
             for number in range(20):
                 client.put("/w/a", str(number))
-        told = served.get("changes?in=/w/")
+        result = served.get("changes?in=/w/")
         member.stop()
         shutil.rmtree(member.data_dir)
         member.start()
 
-        def ask() -> Any:
-            nonlocal told
-            told = served.get(f"changes?in=/w/&after={told['after']}&feed={told['feed']}")
-            return told
+        def poll() -> Any:
+            nonlocal result
+            result = served.get(f"changes?in=/w/&after={result['after']}&feed={result['feed']}")
+            return result
 
-        until(lambda: ask()["lost"])
+        until(lambda: poll()["lost"])
         with BlockingClient(member.endpoint) as client:
             client.put("/w/b", "")
-        assert [each["key"] for each in until(lambda: ask()["events"])] == ["/w/b"]
+        assert [each["key"] for each in until(lambda: poll()["events"])] == ["/w/b"]
 
 
-def test_a_page_gets_no_changes_of_another_prefix(served: Console, client: BlockingClient) -> None:
-    """Numbers begin anew with each console."""
-    begun = served.get("changes?in=/w/")
+def test_feed_id_of_another_prefix_is_not_reused(served: Console, client: BlockingClient) -> None:
+    """Feed IDs restart with each console process, so an old tab may send the ID of another feed."""
+    start = served.get("changes?in=/w/")
     revision = client.put("/other", "").header.revision
-    ask = f"changes?in=/other&after={revision - 1}&feed="
-    found = served.get(f"{ask}{begun['feed']}")
-    events = found["events"] or until(lambda: served.get(f"{ask}{found['feed']}")["events"])
+    poll = f"changes?in=/other&after={revision - 1}&feed="
+    found = served.get(f"{poll}{start['feed']}")
+    events = found["events"] or until(lambda: served.get(f"{poll}{found['feed']}")["events"])
     assert [each["key"] for each in events] == ["/other"]
 
 
-def test_changes_that_could_not_be_shown_are_told_again(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_live_feed_resends_changes_after_a_rendering_error(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(event: Event, _: bool) -> dict[str, Any]:
         raise MemoryError(event.kv.key)
 
@@ -392,7 +394,7 @@ def test_changes_that_could_not_be_shown_are_told_again(member: Member, monkeypa
         feeds = Feeds()
         async with asyncio.timeout(20), Client(member.endpoint) as client:
 
-            async def ask(feed: int, after: int) -> dict[str, Any]:
+            async def poll(feed: int, after: int) -> dict[str, Any]:
                 scope = {
                     "type": "http",
                     "query_string": f"in=/w/&feed={feed}&after={after}".encode(),
@@ -402,13 +404,13 @@ def test_changes_that_could_not_be_shown_are_told_again(member: Member, monkeypa
                 found: dict[str, Any] = json.loads(bytes((await api.live(Request(scope))).body))
                 return found
 
-            begun = await ask(0, 0)
+            start = await poll(0, 0)
             await client.put("/w/a", "1")
 
             async def wait() -> dict[str, Any]:
-                found = begun
+                found = start
                 while not found["events"]:
-                    found = await ask(found["feed"], begun["after"])
+                    found = await poll(found["feed"], start["after"])
                 return found
 
             with monkeypatch.context() as patch:
@@ -422,7 +424,7 @@ def test_changes_that_could_not_be_shown_are_told_again(member: Member, monkeypa
     assert asyncio.run(work()) == ["/w/a"]
 
 
-def test_a_script_may_stop_reading_once_it_has_the_address(member: Member) -> None:
+def test_console_keeps_serving_after_its_stdout_is_closed(member: Member) -> None:
     with console(member.endpoint) as served:
         address = served.next_address()
         served.stop_reading()
@@ -430,8 +432,8 @@ def test_a_script_may_stop_reading_once_it_has_the_address(member: Member) -> No
         assert served.get("session")["write"] is False
 
 
-def test_the_browser_is_led_by_a_file_of_its_user(member: Member, tmp_path: Path) -> None:
-    """Everybody sees its command line. One in the terminal is waited for, while the console serves."""
+def test_token_is_passed_to_the_browser_in_a_private_file(member: Member, tmp_path: Path) -> None:
+    """All users can see a browser's command line. The console must also serve while the browser command blocks."""
     seen, leave = tmp_path / "seen", tmp_path / "leave"
     os.mkfifo(leave)
     browser = tmp_path / "www-browser"
@@ -455,45 +457,45 @@ def test_the_browser_is_led_by_a_file_of_its_user(member: Member, tmp_path: Path
             process.terminate()
 
 
-def test_a_browser_that_enters_again_can_undo_what_it_deleted(member: Member, client: BlockingClient) -> None:
+def test_deletion_can_be_undone_from_a_new_session_of_the_same_browser(member: Member, client: BlockingClient) -> None:
     with console(member.endpoint, "--write") as served:
         client.put("k", "1")
-        gone = served.delete("k")[1]
+        deletion = served.delete("k")[1]
         earlier = served.cookie
         served.address = served.next_address()
         served.enter()
         assert served.cookie != earlier
-        assert served.post("bring-back", id=gone["id"])[1]["written"] == 1
+        assert served.post("bring-back", id=deletion["id"])[1]["written"] == 1
 
 
-def test_browsers_keep_no_data_and_no_script_of_an_earlier_release(served: Console) -> None:
+def test_cache_control_prevents_stored_data_and_stale_scripts(served: Console) -> None:
     kept = {
         path: served.send("GET", path)[1]["cache-control"] for path in ("/", "/main.js", "/api/session", "/api/none")
     }
     assert kept == {"/": "no-cache", "/main.js": "no-cache", "/api/session": "no-store", "/api/none": "no-store"}
 
 
-def test_what_became_of_a_key_while_it_was_edited(served: Console, client: BlockingClient) -> None:
+def test_preview_explains_why_the_edited_key_no_longer_exists(served: Console, client: BlockingClient) -> None:
     lease = client.lease_grant(100).ID
     leased = client.put("/service", "", lease=lease).header.revision
     other = client.put("/other", "").header.revision
     client.lease_revoke(lease)
     client.delete("/other")
-    for key, seen, words in (
+    for key, seen, problem in (
         ("/service", leased, "its lease expired"),
         ("/other", other, "another client has deleted"),
     ):
-        answer = served.post("preview", key=key, text="mine", mod=seen)[1]
-        assert (answer["mod"], words in answer["problem"]) == (0, True)
+        response = served.post("preview", key=key, text="mine", mod=seen)[1]
+        assert (response["mod"], problem in response["problem"]) == (0, True)
 
 
-def test_nobody_signs_in_where_authentication_is_off(served: Console) -> None:
-    status, answer = served.post("sign-in", user="nobody-has-this-name", password="x")
-    assert (status, "authentication is not enabled" in answer["error"]) == (502, True)
+def test_sign_in_fails_if_authentication_is_disabled(served: Console) -> None:
+    status, response = served.post("sign-in", user="nobody-has-this-name", password="x")
+    assert (status, "authentication is not enabled" in response["error"]) == (502, True)
     assert served.get("session")["user"] == ""
 
 
-def test_a_certificate_that_is_being_renewed_is_told() -> None:
+def test_tls_error_during_sign_in_is_reported_as_502() -> None:
     session = SimpleNamespace(client=AsyncMock(), access=Access([]))
     sessions: Any = SimpleNamespace(of=lambda _: session, sign_in=AsyncMock(side_effect=ssl.SSLError(1, "no such key")))
     app = make_app(sessions, {}, "localhost", write=False, command="")
@@ -506,7 +508,7 @@ def test_a_certificate_that_is_being_renewed_is_told() -> None:
     assert (start["status"], json.loads(sent["body"])) == (502, {"error": "no such key"})
 
 
-def test_an_earlier_value_comes_back(served: Console, client: BlockingClient) -> None:
+def test_earlier_value_of_a_key_can_be_restored(served: Console, client: BlockingClient) -> None:
     client.put("k", b"\x00one")
     client.put("k", "two")
     new, old = served.get("history?key=k")["revisions"][:2]
@@ -531,8 +533,8 @@ def test_users_see_what_the_cluster_permits_them(member: Member, client: Blockin
     client.auth_enable()
     try:
         with console(member.endpoint, "--write") as served:
-            status, _, answer = served.send("GET", "/api/level?in=")
-            assert (status, answer["denied"]) == (403, True)
+            status, _, response = served.send("GET", "/api/level?in=")
+            assert (status, response["denied"]) == (403, True)
             assert served.send("GET", "/api/findings")[0] == 403
             assert served.post("sign-in", user="ada", password="wrong")[0] == 403
             assert served.post("sign-in", user="ada", password="a")[0] == 200
@@ -546,17 +548,17 @@ def test_users_see_what_the_cluster_permits_them(member: Member, client: Blockin
             assert served.send("GET", "/api/value?key=/other/y")[0] == 403
             assert served.post("save", key="/app/x", text="2", mod=0)[0] == 403
             assert served.post("sign-in", user="root", password="r")[0] == 200
-            told = served.get("users")
-            assert told["users"] == [{"name": "ada", "roles": ["app"]}, {"name": "root", "roles": ["root"]}]
+            result = served.get("users")
+            assert result["users"] == [{"name": "ada", "roles": ["app"]}, {"name": "root", "roles": ["root"]}]
             permission = {"kind": "read", "scope": "prefix", "key": "/app/", "end": "/app0"}
-            assert told["roles"][0] == {"name": "app", "permissions": [permission]}
-            gone = served.delete("/other/y")[1]
+            assert result["roles"][0] == {"name": "app", "permissions": [permission]}
+            deletion = served.delete("/other/y")[1]
             assert served.post("sign-in", user="ada", password="a")[0] == 200
             assert served.get("deletions") == []
-            assert served.post("bring-back", id=gone["id"])[0] == 410
+            assert served.post("bring-back", id=deletion["id"])[0] == 410
             assert served.post("sign-in", user="root", password="r")[0] == 200
             assert [each["key"] for each in served.get("deletions")] == ["/other/y"]
-            assert served.post("bring-back", id=gone["id"])[1]["written"] == 1
+            assert served.post("bring-back", id=deletion["id"])[1]["written"] == 1
     finally:
         with BlockingClient(member.endpoint, user="root", password="r") as root:
             root.auth_disable()

@@ -1,4 +1,4 @@
-"""`etcd --listen-console-url`: the console beside a member."""
+"""`etcd --listen-console-url`: the console as a child process of a member."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.process
 
 
 def address_of(member: Member) -> str:
-    """Return the address from the file that the member's log names, which nobody else can read."""
+    """Return the console's URL from the file that the member's log names. Only its owner may read the file."""
     (path,) = until(lambda: re.findall(r"URL is in a file.*\"path\":\"(.+?)\"", member.log_tail()))
     file = Path(path)
     address = until(lambda: file.exists() and file.read_text().strip(), why=member.log_tail)
@@ -34,8 +34,8 @@ def is_served(port: int) -> bool:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_it_lives_as_long_as_the_member(number: signal.Signals) -> None:
-    """What the member advertises need not lead back to it from its own machine."""
+def test_console_serves_until_its_member_exits(number: signal.Signals) -> None:
+    """The console must not use the advertised client URL, which may be unreachable from the member's own host."""
     flags = ["--listen-console-url=http://127.0.0.1:0", "--advertise-client-urls=http://member.invalid:2379"]
     member = Member("quorate", flags=flags)
     try:
@@ -57,8 +57,8 @@ def test_it_lives_as_long_as_the_member(number: signal.Signals) -> None:
         member.close()
 
 
-def test_it_is_started_again_when_something_has_killed_it() -> None:
-    """A value that takes all memory, for example."""
+def test_killed_console_is_restarted() -> None:
+    """For example, the OOM killer may end the console while it renders a large value."""
     member = Member("quorate", flags=["--listen-console-url=http://127.0.0.1:0"])
     try:
         address = address_of(member.start())
@@ -72,17 +72,17 @@ def test_it_is_started_again_when_something_has_killed_it() -> None:
         member.close()
 
 
-def test_it_runs_nothing_of_the_folder_that_the_member_was_started_in() -> None:
+def test_console_imports_no_module_from_the_working_directory() -> None:
     member = Member("quorate", flags=["--listen-console-url=http://127.0.0.1:0"])
     try:
-        Path(member.owned, "starlette.py").write_text("raise SystemExit('a stranger has written this')")
+        Path(member.owned, "starlette.py").write_text("raise SystemExit('imported from the working directory')")
         address_of(member.start())
     finally:
         member.close()
 
 
-def test_a_terminal_shows_the_address(tmp_path: Path) -> None:
-    """Whoever has started the member there may read its data anyway."""
+def test_member_prints_the_console_url_on_a_terminal(tmp_path: Path) -> None:
+    """Printing the token is safe, because the user who started the member can read its data anyway."""
     client, peer = [f"http://127.0.0.1:{free_port()}" for _ in range(2)]
     flags = [f"--data-dir={tmp_path}/data", "--listen-console-url=http://127.0.0.1:0"]
     flags += [
@@ -102,7 +102,7 @@ def test_a_terminal_shows_the_address(tmp_path: Path) -> None:
         ("https://127.0.0.1:0", "must be provided for console url https://127.0.0.1:0 with HTTPS scheme"),
     ],
 )
-def test_urls_that_cannot_be(url: str, problem: str, tmp_path: Path) -> None:
+def test_invalid_console_url_is_rejected(url: str, problem: str, tmp_path: Path) -> None:
     command = [*quorate_command(), f"--listen-console-url={url}"]
     env = {"PYTHONPATH": quorate_path()}
     done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=tmp_path, env=env)

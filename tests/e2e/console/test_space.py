@@ -1,4 +1,4 @@
-"""What the console keeps of who asked what takes the space."""
+"""The cache of space usage reports for the Space page."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from quorate.console import space
 from quorate.console.space import Reports
 
 
-def test_nobody_sees_a_survey_of_somebody_who_has_gone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An object's id may be that of an earlier one."""
+def test_space_report_is_not_shared_between_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Python may reuse the id() of a freed client, so the cache must not use it as a key."""
     monkeypatch.setattr(space, "id", lambda _: 1, raising=False)
 
     async def work() -> None:

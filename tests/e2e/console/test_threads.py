@@ -1,4 +1,4 @@
-"""A long value holds up nobody: while one is read or compared, the console answers others."""
+"""Values are rendered and diffed in worker threads, so that a large value does not block other requests."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ async def body() -> dict[str, str]:
     return {"key": "a", "text": "new", "mod": 1}
 
 
-async def answers() -> bool:
+async def cluster_responds() -> bool:
     return True
 
 
 FEED = SimpleNamespace(take=lambda: (FOUND.events, 0, False), delivered=2, ready=threading.Event(), problem="")
-FEED.check_cluster = answers
+FEED.check_cluster = cluster_responds
 
 
 async def feed(*_: Any) -> tuple[int, Any]:
@@ -63,14 +63,16 @@ REQUEST: Any = SimpleNamespace(
 @pytest.mark.parametrize(
     "call", [api.value, api.revisions, api.preview, api.live], ids=["value", "history", "preview", "live"]
 )
-def test_others_are_answered_meanwhile(call: Callable[[Any], Awaitable[Any]], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_event_loop_keeps_running_while_a_value_is_rendered(
+    call: Callable[[Any], Awaitable[Any]], monkeypatch: pytest.MonkeyPatch
+) -> None:
     waited = []
 
     async def work() -> None:
         loop = asyncio.get_running_loop()
 
         def slow(do: Callable[..., Any]) -> Callable[..., Any]:
-            """Let something take until the loop has done something else."""
+            """Wrap a function so that it blocks until the event loop has run another callback."""
 
             def act(*given: Any) -> Any:
                 others = threading.Event()

@@ -23,7 +23,7 @@ WRITER = "a" * 12
 
 
 class FakeHistory:
-    """A history whose snapshots and segments have valid names, but no content. Ages are seconds before `now_s`."""
+    """One cluster's backups, with valid file names but no real content. Ages are seconds before `now_s`."""
 
     def __init__(self, folder: Path, cluster_id: int, now_s: float, number: int = 1) -> None:
         self._folder, self._now_s = folder, now_s
@@ -53,7 +53,7 @@ class FakeHistory:
         return self
 
     def retained_year(self) -> FakeHistory:
-        """Add what the default retention policy keeps of a year."""
+        """Add the backups that the default retention policy keeps after a year."""
         for age_s in [*range(360 * DAY, 30 * DAY, -30 * DAY), *range(30 * DAY, 7 * DAY, -DAY)]:
             self.window(age_s)
         for age_s in range(7 * DAY, 2 * DAY, -HOUR):
@@ -63,7 +63,7 @@ class FakeHistory:
         return self
 
     def finish(self, verified_s: float | None = 600, **fields: Any) -> FakeHistory:
-        """Write the head."""
+        """Write the head record, which holds the backup agent's progress."""
         vars(self.head).update(fields, verified_us=0 if verified_s is None else self._time_us(verified_s))
         self.write(head_name(self.name, WRITER), encode_record(self.head))
         return self
@@ -71,7 +71,7 @@ class FakeHistory:
 
 @contextmanager
 def agent(endpoint: str, folder: Path) -> Iterator[None]:
-    """Run an agent, and wait until it has verified its first snapshot."""
+    """Run a backup agent, and wait until it has verified its first snapshot."""
     command = [*QUORATE, f"--endpoints={endpoint}", "backup", "run", str(folder)]
     with subprocess.Popen(command, env=environment()) as process:
         try:

@@ -1,4 +1,4 @@
-"""A command in a terminal that tests can read: a pseudo-terminal, and pyte for its screen."""
+"""Runs a command in a pseudo-terminal, and emulates the screen with pyte so that tests can read it."""
 
 from __future__ import annotations
 
@@ -24,23 +24,23 @@ class Terminal:
         self.raw = b""
         self.screen = pyte.Screen(columns, rows)
         self._stream = pyte.ByteStream(self.screen)
-        self._ours, self._theirs = pty.openpty()
+        self._controller, self.device = pty.openpty()
         self._set_size(columns, rows)
-        self.modes = termios.tcgetattr(self._theirs)
+        self.modes = termios.tcgetattr(self.device)
         self.process = subprocess.Popen(
             command,
-            stdin=self._theirs,
-            stdout=self._theirs,
-            stderr=self._theirs,
+            stdin=self.device,
+            stdout=self.device,
+            stderr=self.device,
             env={**env, "TERM": "xterm-256color"},
-            preexec_fn=self._own_terminal,  # noqa: PLW1509 - nothing else runs in this process
+            preexec_fn=self._acquire_terminal,  # noqa: PLW1509 - nothing else runs in this process
         )
 
-    def _own_terminal(self) -> None:
+    def _acquire_terminal(self) -> None:
         os.setsid()
         fcntl.ioctl(0, termios.TIOCSCTTY, 0)
         for number in (signal.SIGINT, signal.SIGHUP, signal.SIGTERM):
-            signal.signal(number, signal.SIG_DFL)  # whatever the tests were started with
+            signal.signal(number, signal.SIG_DFL)  # the test runner may have been started with these signals ignored
 
     def __enter__(self) -> Terminal:
         return self
@@ -49,11 +49,11 @@ class Terminal:
         if self.process.poll() is None:
             self.process.kill()
         self.process.wait()
-        os.close(self._ours)
-        os.close(self._theirs)
+        os.close(self._controller)
+        os.close(self.device)
 
     def _set_size(self, columns: int, rows: int) -> None:
-        fcntl.ioctl(self._ours, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
+        fcntl.ioctl(self._controller, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
     def resize(self, columns: int, rows: int) -> None:
         self.screen.resize(rows, columns)
@@ -68,25 +68,25 @@ class Terminal:
         return "\n".join(self.lines)
 
     def type(self, keys: str) -> None:
-        os.write(self._ours, keys.encode())
+        os.write(self._controller, keys.encode())
 
     def read(self, seconds: float = 0.05) -> None:
-        """Take what the command writes within a while."""
-        if select.select([self._ours], [], [], seconds)[0]:
-            data = os.read(self._ours, 1 << 16)
+        """Wait up to `seconds` for output, and feed it to the screen."""
+        if select.select([self._controller], [], [], seconds)[0]:
+            data = os.read(self._controller, 1 << 16)
             self.raw += data
             self._stream.feed(data)
 
     def until(self, condition: Callable[[], object], limit_s: float = 30) -> None:
-        """Read until something is true."""
+        """Read output until the condition is true."""
         deadline = time.monotonic() + limit_s
         while not condition():
             assert time.monotonic() < deadline, self.text
             self.read()
 
     def end(self, limit_s: float = 30) -> int:
-        """Wait for the command's end, take the last that it wrote, and return its status."""
+        """Wait for the command to exit, read its remaining output, and return its exit status."""
         self.until(lambda: self.process.poll() is not None, limit_s)
-        while select.select([self._ours], [], [], 0)[0]:
+        while select.select([self._controller], [], [], 0)[0]:
             self.read()
         return self.process.returncode

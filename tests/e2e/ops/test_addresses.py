@@ -1,4 +1,4 @@
-"""Members behind a proxy, beside something else that is served, and before somebody who comes without a certificate."""
+"""How the diagnostic commands reach members: endpoint selection, proxies, load balancers and TLS port probes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from quorate.ops.probe.sampler import Sampler
 from quorate.ops.probe.scrape import Scrape
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
-from tests.e2e.ops.front import front
+from tests.e2e.ops.load_balancer import load_balancer
 from tests.e2e.ops.test_recorder import settled
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.tls.certs import Authority
@@ -41,7 +41,7 @@ PAGE = Scrape(200, "OK", "<html>\nWelcome to nginx\n</html>\n", 0.0, ())
 def test_member_is_identified_by_its_status_response(
     served: Scrape | Exception, etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Metrics may be elsewhere, behind a router that has a page in their place."""
+    """A reverse proxy may serve a web page or an error at /metrics."""
 
     async def scrape(*_: object) -> Scrape:
         if isinstance(served, Exception):
@@ -52,11 +52,11 @@ def test_member_is_identified_by_its_status_response(
     monkeypatch.setattr(cluster, "scrape", scrape)
 
     async def work() -> None:
-        asking = Sampler(Access([etcd.endpoint]), etcd.endpoint)
-        await asking.ask()
-        reading = asking.latest()
+        poller = Sampler(Access([etcd.endpoint]), etcd.endpoint)
+        await poller.ask()
+        reading = poller.latest()
         assert (reading.error, reading.leader, reading.memory) == ("", reading.id, None)
-        await asking.close()
+        await poller.close()
         (member,) = (await fetch_state(Access([etcd.endpoint]))).members
         assert (member.error, member.metrics) == ("", None)
         assert member.metrics_text.startswith("# ")
@@ -64,42 +64,44 @@ def test_member_is_identified_by_its_status_response(
     asyncio.run(work())
 
 
-def test_statuses_that_are_compared_are_of_one_moment(etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What the first members said is old by the time that the last one is given up."""
+def test_statuses_are_fetched_again_before_they_are_compared(
+    etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first members' statuses are stale by the time that an unresponsive member has timed out."""
     greet = cluster._greet
 
-    async def greet_long_ago(clients: object, state: MemberState) -> None:
+    async def greet_with_stale_status(clients: object, state: MemberState) -> None:
         await greet(clients, state)  # type: ignore[arg-type]
         state.status.raftAppliedIndex = 0
 
-    monkeypatch.setattr(cluster, "_greet", greet_long_ago)
+    monkeypatch.setattr(cluster, "_greet", greet_with_stale_status)
     (member,) = asyncio.run(fetch_state(Access([etcd.endpoint]))).members
     assert member.status.raftAppliedIndex == member.status.raftIndex > 0
 
 
-def test_a_member_without_urls_is_asked_where_it_was_found() -> None:
+def test_member_without_client_urls_is_queried_at_the_given_endpoint() -> None:
     listed = [pb.Member(ID=number, name=f"m{number}") for number in (1, 2)]
     found = asyncio.run(find_endpoints(Access(["http://10.0.0.1:2379"]), listed, {1: "http://10.0.0.1:2379"}))
     assert found == {1: "http://10.0.0.1:2379"}
 
 
-def test_a_member_is_asked_where_it_was_named(etcd: EmbeddedMember) -> None:
-    """What it advertises may lead to another etcd with the same ids from here: all have them by default."""
+def test_given_endpoint_is_preferred_to_the_advertised_url(etcd: EmbeddedMember) -> None:
+    """From this host, the advertised URL may lead to another etcd with the same default member and cluster IDs."""
 
     async def work() -> None:
         async with Client(etcd.endpoint) as client:
-            which = (await client.status()).header.member_id
+            member_id = (await client.status()).header.member_id
         named, advertised = etcd.endpoint, etcd.endpoint.replace("127.0.0.1", "localhost")
         assert named != advertised
-        listed = [pb.Member(ID=which, clientURLs=[advertised]), pb.Member(ID=2, clientURLs=["http://a:1"])]
-        assert await find_endpoints(Access([named]), listed[:1], {which: named}) == {which: named}
-        assert await find_endpoints(Access([named]), listed, {which: named}) == {which: named, 2: "http://a:1"}
+        listed = [pb.Member(ID=member_id, clientURLs=[advertised]), pb.Member(ID=2, clientURLs=["http://a:1"])]
+        assert await find_endpoints(Access([named]), listed[:1], {member_id: named}) == {member_id: named}
+        assert await find_endpoints(Access([named]), listed, {member_id: named}) == {member_id: named, 2: "http://a:1"}
 
     asyncio.run(work())
 
 
-def test_a_member_is_asked_where_somebody_takes_connections() -> None:
-    """Its first URL may be for an inner network; whoever hangs takes connections, too."""
+def test_advertised_url_that_accepts_connections_is_chosen() -> None:
+    """The first URL may be on a private network. A TCP connect is enough, so that a hung member is found too."""
     with socket.create_server(("127.0.0.1", 0)) as port:
         urls = [f"http://127.0.0.1:{number}" for number in (free_port(), port.getsockname()[1])]
         listed = [pb.Member(ID=1, name="m1", clientURLs=urls), pb.Member(ID=2, name="m2", clientURLs=["http://a:1"])]
@@ -108,17 +110,17 @@ def test_a_member_is_asked_where_somebody_takes_connections() -> None:
 
 
 @pytest.mark.parametrize("url", ["http://etcd-2..svc:2379", "http://127.0.0.1:99999", "http://localhost:99999"])
-def test_invalid_advertised_urls(url: str, etcd: EmbeddedMember) -> None:
-    """Members advertise what they were told to."""
+def test_invalid_advertised_url_is_skipped_or_reported(url: str, etcd: EmbeddedMember) -> None:
+    """Members advertise their configured URLs even if those cannot be dialed."""
 
     async def work() -> None:
         listed = [pb.Member(ID=1, clientURLs=[url, etcd.endpoint]), pb.Member(ID=2, clientURLs=[f"{url}/"])]
         found = await find_endpoints(Access([etcd.endpoint.replace("127.0.0.1", "localhost")]), listed, {})
         assert found == {1: etcd.endpoint, 2: f"{url}/"}
-        asking = Sampler(Access([url], timeout_s=0.1), url)
-        await asking.ask()
-        assert asking.latest().error.endswith(("no such host", "invalid port"))
-        await asking.close()
+        poller = Sampler(Access([url], timeout_s=0.1), url)
+        await poller.ask()
+        assert poller.latest().error.endswith(("no such host", "invalid port"))
+        await poller.close()
         async with Client([url, etcd.endpoint]) as client:
             await client.status()
         async with Client(url, timeout_s=0.1) as client:
@@ -128,7 +130,7 @@ def test_invalid_advertised_urls(url: str, etcd: EmbeddedMember) -> None:
     asyncio.run(work())
 
 
-def test_credentials_go_by_tls_if_a_member_has_it() -> None:
+def test_https_url_is_preferred_when_credentials_are_sent() -> None:
     with socket.create_server(("127.0.0.1", 0)) as port:
         urls = [f"{scheme}://127.0.0.1:{port.getsockname()[1]}" for scheme in ("http", "https")]
         listed = [pb.Member(ID=1, clientURLs=urls)]
@@ -137,8 +139,8 @@ def test_credentials_go_by_tls_if_a_member_has_it() -> None:
             assert asyncio.run(find_endpoints(access, listed, {})) == {1: url}
 
 
-def test_an_address_of_several_is_for_those_that_are_not_reached() -> None:
-    """Who does not answer now may do so later where it was named."""
+def test_shared_advertised_url_is_used_only_if_no_given_endpoint_is_left() -> None:
+    """A member that does not respond now may respond later at the endpoint that the user gave."""
     listed = [pb.Member(ID=number, clientURLs=["http://shared:1"]) for number in (1, 2, 3)]
     access = Access(["http://a:1", "http://b:1", "http://c:1"])
     found = asyncio.run(find_endpoints(access, listed, {1: "http://c:1", 2: "http://b:1"}))
@@ -161,7 +163,7 @@ def test_two_addresses_of_one_member_are_one_cluster(etcd: EmbeddedMember) -> No
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_tls_client_never_sends_credentials_in_plaintext(kind: str, tmp_path: Path) -> None:
-    """TLS ends at a balancer, and members advertise their addresses behind it."""
+    """A load balancer terminates TLS, and the member advertises its plaintext URL behind it."""
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd")
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
@@ -171,24 +173,25 @@ def test_tls_client_never_sends_credentials_in_plaintext(kind: str, tmp_path: Pa
 
     async def work(member: Member) -> None:
         backends = repeat(member)
-        async with front(backends, port=port, seen=seen), front(backends, tls=context) as balanced:
+        async with load_balancer(backends, port=port, seen=seen), load_balancer(backends, tls=context) as balanced:
             tls = TlsOptions(str(authority.cert))
             access = Access([f"https://127.0.0.1:{balanced}"], tls, user="root", password="secret")
             async with Recorder(access, interval_s=0.1) as recording:
                 assert [each.error for each in (await settled(recording, 1)).members] == [""]
             assert [each.error for each in (await fetch_state(access)).members] == [""]
-            asking = Sampler(access, f"http://127.0.0.1:{port}")  # as for a member that was not reached otherwise
-            await asking.ask()
-            assert asking.latest().error == "the endpoint has no TLS; refusing to send credentials in plaintext"
-            await asking.close()
+            # Use the advertised URL, as for a member that the given endpoints do not reach.
+            poller = Sampler(access, f"http://127.0.0.1:{port}")
+            await poller.ask()
+            assert poller.latest().error == "the endpoint has no TLS; refusing to send credentials in plaintext"
+            await poller.close()
             async with access.client() as client:
-                await times_of(client, [1])  # of which nobody knows, so all are asked
+                await times_of(client, [1])  # revision 1 has no timestamp, so every member is queried
         assert b"GET /metrics" in seen
         assert b"HTTP/2" not in seen
 
     with running(kind, flags=[f"--advertise-client-urls=http://127.0.0.1:{port}"]) as member:
-        for words in (["user", "add", "root:secret"], ["user", "grant-role", "root", "root"], ["auth", "enable"]):
-            assert member.etcdctl(*words).returncode == 0
+        for args in (["user", "add", "root:secret"], ["user", "grant-role", "root", "root"], ["auth", "enable"]):
+            assert member.etcdctl(*args).returncode == 0
         asyncio.run(asyncio.wait_for(work(member), 60))
 
 
@@ -203,8 +206,10 @@ def test_tls_client_never_sends_credentials_in_plaintext(kind: str, tmp_path: Pa
         (["https://127.0.0.1:1"], "http://localhost:2379", False),
     ],
 )
-def test_where_credentials_go(named: list[str], found: str, is_safe: bool) -> None:
-    """What is named on this machine may be the end of a tunnel, by which nothing goes in clear."""
+def test_credentials_go_only_to_urls_as_secure_as_the_given_endpoints(
+    named: list[str], found: str, is_safe: bool
+) -> None:
+    """A local endpoint may be an encrypted tunnel, so it does not permit plaintext to other hosts."""
     for credentials in ({"user": "root"}, {"token": "a.b.c"}):
         if is_safe:
             Access(named, **credentials).client(found)
@@ -217,13 +222,13 @@ def test_where_credentials_go(named: list[str], found: str, is_safe: bool) -> No
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_through_a_proxy(kind: str) -> None:
-    """It names itself as the only member."""
+def test_doctor_history_and_top_work_through_a_grpc_proxy(kind: str) -> None:
+    """The proxy lists itself as the only member."""
     with running("quorate") as member:
-        for words in (("put", "a", "1"), ("del", "a"), ("put", "a", "2")):
-            member.etcdctl(*words)
-        words = (f"--endpoints={member.endpoint}", "--advertise-client-url=127.0.0.1:1")
-        with Proxy(kind, "grpc-proxy", *words) as proxy:
+        for args in (("put", "a", "1"), ("del", "a"), ("put", "a", "2")):
+            member.etcdctl(*args)
+        args = (f"--endpoints={member.endpoint}", "--advertise-client-url=127.0.0.1:1")
+        with Proxy(kind, "grpc-proxy", *args) as proxy:
             ctl = [*QUORATE_ETCDCTL, f"--endpoints={proxy.endpoint}"]
             found = run(*ctl, "doctor")
             assert found.stdout == (
@@ -231,9 +236,9 @@ def test_through_a_proxy(kind: str) -> None:
                 f"1 endpoint, {len(CHECKS)} checks: no problems found\n"
             )
             assert found.returncode == 0
-            told = json.loads(run(*ctl, "history", "a", "-w", "json").stdout)
-            assert [each["type"] for each in told["history"]] == ["PUT", "DELETE", "PUT"]
-            assert told["searched_since"] == 0
+            result = json.loads(run(*ctl, "history", "a", "-w", "json").stdout)
+            assert [each["type"] for each in result["history"]] == ["PUT", "DELETE", "PUT"]
+            assert result["searched_since"] == 0
             with subprocess.Popen([*ctl, "top"], stdout=subprocess.PIPE, text=True, env=environment()) as top:
                 assert top.stdout is not None
                 moment = json.loads(top.stdout.readline())
@@ -249,8 +254,8 @@ def test_port_is_open_if_no_certificate_is_required(kind: str, tmp_path: Path) -
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd")
     client = authority.issue("client", "client", uses=("client",))
-    asking = [f"--trusted-ca-file={authority.cert}", "--client-cert-auth"]
-    for flags, is_open in ((server.flags(), True), ([*server.flags(), *asking], False)):
+    client_auth = [f"--trusted-ca-file={authority.cert}", "--client-cert-auth"]
+    for flags, is_open in ((server.flags(), True), ([*server.flags(), *client_auth], False)):
         with tls_member(kind, authority, flags, client) as member:
             probe = asyncio.run(probe_tls_port(parse_targets([member.url], True)[0]))
             assert (probe.is_open, probe.certificate) == (is_open, Validity.of_file(server.cert))
@@ -262,7 +267,7 @@ def test_port_is_open_if_no_certificate_is_required(kind: str, tmp_path: Path) -
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
-def test_what_members_show_each_other(kind: str, tmp_path: Path) -> None:
+def test_probe_reads_the_certificates_of_the_client_and_peer_ports(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     client = authority.issue("client", "client", uses=("client",))
     server, peer = (authority.issue(name, "etcd", valid=timedelta(days=days)) for name, days in (("s", 20), ("p", 10)))
@@ -277,7 +282,7 @@ def test_what_members_show_each_other(kind: str, tmp_path: Path) -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
-def test_intermediate_ca_expires_before_its_leaf(kind: str, tmp_path: Path) -> None:
+def test_doctor_reports_an_intermediate_ca_that_expires_before_its_leaf(kind: str, tmp_path: Path) -> None:
     root = Authority(tmp_path / "root", "root")
     middle = Authority(tmp_path / "middle", "middle", parent=root, valid=timedelta(hours=2))
     server, client = (middle.issue(name, "etcd", valid=timedelta(days=90), chain=True) for name in ("s", "c"))

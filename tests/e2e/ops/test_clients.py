@@ -37,12 +37,12 @@ PHASES = ("queue", "consensus", "fsync", "apply", "send")
 ALL_SLOW = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"]
 
 
-def quorate(member: Member, *words: str) -> subprocess.CompletedProcess[str]:
-    return run(*QUORATE, f"--endpoints={member.url}", *words)
+def quorate(member: Member, *args: str) -> subprocess.CompletedProcess[str]:
+    return run(*QUORATE, f"--endpoints={member.url}", *args)
 
 
-def report(member: Member, *words: str) -> Any:
-    done = quorate(member, *words, "-w", "json")
+def report(member: Member, *args: str) -> Any:
+    done = quorate(member, *args, "-w", "json")
     assert done.stdout, done.stderr
     return json.loads(done.stdout)
 
@@ -68,10 +68,10 @@ def encoded(**keys: str) -> dict[str, str]:
 
 @contextmanager
 def stopped_watcher(member: Member, prefix: str) -> Iterator[None]:
-    """Run `etcdctl watch`, and stop its process once it watches."""
+    """Run `etcdctl watch`, and pause it with SIGSTOP once its watch exists."""
     before = member.watchers()
-    words = [*QUORATE_ETCDCTL, f"--endpoints={member.url}", "watch", "--prefix", prefix]
-    with subprocess.Popen(words, stdout=subprocess.DEVNULL, env=environment()) as process:
+    args = [*QUORATE_ETCDCTL, f"--endpoints={member.url}", "watch", "--prefix", prefix]
+    with subprocess.Popen(args, stdout=subprocess.DEVNULL, env=environment()) as process:
         try:
             until(lambda: member.watchers() > before)
             os.kill(process.pid, signal.SIGSTOP)
@@ -106,7 +106,7 @@ def node() -> Iterator[Member]:
         yield member
 
 
-def test_stalled_watchers_and_a_short_lived_lister_are_named(node: Member) -> None:
+def test_stalled_watchers_and_repeated_large_ranges_are_reported_with_their_client(node: Member) -> None:
     fill(node, "/big/")
     for _ in range(3):
         list_once(node, "/big/")
@@ -145,14 +145,14 @@ def test_stalled_watchers_and_a_short_lived_lister_are_named(node: Member) -> No
     assert 'prefix "/big/"' in text
 
 
-def test_every_kind_of_list_is_reported_with_its_size(node: Member) -> None:
+def test_every_kind_of_range_request_is_logged_with_its_response_size(node: Member) -> None:
     def ranged(name: str, **options: Any) -> pb.RangeRequest:
         return pb.RangeRequest(key=f"/size-{name}".encode(), range_end=b"/size0", **options)
 
     def txn(name: str, *more: pb.RequestOp) -> pb.TxnRequest:
         return pb.TxnRequest(success=[pb.RequestOp(request_range=ranged(name)), *more])
 
-    async def ask() -> None:
+    async def send_requests() -> None:
         async with Access([node.url]).client() as client:
             await client.channel.unary(methods.RANGE, ranged("plain"))
             await client.channel.unary(methods.RANGE, ranged("sorted", sort_target="VALUE", sort_order="DESCEND"))
@@ -161,7 +161,7 @@ def test_every_kind_of_list_is_reported_with_its_size(node: Member) -> None:
             await client.channel.unary(methods.RANGE_STREAM, ranged("stream"))
 
     fill(node, "/size/")
-    asyncio.run(ask())
+    asyncio.run(send_requests())
     gateway = encoded(key="/size-gateway", range_end="/size0")
     in_txn = {"success": [{"request_range": encoded(key="/size-json-txn", range_end="/size0")}]}
     for path, body in (("range", gateway), ("txn", in_txn)):
@@ -184,7 +184,7 @@ def test_every_kind_of_list_is_reported_with_its_size(node: Member) -> None:
 
 
 def test_slow_requests_have_phases_that_add_up_and_no_values(node: Member) -> None:
-    def recorded() -> bool:  # the calls of an earlier test may have used up this second's sample
+    def recorded() -> bool:  # slow requests are sampled, and an earlier test may have used up this second's quota
         fill(node, "/\x1b[2J/")
         list_once(node, "/\x1b[2J/")
         [found] = asyncio.run(fetch_slow(Access([node.url])))
@@ -207,7 +207,7 @@ def test_slow_requests_have_phases_that_add_up_and_no_values(node: Member) -> No
     assert 'KV/Range prefix "/\\x1b[2J/" from 127.0.0.1:' in text
 
 
-def test_the_response_is_bounded_and_sorted(node: Member) -> None:
+def test_client_list_is_limited_and_sorted(node: Member) -> None:
     host, _, port = node.endpoint.rpartition(":")
     with ExitStack() as stack:
         for _ in range(300):
@@ -225,8 +225,8 @@ def test_the_response_is_bounded_and_sorted(node: Member) -> None:
 
 def test_only_root_sees_clients_and_their_users() -> None:
     with running("quorate", flags=[*ALL_SLOW, "--bcrypt-cost=4"]) as member:
-        for words in ("user add root:r", "user grant-role root root", "user add app:a", "auth enable"):
-            assert member.etcdctl(*words.split()).returncode == 0
+        for args in ("user add root:r", "user grant-role root root", "user add app:a", "auth enable"):
+            assert member.etcdctl(*args.split()).returncode == 0
         assert "permission denied" in member.etcdctl("--user=app:a", "get", "k").stderr
         app, root = (Access([member.url], user=name, password=name[0]) for name in ("app", "root"))
         assert [each.error for fetch in (fetch_clients, fetch_slow) for each in asyncio.run(fetch(app))] == [
@@ -255,7 +255,7 @@ def test_a_mixed_cluster_reports_its_quorate_members() -> None:
 
 
 @pytest.mark.slow
-def test_doctor_finds_both_in_the_metrics_of_upstream() -> None:
+def test_doctor_finds_stalled_watchers_and_large_ranges_in_upstream_metrics() -> None:
     with running("upstream") as member, ThreadPoolExecutor(1) as pool:
         refused = quorate(member, "slow")
         assert (refused.returncode, UNSUPPORTED in refused.stderr) == (1, True)

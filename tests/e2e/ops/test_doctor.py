@@ -41,10 +41,10 @@ from tests.e2e.tls.world import TlsMember, tls_cluster
 from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, run
 from tests.support.waiting import until
 
-ALWAYS = {"3.5": ["old-version"]}  # of that, tests have 3.5.1
+BASELINE_FINDINGS = {"3.5": ["old-version"]}  # the tests use etcd 3.5.1, which doctor reports as outdated
 NOW = datetime(2026, 6, 1, 12, tzinfo=UTC)
 DAY = timedelta(days=1)
-GOOD = """
+HEALTHY_METRICS = """
 etcd_server_leader_changes_seen_total 1
 process_start_time_seconds 1780000000
 process_open_fds 100
@@ -57,7 +57,7 @@ etcd_disk_wal_fsync_duration_seconds_count 1000
 
 
 def healthy() -> ClusterState:
-    """Three members without a fault, on as many machines, with TLS."""
+    """Return the state of three healthy members on separate hosts, with TLS."""
     listed = [
         pb.Member(ID=n, name=f"m{n}", clientURLs=[f"https://10.0.0.{n}:2379"], peerURLs=[f"https://10.0.0.{n}:2380"])
         for n in (1, 2, 3)
@@ -68,7 +68,7 @@ def healthy() -> ClusterState:
         status.dbSizeInUse, status.dbSizeQuota = 1 << 20, 2 << 30
         status.header.cluster_id, status.header.revision = 7, 100
         member = MemberState(
-            f"https://10.0.0.{number}:2379", number, status=status, members=listed, metrics=Metrics(GOOD)
+            f"https://10.0.0.{number}:2379", number, status=status, members=listed, metrics=Metrics(HEALTHY_METRICS)
         )
         member.hashed = pb.HashKVResponse(hash=5, hash_revision=100)
         member.certificate = Validity(NOW - 65 * DAY, NOW + 300 * DAY)
@@ -79,41 +79,41 @@ def healthy() -> ClusterState:
     return ClusterState(members, clusters, has_quorum=True, auth_enabled=False, client_certificate=certificate, now=NOW)
 
 
-def said(text: str) -> Callable[[ClusterState], None]:
+def with_metrics(text: str) -> Callable[[ClusterState], None]:
     """A fault that shows in the second member's metrics."""
 
-    def plant(state: ClusterState) -> None:
+    def inject(state: ClusterState) -> None:
         names = {line.partition(" ")[0] for line in text.splitlines()}
-        kept = [line for line in GOOD.splitlines() if line.partition(" ")[0] not in names]
+        kept = [line for line in HEALTHY_METRICS.splitlines() if line.partition(" ")[0] not in names]
         state.members[1].metrics = Metrics("\n".join([*kept, text]))
 
-    return plant
+    return inject
 
 
 def slow(metric: str) -> Callable[[ClusterState], None]:
     buckets = {"0.008": 10, "0.512": 100, "1.024": 1000, "+Inf": 1000}
     lines = [f'{metric}_bucket{{le="{bound}"}} {count}' for bound, count in buckets.items()]
-    return said("\n".join([*lines, f"{metric}_count 1000"]))
+    return with_metrics("\n".join([*lines, f"{metric}_count 1000"]))
 
 
-def of(field: str, value: object, member: int = 1) -> Callable[[ClusterState], None]:
+def with_status(field: str, value: object, member: int = 1) -> Callable[[ClusterState], None]:
     """A fault in one member's status."""
 
-    def plant(state: ClusterState) -> None:
+    def inject(state: ClusterState) -> None:
         setattr(state.members[member].status, field, value)
 
-    return plant
+    return inject
 
 
 def listed(**fields: object) -> Callable[[ClusterState], None]:
-    """Two more members, the second of them with something odd."""
+    """Add two members to the member list, and override these fields of the second."""
 
-    def plant(state: ClusterState) -> None:
+    def inject(state: ClusterState) -> None:
         plain = {"name": "new", "clientURLs": ["https://10.0.0.9:2379"], "peerURLs": ["https://10.0.0.9:2380"]}
         for member in state.members:
             member.members = [*member.members, pb.Member(ID=4, **plain), pb.Member(ID=5, **{**plain, **fields})]
 
-    return plant
+    return inject
 
 
 def fault(attribute: str, value: object) -> Callable[[ClusterState], None]:
@@ -124,19 +124,19 @@ def at_member(attribute: str, value: object) -> Callable[[ClusterState], None]:
     return lambda state: setattr(state.members[1], attribute, value)
 
 
-def silent(*numbers: int, down: bool = True) -> Callable[[ClusterState], None]:
-    def plant(state: ClusterState) -> None:
+def unresponsive(*numbers: int, down: bool = True) -> Callable[[ClusterState], None]:
+    def inject(state: ClusterState) -> None:
         for number in numbers:
             state.members[number - 1].error, state.members[number - 1].down = "connection refused", down
 
-    return plant
+    return inject
 
 
-def _learners_alone(state: ClusterState) -> None:
-    """They have run for long, and nobody knows whether the others were asked for a snapshot."""
+def _only_learners_respond(state: ClusterState) -> None:
+    """Simulate long-running learners, which can report neither the member list nor the voters' snapshots."""
     for member in state.members:
         member.members = []
-        text = GOOD.replace("1780000000", "1779000000")
+        text = HEALTHY_METRICS.replace("1780000000", "1779000000")
         member.metrics = Metrics(f'{text}etcd_network_active_peers{{Local="2",Remote="1"}} 1\n')
 
 
@@ -144,20 +144,20 @@ def _other_cluster(state: ClusterState) -> None:
     state.clusters[8] = ["https://10.0.0.9:2379"]
 
 
-def _fewer_known(state: ClusterState) -> None:
+def _shorter_member_list(state: ClusterState) -> None:
     state.members[2].members = state.members[2].members[:2]
 
 
 def connected(*pairs: tuple[int, int]) -> Callable[[ClusterState], None]:
-    """Who of the members reaches whom."""
+    """Set the active peer connections, given as pairs of member IDs (from, to)."""
 
-    def plant(state: ClusterState) -> None:
+    def inject(state: ClusterState) -> None:
         for member in state.members:
             peers = [other for one, other in pairs if one == member.id]
             lines = [f'etcd_network_active_peers{{Local="{member.id}",Remote="{peer}"}} 1\n' for peer in peers]
-            member.metrics = Metrics(GOOD + "".join(lines))
+            member.metrics = Metrics(HEALTHY_METRICS + "".join(lines))
 
-    return plant
+    return inject
 
 
 def _two_voters(state: ClusterState) -> None:
@@ -181,7 +181,7 @@ def _learner(state: ClusterState) -> None:
     status = pb.StatusResponse()
     status.CopyFrom(state.members[0].status)
     status.isLearner = True
-    state.members.append(MemberState("https://10.0.0.4:2379", 4, status=status, metrics=Metrics(GOOD)))
+    state.members.append(MemberState("https://10.0.0.4:2379", 4, status=status, metrics=Metrics(HEALTHY_METRICS)))
 
 
 def _downgrade(state: ClusterState) -> None:
@@ -193,7 +193,7 @@ def _fragmented(state: ClusterState) -> None:
     state.members[1].status.dbSize = 500 << 20
 
 
-def _other_data(state: ClusterState) -> None:
+def _hash_mismatch(state: ClusterState) -> None:
     state.members[1].hashed = pb.HashKVResponse(hash=6, hash_revision=100)
 
 
@@ -218,50 +218,50 @@ def _hot(state: ClusterState) -> None:
 
 def _no_backup(state: ClusterState) -> None:
     for member in state.members:
-        member.metrics = Metrics(GOOD.replace("1780000000", "1779000000"))
+        member.metrics = Metrics(HEALTHY_METRICS.replace("1780000000", "1779000000"))
 
 
 FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
-    "members-down": (ERROR, silent(2)),
-    "members-unknown": (WARNING, _learners_alone),
-    "no-leader": (ERROR, of("leader", 0)),
+    "members-down": (ERROR, unresponsive(2)),
+    "members-unknown": (WARNING, _only_learners_respond),
+    "no-leader": (ERROR, with_status("leader", 0)),
     "no-agreement": (ERROR, fault("has_quorum", False)),
     "stuck": (ERROR, at_member("agrees", False)),
-    "leaders-differ": (ERROR, of("leader", 2)),
+    "leaders-differ": (ERROR, with_status("leader", 2)),
     "clusters-differ": (ERROR, _other_cluster),
-    "member-lists-differ": (ERROR, _fewer_known),
+    "member-lists-differ": (ERROR, _shorter_member_list),
     "peers-apart": (WARNING, connected((1, 2), (1, 3), (2, 1), (3, 1))),
     "leader-changes": (
         WARNING,
-        said("etcd_server_leader_changes_seen_total 500"),
+        with_metrics("etcd_server_leader_changes_seen_total 500"),
     ),
-    "lagging": (WARNING, of("raftAppliedIndex", 10)),
+    "lagging": (WARNING, with_status("raftAppliedIndex", 10)),
     "even-voters": (WARNING, _two_voters),
     "unstarted": (ERROR, listed(clientURLs=[])),
     "learners": (WARNING, _learner),
-    "versions-differ": (WARNING, of("version", "3.6.17")),
+    "versions-differ": (WARNING, with_status("version", "3.6.17")),
     "old-version": (WARNING, _old),
     "downgrade-open": (WARNING, _downgrade),
     "corrupt": (ERROR, fault("alarms", [pb.AlarmMember(memberID=1, alarm=pb.CORRUPT)])),
     "no-space": (ERROR, fault("alarms", [pb.AlarmMember(memberID=1, alarm=pb.NOSPACE)])),
-    "quota": (WARNING, of("dbSizeQuota", 1_200_000)),
+    "quota": (WARNING, with_status("dbSizeQuota", 1_200_000)),
     "filling": (WARNING, at_member("growth", Growth(1 << 30, 3 * 86400.0))),
     "fragmented": (WARNING, _fragmented),
     "history": (WARNING, lambda state: setattr(state.members[1].status.header, "revision", 20_000_000)),
     "many-leases": (WARNING, fault("leases", 20_000)),
     "hot-key": (WARNING, _hot),
     "backups": (WARNING, _no_backup),
-    "continuous-backup": (WARNING, said("quorate_backup_last_upload_timestamp_seconds 0")),
+    "continuous-backup": (WARNING, with_metrics("quorate_backup_last_upload_timestamp_seconds 0")),
     "stalled-watchers": (WARNING, at_member("clients", ClientLoad(seconds=3, slow_watchers=2))),
     "heavy-listers": (WARNING, at_member("clients", ClientLoad(seconds=3, ranges=100, sent_bytes=10**10))),
     "slow-sync": (WARNING, slow("etcd_disk_wal_fsync_duration_seconds")),
     "slow-commit": (WARNING, slow("etcd_disk_backend_commit_duration_seconds")),
     "slow-peers": (WARNING, slow("etcd_network_peer_round_trip_time_seconds")),
-    "slow-applies": (WARNING, said("etcd_server_slow_apply_total 5000\n")),
-    "waiting": (WARNING, said("etcd_server_proposals_pending 4000\n")),
-    "descriptors": (WARNING, said("process_open_fds 850\n")),
-    "audit-log": (WARNING, said("quorate_audit_failing 1\n")),
-    "slow-watchers": (WARNING, said("etcd_debugging_mvcc_pending_events_total 1e+06\n")),
+    "slow-applies": (WARNING, with_metrics("etcd_server_slow_apply_total 5000\n")),
+    "waiting": (WARNING, with_metrics("etcd_server_proposals_pending 4000\n")),
+    "descriptors": (WARNING, with_metrics("process_open_fds 850\n")),
+    "audit-log": (WARNING, with_metrics("quorate_audit_failing 1\n")),
+    "slow-watchers": (WARNING, with_metrics("etcd_debugging_mvcc_pending_events_total 1e+06\n")),
     "member-certificate": (WARNING, at_member("certificate", Validity(NOW - 345 * DAY, NOW + 20 * DAY))),
     "client-certificate": (ERROR, fault("client_certificate", Validity(NOW - 366 * DAY, NOW - DAY))),
     "authority-certificate": (WARNING, fault("authorities", {"CN=ca": Validity(NOW - 3630 * DAY, NOW + 20 * DAY)})),
@@ -276,11 +276,11 @@ def test_a_healthy_cluster_has_no_finding() -> None:
     assert run_checks(healthy()) == []
 
 
-def test_every_check_has_a_planted_fault() -> None:
+def test_every_check_has_a_test_fault() -> None:
     assert list(FAULTS) == [check_id(check) for check in CHECKS]
 
 
-def test_members_that_have_just_started_may_still_look_for_each_other() -> None:
+def test_missing_peer_connections_are_not_reported_just_after_startup() -> None:
     state = healthy()
     connected((1, 2), (1, 3), (2, 1), (3, 1), (2, 3), (3, 2))(state)
     assert run_checks(state) == []
@@ -291,18 +291,18 @@ def test_members_that_have_just_started_may_still_look_for_each_other() -> None:
 
 
 @pytest.mark.parametrize("name", FAULTS)
-def test_a_fault_is_found_by_its_check_alone(name: str) -> None:
-    severity, plant = FAULTS[name]
+def test_each_fault_triggers_only_its_own_check(name: str) -> None:
+    severity, inject = FAULTS[name]
     state = healthy()
-    plant(state)
+    inject(state)
     found = run_checks(state)
     assert [(each.check, each.severity) for each in found] == [(name, severity)], found
 
 
-def test_nothing_is_advised_that_needs_a_lost_majority() -> None:
+def test_advice_after_quorum_loss_does_not_require_quorum() -> None:
     state = healthy()
     listed(clientURLs=[])(state)
-    silent(2, 3)(state)
+    unresponsive(2, 3)(state)
     state.members[0].status.leader, state.has_quorum = 0, False
     advices = {each.check: each.advice for each in run_checks(state)}
     assert advices["members-down"].startswith("Start the other members")
@@ -310,19 +310,19 @@ def test_nothing_is_advised_that_needs_a_lost_majority() -> None:
     assert not any("--force-new-cluster" in advice for advice in advices.values())
 
 
-def test_a_new_cluster_is_forced_only_where_too_few_have_ever_run() -> None:
+def test_recover_is_advised_if_too_few_members_have_ever_started() -> None:
     state = healthy()
     state.has_quorum = False
     for member in state.members:
         member.members = [*member.members, *[pb.Member(ID=number) for number in (4, 5, 6)]]
-    silent(3)(state)
+    unresponsive(3)(state)
     advices = {each.check: each.advice for each in run_checks(state)}
     assert "quorate recover" in advices["members-down"]
     assert "quorate recover" not in advices["unstarted"]
 
 
 def test_divergence_advice_blames_no_member() -> None:
-    """Most members may hold the damage: who has joined by a snapshot has copied it."""
+    """The majority may be corrupt, because a member that joined from a snapshot has copied the corruption."""
 
     def advice(state: ClusterState) -> str:
         (found,) = run_checks(state)
@@ -330,7 +330,7 @@ def test_divergence_advice_blames_no_member() -> None:
         return found.advice
 
     state = healthy()
-    _other_data(state)
+    _hash_mismatch(state)
     assert advice(state) == COMPARE
     state.alarms = [pb.AlarmMember(memberID=1, alarm=pb.CORRUPT)]
     assert advice(state) == COMPARE
@@ -340,20 +340,20 @@ def test_divergence_advice_blames_no_member() -> None:
     assert advice(state) == COMPARE
     state = healthy()
     _two_voters(state)
-    _other_data(state)
+    _hash_mismatch(state)
     assert advice(state) == COMPARE
     state = healthy()
     state.alarms = [pb.AlarmMember(alarm=pb.CORRUPT)]
     assert advice(state).startswith("All members now hold the same data. Save a snapshot")
-    _learner(state)  # which tells no hash, and whose data would count once it has a vote
+    _learner(state)  # a learner reports no hash, but its data matters once it is promoted
     assert advice(state) == COMPARE
 
 
 def test_no_removal_is_advised_while_members_diverge() -> None:
-    """One of two healthy members is lost: a new one would get the leader's damage, and the healthy one be alone."""
+    """A replacement could copy corrupt data from the leader, and leave the correct member in the minority."""
     state = healthy()
-    _other_data(state)
-    silent(3)(state)
+    _hash_mismatch(state)
+    unresponsive(3)(state)
     state.members[2].hashed = None
     listed(name="", clientURLs=[])(state)
     found = {each.check: each.advice for each in run_checks(state)}
@@ -363,12 +363,12 @@ def test_no_removal_is_advised_while_members_diverge() -> None:
     assert found["members-down"].endswith("Do not remove any member.")
 
 
-def test_no_alarm_is_disarmed_for_space_while_data_differ() -> None:
-    """That would lift CORRUPT, too, and let the members go on apart."""
+def test_disarming_nospace_is_not_advised_while_members_diverge() -> None:
+    """Disarming would also clear the CORRUPT alarm, and let the members diverge further."""
     state = healthy()
-    of("dbSizeQuota", 1_200_000)(state)
+    with_status("dbSizeQuota", 1_200_000)(state)
     state.alarms = [pb.AlarmMember(memberID=2, alarm=alarm) for alarm in (pb.NOSPACE, pb.CORRUPT)]
-    _other_data(state)
+    _hash_mismatch(state)
     corrupt, no_space, quota = run_checks(state)
     assert (corrupt.check, corrupt.advice) == ("corrupt", COMPARE)
     assert (no_space.check, no_space.advice) == (
@@ -377,13 +377,13 @@ def test_no_alarm_is_disarmed_for_space_while_data_differ() -> None:
     )
     assert (quota.check, quota.advice) == ("quota", "Resolve the `corrupt` finding first. Until then, do not compact.")
     state = healthy()
-    _fewer_known(state)
+    _shorter_member_list(state)
     state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.NOSPACE)]
     assert run_checks(state)[-1].advice.startswith("Resolve the `member-lists-differ` finding first")
 
 
 def test_skipped_writes_are_found_in_an_idle_cluster() -> None:
-    """Its hashes of what it has are right, and a large database is not hashed at all."""
+    """Hashes miss this: the revisions that the member has are correct, and a large database is not hashed."""
     state = healthy()
     state.missing = {2: 3}
     (found,) = run_checks(state)
@@ -394,20 +394,20 @@ def test_skipped_writes_are_found_in_an_idle_cluster() -> None:
 
 
 @pytest.mark.parametrize(
-    ("looks", "missing"),
+    ("samples", "missing"),
     [
         ([(9, 9, 9)], {}),
         ([(9, 6, 9), (9, 6, 9), (9, 6, 9)], {2: 3}),
         ([(9, 6, 9), (12, 9, 12), (13, 10, 13)], {2: 3}),
-        ([(9, 8, 9), (9, 9, 9)], {}),  # that look fell between a write and the count of its entry
+        ([(9, 8, 9), (9, 9, 9)], {}),  # the first sample fell between a write and the update of the applied index
         ([(9, 8, 9), (9, 8, 9), (9, 9, 9)], {}),
     ],
 )
-def test_revisions_are_compared_at_the_same_entry(
-    looks: list[tuple[int, ...]], missing: dict[int, int], monkeypatch: pytest.MonkeyPatch
+def test_revisions_are_compared_at_the_same_applied_index(
+    samples: list[tuple[int, ...]], missing: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     state = healthy()
-    following = iter(looks)
+    following = iter(samples)
 
     async def ask_together(*_: object) -> None:
         for member, revision in zip(state.members, next(following), strict=True):
@@ -427,7 +427,7 @@ def test_revisions_are_compared_at_the_same_entry(
     assert 2 not in missing_revisions([each.status for each in state.members])
 
 
-def test_releases_that_lose_data_are_left_first() -> None:
+def test_upgrade_advice_starts_with_the_latest_3_5_release() -> None:
     state = healthy()
     for member in state.members:
         member.status.version = "3.5.2"
@@ -440,16 +440,16 @@ def test_releases_that_lose_data_are_left_first() -> None:
     assert found.advice.startswith("Finish the upgrade. Bring all 3.5 members to the latest 3.5 release before")
 
 
-def test_an_upgrade_waits_for_all_members_and_is_no_downgrade() -> None:
+def test_mixed_version_advice_considers_down_members_and_downgrades() -> None:
     def advice(state: ClusterState) -> str:
         return next(each.advice for each in run_checks(state) if each.check == "versions-differ")
 
     state = healthy()
-    of("version", "3.6.17")(state)
-    silent(3)(state)
+    with_status("version", "3.6.17")(state)
+    unresponsive(3)(state)
     assert advice(state) == "Start all members first. Finish the upgrade."
     state = healthy()
-    of("version", "3.6.17")(state)
+    with_status("version", "3.6.17")(state)
     _downgrade(state)
     assert advice(state) == "Finish the downgrade."
 
@@ -463,7 +463,7 @@ def test_promotion_is_not_advised_for_a_learner_that_the_others_cannot_reach() -
     assert state.listed()[3].peerURLs[0] in found
 
 
-def test_a_learner_gets_a_vote_only_where_that_costs_no_quorum() -> None:
+def test_learner_promotion_is_advised_only_if_it_does_not_endanger_quorum() -> None:
     def advices(state: ClusterState) -> dict[str, str]:
         return {each.check: each.advice for each in run_checks(state)}
 
@@ -474,17 +474,18 @@ def test_a_learner_gets_a_vote_only_where_that_costs_no_quorum() -> None:
     assert advices(state) == {"learners": promote}
     state.members[3].status.raftAppliedIndex = 8000
     assert advices(state)["learners"].startswith("Check that it responds and has caught up")
-    silent(4, down=False)(state)
+    unresponsive(4, down=False)(state)
     assert advices(state)["learners"].startswith("Check that it responds and has caught up")
-    state.members[3].error = "etcdserver: rpc not supported for learner"  # as with users
+    # A learner returns this if authentication is enabled.
+    state.members[3].error = "etcdserver: rpc not supported for learner"
     assert advices(state)["learners"].startswith(f"{promote} The command waits until")
-    silent(4)(state)
+    unresponsive(4)(state)
     assert list(advices(state)) == ["members-down"]
     assert advices(state)["members-down"].endswith("add it again with --learner.")
 
     state = healthy()
     _learner(state)
-    silent(3)(state)
+    unresponsive(3)(state)
     assert advices(state)["learners"] == "Start all voters before you promote it."
 
     state = healthy()
@@ -498,8 +499,8 @@ def test_a_learner_gets_a_vote_only_where_that_costs_no_quorum() -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
-def test_one_of_the_first_three_has_never_come_up(kind: str) -> None:
-    """Its name is known from --initial-cluster."""
+def test_initial_member_that_never_started_is_reported(kind: str) -> None:
+    """Unlike a member that was added later, it already has a name, from --initial-cluster."""
     made = Cluster([kind] * 3)
     try:
         first, second, _ = made.members
@@ -507,7 +508,7 @@ def test_one_of_the_first_three_has_never_come_up(kind: str) -> None:
         second.start()
         made.retry(first, "put", "a", "b")
         found = json.loads(doctor(first, "-w", "json").stdout)["findings"]
-        assert [each["check"] for each in found] == ["unstarted", *ALWAYS.get(kind, [])]
+        assert [each["check"] for each in found] == ["unstarted", *BASELINE_FINDINGS.get(kind, [])]
         assert found[0]["severity"] == ERROR
         assert found[0]["text"].endswith("has never started; one more failure will lose quorum")
     finally:
@@ -515,7 +516,7 @@ def test_one_of_the_first_three_has_never_come_up(kind: str) -> None:
 
 
 def test_member_waiting_for_quorum_is_recognized() -> None:
-    """As after a power cut with a minority back."""
+    """This happens when only a minority of the members restarts after a power failure."""
     with socket.create_server(("127.0.0.1", 0)) as port:
         endpoints = [f"127.0.0.1:{free_port()}", f"127.0.0.1:{port.getsockname()[1]}"]
         with pytest.raises(EtcdError, match=rf"connections to {endpoints[1]} are accepted .* Start the other members"):
@@ -523,24 +524,24 @@ def test_member_waiting_for_quorum_is_recognized() -> None:
 
 
 def test_endpoint_that_closes_connections_is_unresponsive() -> None:
-    """As docker-proxy and balancers do for a member that is down; with TLS, asyncio has no word for that."""
+    """docker-proxy and load balancers do this for a member that is down. With TLS, asyncio's error has no text."""
 
     async def close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(10_000)
         writer.close()
 
-    async def look() -> None:
+    async def probe() -> None:
         async with await asyncio.start_server(close, "127.0.0.1") as port:
             endpoint = f"https://127.0.0.1:{port.sockets[0].getsockname()[1]}"
             await fetch_state(Access([endpoint], TlsOptions(), timeout_s=0.3, connect_timeout_s=0.3))
 
     with pytest.raises(EtcdError, match="EOF"):
-        asyncio.run(look())
+        asyncio.run(probe())
 
 
 @pytest.mark.process
 @pytest.mark.parametrize("words", ["doctor", "du", "history k", "top", "get k --at=1s"])
-def test_an_endpoint_without_a_port(words: str) -> None:
+def test_endpoint_without_a_port_is_rejected(words: str) -> None:
     done = run(*QUORATE_ETCDCTL, "--endpoints=127.0.0.1:1,localhost", *words.split())
     assert done.returncode > 1
     assert done.stderr == "Error: address localhost: missing port in address\n"
@@ -557,16 +558,16 @@ def test_wrong_password_is_reported_although_the_first_endpoint_hangs(monkeypatc
         asyncio.run(fetch_state(Access(["first", "second"])))
 
 
-@pytest.mark.parametrize("answers", [True, False])
-def test_running_member_without_client_urls_counts_as_started(answers: bool) -> None:
-    """It answers at an endpoint that was given, or other members reach it."""
+@pytest.mark.parametrize("responds", [True, False])
+def test_running_member_without_client_urls_counts_as_started(responds: bool) -> None:
+    """The member responds at a given endpoint, or its peers are connected to it."""
     state = healthy()
     for member in state.members:
         member.members = [*member.members[:2], pb.Member(ID=3, name="m3")]
     connected((1, 2), (2, 1))(state)
     third = state.members.pop()
     assert [each.check for each in run_checks(state)] == ["unstarted"]
-    if answers:
+    if responds:
         state.others = [third]
     else:
         connected((1, 2), (2, 1), (1, 3), (2, 3))(state)
@@ -574,14 +575,14 @@ def test_running_member_without_client_urls_counts_as_started(answers: bool) -> 
     assert (len(state.started_voters()), state.spare_voters()) == (3, 1)
 
 
-def test_a_member_whose_disk_hangs_has_no_part_in_the_quorum() -> None:
-    """It answers, and still has its leader."""
+def test_member_with_a_hung_disk_does_not_count_toward_quorum() -> None:
+    """The member still responds to status requests, and still reports a leader."""
     state = healthy()
     state.members[1].agrees = False
     assert (state.running_voters(), state.spare_voters()) == (2, 0)
     (found,) = run_checks(state)
     assert found.text.endswith("it counts as down; one more failure will lose quorum")
-    state.has_quorum = False  # nobody gets anything done, so it says nothing of this one
+    state.has_quorum = False  # without quorum every linearizable read fails, so no single member is blamed
     assert state.running_voters() == 3
     assert [each.check for each in run_checks(state)] == ["no-agreement"]
 
@@ -599,16 +600,16 @@ def test_each_voter_is_asked_for_a_linearizable_read(etcd: EmbeddedMember) -> No
     assert state.has_quorum is True
 
 
-def test_an_even_number_of_votes_is_no_matter_while_one_is_missing() -> None:
+def test_even_voter_count_is_not_reported_while_a_voter_is_down() -> None:
     state = healthy()
     _two_voters(state)
-    silent(2)(state)
+    unresponsive(2)(state)
     state.has_quorum = False
     assert "even-voters" not in [each.check for each in run_checks(state)]
 
 
-def _forced(state: ClusterState) -> MemberState:
-    """Make the first member one that was started with --force-new-cluster while the others were away."""
+def _force_new_cluster(state: ClusterState) -> MemberState:
+    """Simulate a restart of the first member with --force-new-cluster while the others were down."""
     saved, *others = state.members
     saved.members = saved.members[:1]
     for member in others:
@@ -618,7 +619,7 @@ def _forced(state: ClusterState) -> MemberState:
 
 def test_no_replacement_is_advised_after_split_brain() -> None:
     state = healthy()
-    _forced(state).hashed = pb.HashKVResponse(hash=6, hash_revision=100)
+    _force_new_cluster(state).hashed = pb.HashKVResponse(hash=6, hash_revision=100)
     found = {each.check: each for each in run_checks(state)}
     assert set(found) == {"leaders-differ", "clusters-differ", "member-lists-differ", "corrupt"}
     assert found["clusters-differ"].text.endswith(
@@ -630,13 +631,14 @@ def test_no_replacement_is_advised_after_split_brain() -> None:
         assert "Do not remove any member yet" in found[check].advice
 
 
-def test_a_given_endpoint_that_the_first_member_does_not_list() -> None:
+def test_endpoints_outside_the_member_list_with_their_own_leader_are_another_cluster() -> None:
     state = healthy()
-    _forced(state)
+    _force_new_cluster(state)
     state.members, state.others = state.members[:1], state.members[1:]
     (found,) = run_checks(state)
     assert (found.check, found.severity) == ("clusters-differ", ERROR)
-    state.others[0].status.leader = state.others[1].status.leader = 1  # the first one only lags behind
+    # With the same leader, the first member's list is merely stale.
+    state.others[0].status.leader = state.others[1].status.leader = 1
     assert run_checks(state) == []
 
 
@@ -650,11 +652,11 @@ def test_a_given_endpoint_that_the_first_member_does_not_list() -> None:
         ("0", False),
     ],
 )
-def test_two_processes_with_one_id(started: str, separate: bool) -> None:
-    """They were started without --initial-cluster; or it is one process, by two of its addresses."""
+def test_processes_with_the_same_member_id_are_distinguished_by_start_time(started: str, separate: bool) -> None:
+    """Two members started without --initial-cluster share an ID, but so do two addresses of one process."""
 
     def metrics(since: str) -> Metrics:
-        text = GOOD.replace("process_start_time_seconds 1780000000", f"process_start_time_seconds {since}")
+        text = HEALTHY_METRICS.replace("process_start_time_seconds 1780000000", f"process_start_time_seconds {since}")
         return Metrics(f'{text}etcd_server_id{{server_id="1"}} 1\n')
 
     state = healthy()
@@ -666,35 +668,36 @@ def test_two_processes_with_one_id(started: str, separate: bool) -> None:
     assert run_checks(state) == []
 
 
-class Hashing:
-    """Clients whose members note when they hash."""
+class HashRecorder:
+    """Fake clients that record when each HashKV call starts and ends."""
 
     def __init__(self) -> None:
         self.seen: list[str] = []
 
-    def of(self, endpoint: str) -> Hashing:
+    def with_status(self, endpoint: str) -> HashRecorder:
         self.seen.append(f"asked {endpoint}")
         return self
 
     async def hash_kv(self, revision: int) -> pb.HashKVResponse:
         await asyncio.sleep(0)
-        self.seen.append("told")
+        self.seen.append("done")
         return pb.HashKVResponse(hash=5, hash_revision=revision)
 
 
 def test_members_hash_one_after_the_other_and_the_leader_last() -> None:
-    """A real one writes nothing meanwhile."""
-    clients, state = Hashing(), healthy()
+    """An upstream member blocks writes while it computes a hash."""
+    clients, state = HashRecorder(), healthy()
     asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
     order = [f"asked {state.members[number].endpoint}" for number in (1, 2, 0)]
-    assert clients.seen == [order[0], "told", order[1], "told", order[2], "told"]
+    assert clients.seen == [order[0], "done", order[1], "done", order[2], "done"]
     assert state.unknown == []
 
 
-class Noting:
-    """A client of a member at revision 8; the second was restarted since the last compaction, and holds other data.
+class FakeHashClient:
+    """A fake client for HashKV. If `restarted`, its member restarted after the last compaction and has other data.
 
-    3.5.1 tells no hash of the compacted revision, and never of which one a hash is; the others tell what they noted.
+    etcd 3.5.1 refuses to hash the compacted revision, and does not report which revision it hashed. Later releases
+    return the hash that they cached during the compaction.
     """
 
     def __init__(self, release: str, compacted: int, restarted: bool, now: int) -> None:
@@ -703,21 +706,21 @@ class Noting:
     async def hash_kv(self, revision: int) -> pb.HashKVResponse:
         if revision == self.compacted and self.release == "3.5.1":
             raise CompactedError(0)
-        told = pb.HashKVResponse(hash=5 + self.restarted, compact_revision=self.compacted)
-        told.header.revision = self.now
+        result = pb.HashKVResponse(hash=5 + self.restarted, compact_revision=self.compacted)
+        result.header.revision = self.now
         if revision == self.compacted and not self.restarted:
-            told.hash, told.compact_revision = 4, -1
+            result.hash, result.compact_revision = 4, -1
         if self.release != "3.5.1":
-            told.hash_revision = revision or self.now
-        return told
+            result.hash_revision = revision or self.now
+        return result
 
 
 def _compare(releases: Sequence[str], compacted: int = 8, writes: int = 0) -> tuple[list[str], list[str]]:
-    """Return the errors that are found of members of these releases, and what is not known."""
+    """Compare the hashes of members of these releases. Return the failed checks, and what could not be checked."""
     state, clients = healthy(), {}
     for number, (member, release) in enumerate(zip(state.members, releases, strict=True)):
         member.status.version, member.status.header.revision, member.hashed = release, 8, None
-        clients[member.endpoint] = Noting(release, compacted, number == 1, 8 + number * writes)
+        clients[member.endpoint] = FakeHashClient(release, compacted, number == 1, 8 + number * writes)
     asyncio.run(_compare_hashes(SimpleNamespace(of=clients.get), state))  # type: ignore[arg-type]
     return [each.check for each in run_checks(state) if each.severity == ERROR], state.unknown
 
@@ -728,48 +731,48 @@ def test_divergence_is_found_at_any_compacted_revision(releases: list[str], comp
     assert _compare(releases, compacted) == (["corrupt"], [])
 
 
-def test_what_members_hold_is_not_known_where_their_hashes_are_of_different_revisions() -> None:
+def test_consistency_is_unknown_if_hashes_are_of_different_revisions() -> None:
     errors, unknown = _compare(["3.7.4"] * 3, writes=1)
     assert errors == []
     assert ["data consistency" in each for each in unknown] == [True]
 
 
-def test_a_large_database_is_hashed_on_request_alone() -> None:
-    clients, state = Hashing(), healthy()
+def test_large_database_is_hashed_only_on_quorate_members() -> None:
+    clients, state = HashRecorder(), healthy()
     for member in state.members:
         member.status.dbSizeInUse = 200_000_000
     asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
     assert clients.seen == []
     assert "200 MB would delay writes; to compare anyway, run `etcdctl endpoint hashkv --cluster`" in state.unknown[0]
     for member in state.members:
-        member.metrics = Metrics(f'{GOOD}quorate_info{{version="0.1.0"}} 1\n')
+        member.metrics = Metrics(f'{HEALTHY_METRICS}quorate_info{{version="0.1.0"}} 1\n')
     asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
     assert len(clients.seen) == 6
 
 
 def test_unresponsive_member_may_only_be_unreachable() -> None:
-    """Through a port-forward to the first member: the addresses of the others lead nowhere from here."""
+    """With a port-forward to the first member, the other members' addresses are unreachable from this host."""
     members = [pb.Member(ID=number, clientURLs=["http://10.0.0.1:2379"]) for number in (1, 2, 3)]
     two = {2: False, 3: False}
     assert find_down(two, [{"2", "3"}], members, True) == set()
     assert find_down(two, [{"2"}], members, True) == {3}
-    assert find_down(two, [], members, True) == set(), "nobody tells, and one of them must run"
+    assert find_down(two, [], members, True) == set(), "there is quorum, so one of the two must be running"
     assert find_down(two, [], members, False) == {2, 3}
     assert find_down({3: False}, [], members, True) == {3}
 
 
-def test_something_on_the_way_may_be_silent_instead_of_a_member() -> None:
+def test_timed_out_member_is_not_down_if_quorum_proves_that_it_runs() -> None:
     members = [pb.Member(ID=number, clientURLs=["http://10.0.0.1:2379"]) for number in (1, 2, 3)]
     assert find_down({2: True, 3: True}, [{"2", "3"}], members, True) == set()
     assert find_down({2: True, 3: True}, [{"2", "3"}], members, False) == {2, 3}
-    assert find_down({3: True}, [{"2", "3"}], members, True) == {3}, "real members do not notice"
-    members[1].clientURLs[:] = []  # has never started, so the third one is needed
+    assert find_down({3: True}, [{"2", "3"}], members, True) == {3}, "upstream etcd keeps a hung peer active"
+    members[1].clientURLs[:] = []  # member 2 has never started, so quorum needs member 3
     assert find_down({3: True}, [{"3"}], members, True) == set()
-    assert find_down({3: True}, [{"2", "3"}], members, True) == {3}, "it runs, and its URLs were lost"
+    assert find_down({3: True}, [{"2", "3"}], members, True) == {3}, "member 2 runs, although it has no URLs"
 
 
-def test_what_has_become_slow_today_is_not_diluted() -> None:
-    """A year of quick syncs, and some slow ones while we look on."""
+def test_recent_slow_fsyncs_are_reported_despite_a_long_fast_history() -> None:
+    """The histogram has a year of fast fsyncs, and a few slow ones are added while doctor runs."""
 
     def syncs(slow_ones: int) -> Metrics:
         name = "etcd_disk_wal_fsync_duration_seconds_bucket"
@@ -785,27 +788,27 @@ def test_what_has_become_slow_today_is_not_diluted() -> None:
     assert "median WAL fsync latency is currently about 260 ms" in found.text
 
 
-def test_a_restart_of_all_members_one_by_one_is_no_trouble() -> None:
-    """In the worst case each leaves as the leader, and comes back to an election."""
+def test_leader_changes_from_a_rolling_restart_are_not_reported() -> None:
+    """In the worst case, each member causes one election when it stops and another when it returns."""
     state = healthy()
     state.now = datetime.fromtimestamp(1780000100, UTC)
-    said("etcd_server_leader_changes_seen_total 6\n")(state)
+    with_metrics("etcd_server_leader_changes_seen_total 6\n")(state)
     assert run_checks(state) == []
-    said("etcd_server_leader_changes_seen_total 7\n")(state)
+    with_metrics("etcd_server_leader_changes_seen_total 7\n")(state)
     assert [each.check for each in run_checks(state)] == ["leader-changes"]
 
 
-def test_elections_are_not_diluted() -> None:
+def test_leader_changes_while_doctor_runs_are_reported() -> None:
     state = healthy()
     state.members[1].before = state.members[1].metrics
-    said("etcd_server_leader_changes_seen_total 3\n")(state)
+    with_metrics("etcd_server_leader_changes_seen_total 3\n")(state)
     (found,) = run_checks(state)
     assert found.text.endswith("saw 2 leader changes while doctor ran")
 
 
-@pytest.mark.parametrize(("writes", "looks"), [(0, 1), (2, 3), (9, 1)])
-def test_a_member_that_writes_little_is_watched_for_longer(
-    writes: int, looks: int, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("writes", "samples"), [(0, 1), (2, 3), (9, 1)])
+def test_member_with_few_writes_is_sampled_for_longer(
+    writes: int, samples: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen = 0
 
@@ -819,12 +822,12 @@ def test_a_member_that_writes_little_is_watched_for_longer(
     state = healthy()
     state.members = state.members[:1]
     asyncio.run(cluster_module._measure_again(Access([]), state))
-    assert seen == looks
+    assert seen == samples
     assert state.members[0].before is not None
 
 
 def test_advice_moves_the_wal_before_setting_wal_dir() -> None:
-    """Without its log a member starts as a new one, and forgets what it has promised."""
+    """Without its WAL, a member starts as a new one and forgets its votes and acknowledged entries."""
     state = healthy()
     slow("etcd_disk_wal_fsync_duration_seconds")(state)
     (found,) = run_checks(state)
@@ -832,7 +835,7 @@ def test_advice_moves_the_wal_before_setting_wal_dir() -> None:
     assert steps == sorted(steps)
 
 
-def test_the_interval_and_the_timeout_rise_together() -> None:
+def test_slow_peer_advice_raises_both_heartbeat_interval_and_election_timeout() -> None:
     state = healthy()
     slow("etcd_network_peer_round_trip_time_seconds")(state)
     (found,) = run_checks(state)
@@ -840,40 +843,40 @@ def test_the_interval_and_the_timeout_rise_together() -> None:
     assert "--election-timeout to ten times that" in found.advice
 
 
-def test_an_alarm_may_name_no_member() -> None:
-    told = {"memberID:12  alarm:CORRUPT": (12, pb.CORRUPT), "alarm:CORRUPT": (0, pb.CORRUPT)}
-    for text, alarm in told.items():
+def test_alarm_is_parsed_with_or_without_a_member_id() -> None:
+    alarms = {"memberID:12  alarm:CORRUPT": (12, pb.CORRUPT), "alarm:CORRUPT": (0, pb.CORRUPT)}
+    for text, alarm in alarms.items():
         status = pb.StatusResponse(errors=["etcdserver: no leader", text])
         assert [(each.memberID, each.alarm) for each in alarms_of([status])] == [alarm]
 
 
 def test_only_voters_count_for_the_quorum() -> None:
-    def told(state: ClusterState) -> list[tuple[str, str]]:
+    def findings(state: ClusterState) -> list[tuple[str, str]]:
         found = [each for each in run_checks(state) if each.check == "members-down"]
         return [(each.severity, each.text.partition(" (")[0]) for each in found]
 
     state = healthy()
     state.has_quorum = None
     state.members.append(MemberState("https://10.0.0.4:2379", 4))
-    silent(4)(state)
+    unresponsive(4)(state)
     for member in state.members[:3]:
         member.members = [*member.members, pb.Member(ID=4, name="l", isLearner=True)]
-    assert told(state) == [(WARNING, "1 of 4 members is down; learners do not affect quorum")]
-    silent(3)(state)
-    assert told(state) == [(ERROR, "2 of 4 members are down; one more failure will lose quorum")]
+    assert findings(state) == [(WARNING, "1 of 4 members is down; learners do not affect quorum")]
+    unresponsive(3)(state)
+    assert findings(state) == [(ERROR, "2 of 4 members are down; one more failure will lose quorum")]
     for member in state.members[:2]:
-        member.members = [*member.members, pb.Member(ID=5)]  # one that has never started
-    assert told(state) == [(ERROR, "quorum lost: 2 of 4 members up; all writes fail")]
+        member.members = [*member.members, pb.Member(ID=5)]  # member 5 has never started
+    assert findings(state) == [(ERROR, "quorum lost: 2 of 4 members up; all writes fail")]
     state.has_quorum = True
-    assert told(state) == [(ERROR, "2 of 4 members are down; one more failure will lose quorum")]
+    assert findings(state) == [(ERROR, "2 of 4 members are down; one more failure will lose quorum")]
     state.has_quorum = False
-    assert told(state) == [(ERROR, "quorum lost: 2 of 4 members up; all writes fail")]
-    silent(3, 4, down=False)(state)
-    assert told(state) == []
+    assert findings(state) == [(ERROR, "quorum lost: 2 of 4 members up; all writes fail")]
+    unresponsive(3, 4, down=False)(state)
+    assert findings(state) == []
 
 
 def test_only_cas_in_use_are_checked(tmp_path: Path) -> None:
-    """A trusted file has the old one and the new one for a while, and the system's has many."""
+    """During a rotation the CA file holds both the old and the new CA, and a system bundle holds many."""
     old, new = [Authority(tmp_path / name, name, valid=days * DAY) for name, days in (("old", 20), ("new", 365))]
     both = tmp_path / "both.pem"
     both.write_bytes(old.cert.read_bytes() + new.cert.read_bytes())
@@ -887,7 +890,7 @@ def test_only_cas_in_use_are_checked(tmp_path: Path) -> None:
 
 
 def test_expiry_threshold_scales_with_certificate_lifetime() -> None:
-    """Who gets a new one every day has never more than a day."""
+    """A certificate that is renewed daily never has more than a day left, which must not cause a warning."""
     state = healthy()
     ends = {timedelta(hours=7): [], timedelta(hours=2): [WARNING], timedelta(hours=1): [ERROR], -DAY / 24: [ERROR]}
     for left, severities in ends.items():
@@ -899,7 +902,7 @@ def test_expiry_threshold_scales_with_certificate_lifetime() -> None:
     ("left", "first"), [(DAY, "First add"), (timedelta(minutes=5), "Do not restart"), (-DAY, "Do not restart")]
 )
 def test_expired_ca_advice_installs_certificates_before_restarts(left: timedelta, first: str) -> None:
-    """The certificates of whoever restarts are worth nothing then: it would find no member."""
+    """Once the CA has expired, a member that restarts with its old certificate cannot connect to any peer."""
     state = healthy()
     state.authorities = {"CN=ca": Validity(NOW - 3650 * DAY, NOW + left)}
     (found,) = run_checks(state)
@@ -908,15 +911,15 @@ def test_expired_ca_advice_installs_certificates_before_restarts(left: timedelta
 
 def test_free_space_is_reclaimed_without_compaction() -> None:
     state = healthy()
-    of("dbSizeQuota", 1_200_000)(state)
-    of("dbSizeInUse", 500_000)(state)
+    with_status("dbSizeQuota", 1_200_000)(state)
+    with_status("dbSizeInUse", 500_000)(state)
     (found,) = run_checks(state)
     assert (found.check, found.advice.partition(". ")[0]) == ("quota", "Run `quorate maintain --no-compact`")
 
 
-def test_a_nospace_alarm_has_one_remedy() -> None:
+def test_quota_advice_refers_to_the_nospace_fix_during_an_alarm() -> None:
     state = healthy()
-    of("dbSizeQuota", 1_200_000)(state)
+    with_status("dbSizeQuota", 1_200_000)(state)
     state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.NOSPACE)]
     advices = {each.check: each.advice for each in run_checks(state)}
     assert advices["quota"] == "Follow the fix for `no-space`."
@@ -930,9 +933,9 @@ def test_no_voter_is_to_be_removed_while_a_learner_waits_for_promotion() -> None
     assert [each.check for each in run_checks(state)] == ["learners"]
 
 
-def test_the_smallest_quota_counts_for_all() -> None:
+def test_member_with_a_smaller_quota_is_reported() -> None:
     state = healthy()
-    of("dbSizeQuota", 1 << 30)(state)
+    with_status("dbSizeQuota", 1 << 30)(state)
     (found,) = run_checks(state)
     assert (found.check, found.text) == (
         "quota",
@@ -945,12 +948,12 @@ def test_a_quota_that_is_switched_off_is_never_full() -> None:
     state = healthy()
     state.members[0].status.dbSizeQuota = -1
     state.members[1].status.dbSizeQuota = 0
-    state.members[1].metrics = Metrics(f"{GOOD}etcd_server_quota_backend_bytes -1\n")
+    state.members[1].metrics = Metrics(f"{HEALTHY_METRICS}etcd_server_quota_backend_bytes -1\n")
     state.members[1].growth = Growth(1 << 30, 3 * 86400.0)
     assert run_checks(state) == []
 
 
-def test_tls_without_certificates_of_clients_or_peers() -> None:
+def test_tls_ports_that_require_no_client_certificate_are_reported() -> None:
     def found() -> list[str]:
         return [each.check for each in run_checks(state)]
 
@@ -963,8 +966,8 @@ def test_tls_without_certificates_of_clients_or_peers() -> None:
     assert found() == ["member-certificate", "open-peers"]
 
 
-def test_peers_that_come_to_ask_for_certificates_do_not_lose_each_other(tmp_path: Path) -> None:
-    """Restarted one by one they would, with certificates for servers only or with such as --peer-auto-tls makes."""
+def test_advice_for_enabling_peer_cert_auth_depends_on_the_certificate(tmp_path: Path) -> None:
+    """With server-only or --peer-auto-tls certificates, a rolling restart would disconnect the members."""
     authority, state = Authority(tmp_path), healthy()
     shown = [
         (authority.issue("both").certificate, "Restart one member at a time with"),
@@ -987,20 +990,20 @@ def test_unknown_auth_state_is_not_a_finding() -> None:
     assert run_checks(state) == []
 
 
-def test_a_name_cannot_forge_lines() -> None:
+def test_control_characters_in_key_names_are_not_printed() -> None:
     state = healthy()
     state.hot_key, state.hot_writes_s = b"/a\n\x1b[2J", 500.0
     assert "/a..[2J\n" in as_text(state, run_checks(state))
 
 
-def doctor(member: Member, *words: str) -> subprocess.CompletedProcess[str]:
-    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "doctor", *words)
+def doctor(member: Member, *args: str) -> subprocess.CompletedProcess[str]:
+    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "doctor", *args)
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
-def test_nothing_is_found_of_a_healthy_cluster_with_tls(kind: str, tmp_path: Path) -> None:
+def test_healthy_tls_cluster_has_no_findings(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd", valid=90 * DAY)
     client = authority.issue("client", "client", uses=("client",), valid=90 * DAY)
@@ -1008,34 +1011,34 @@ def test_nothing_is_found_of_a_healthy_cluster_with_tls(kind: str, tmp_path: Pat
         made.retry(made.leader(), "put", "a", "b")
         member = made.members[0]
         assert isinstance(member, TlsMember)
-        assert checks_of(doctor(member, *member.tls_errors, "-w", "json")) == ALWAYS.get(kind, [])
+        assert checks_of(doctor(member, *member.tls_errors, "-w", "json")) == BASELINE_FINDINGS.get(kind, [])
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
-def test_findings_as_a_cluster_degrades(kind: str, tmp_path: Path) -> None:
+def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 3, ["--quota-backend-bytes=1000000"]) as made:
         first = made.leader()
         frozen, killed = made.followers()
         made.ctl(first, "put", "a", "secret value")
-        always = ALWAYS.get(kind, [])
-        well = doctor(first)
-        assert (well.returncode, well.stderr) == (len(always), "")
-        outcome = "1 warning" if always else "no problems found"
-        assert well.stdout.endswith(f"3 members, {len(CHECKS)} checks: {outcome}\n")
+        baseline = BASELINE_FINDINGS.get(kind, [])
+        initial = doctor(first)
+        assert (initial.returncode, initial.stderr) == (len(baseline), "")
+        outcome = "1 warning" if baseline else "no problems found"
+        assert initial.stdout.endswith(f"3 members, {len(CHECKS)} checks: {outcome}\n")
         hung = frozen.process
         assert hung is not None
         hung.send_signal(signal.SIGSTOP)
-        assert checks_of(doctor(first, "--command-timeout=1s", "-w", "json")) == ["members-down", *always]
+        assert checks_of(doctor(first, "--command-timeout=1s", "-w", "json")) == ["members-down", *baseline]
         hung.send_signal(signal.SIGCONT)
         made.retry(first, "member", "add", "late", "--learner", "--peer-urls=http://127.0.0.1:1")
         killed.kill()
         until(lambda: "database space exceeded" in first.etcdctl("put", "big", "x" * 100_000).stderr, 60)
-        ill = doctor(first, "-w", "json", f"--bundle={tmp_path}/bundle.tar.gz")
-        found = {each["check"] for each in json.loads(ill.stdout)["findings"]}
-        assert found == {"members-down", "unstarted", "no-space", "quota", *always}
-        assert ill.returncode == 2
+        degraded = doctor(first, "-w", "json", f"--bundle={tmp_path}/bundle.tar.gz")
+        found = {each["check"] for each in json.loads(degraded.stdout)["findings"]}
+        assert found == {"members-down", "unstarted", "no-space", "quota", *baseline}
+        assert degraded.returncode == 2
         with tarfile.open(tmp_path / "bundle.tar.gz") as archive:
             texts = [archive.extractfile(name).read().decode() for name in archive.getnames()]  # type: ignore[union-attr]
         assert any("etcd_server_has_leader 1" in text for text in texts)
@@ -1052,32 +1055,33 @@ def checks_of(done: subprocess.CompletedProcess[str]) -> list[str]:
     return [each["check"] for each in json.loads(done.stdout)["findings"]]
 
 
-ELSEWHERE = "--advertise-client-urls=http://127.0.0.1:1,http://10.1.2.3:2379"  # as seen from within a container
+# Like URLs that are valid only inside a container.
+UNREACHABLE_CLIENT_URLS = "--advertise-client-urls=http://127.0.0.1:1,http://10.1.2.3:2379"
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.6", "3.7"])
-def test_a_member_behind_another_address_its_learner_and_its_users(kind: str) -> None:
-    with cluster([kind], [ELSEWHERE]) as made:
-        first, always = made.members[0], ALWAYS.get(kind, [])
-        assert checks_of(doctor(first, "-w", "json")) == [*always, "open-to-all"]
+def test_doctor_works_with_unreachable_client_urls_a_learner_and_authentication(kind: str) -> None:
+    with cluster([kind], [UNREACHABLE_CLIENT_URLS]) as made:
+        first, baseline = made.members[0], BASELINE_FINDINGS.get(kind, [])
+        assert checks_of(doctor(first, "-w", "json")) == [*baseline, "open-to-all"]
         learner = made.join(kind, "--learner")
         found = doctor(first, "-w", "json", f"--endpoints={learner.endpoint},{first.endpoint}")
-        assert checks_of(found) == ["learners", *always, "open-to-all"]
+        assert checks_of(found) == ["learners", *baseline, "open-to-all"]
         alone = json.loads(doctor(learner, "-w", "json").stdout)["findings"][0]
         assert (alone["check"], alone["advice"]) == ("members-unknown", "Add a voter to --endpoints.")
-        for words in ("user add root:r", "role add root", "user grant-role root root", "user add ada:a", "auth enable"):
-            made.retry(first, *words.split())
-        assert checks_of(doctor(first, "-w", "json", "--user=ada:a")) == ["learners", *always]
+        for args in ("user add root:r", "role add root", "user grant-role root root", "user add ada:a", "auth enable"):
+            made.retry(first, *args.split())
+        assert checks_of(doctor(first, "-w", "json", "--user=ada:a")) == ["learners", *baseline]
         found = doctor(first, "-w", "json", "--user=root:r", f"--endpoints={learner.endpoint},{first.endpoint}")
-        assert checks_of(found) == ["learners", *always]
+        assert checks_of(found) == ["learners", *baseline]
 
 
 @pytest.mark.process
 @pytest.mark.oracle
-def test_endpoints_of_two_clusters(tmp_path: Path) -> None:
-    """The certificates of both end soon; nobody looks at the second one's."""
+def test_endpoints_of_two_clusters_are_reported(tmp_path: Path) -> None:
+    """Both clusters' certificates expire soon, but only the first cluster is checked."""
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd", valid=timedelta(hours=2))
     client = authority.issue("client", "client", uses=("client",), valid=90 * DAY)
@@ -1087,16 +1091,16 @@ def test_endpoints_of_two_clusters(tmp_path: Path) -> None:
     ):
         first, second = one.members[0], two.members[0]
         assert isinstance(first, TlsMember)
-        words = [*first.tls_errors, "--insecure-skip-tls-verify", "-w", "json"]
-        assert checks_of(doctor(first, *words)) == ["member-certificate"]
-        both = doctor(first, *words, f"--endpoints={first.url},{second.url}")
+        args = [*first.tls_errors, "--insecure-skip-tls-verify", "-w", "json"]
+        assert checks_of(doctor(first, *args)) == ["member-certificate"]
+        both = doctor(first, *args, f"--endpoints={first.url},{second.url}")
         assert checks_of(both) == ["clusters-differ", "member-certificate"]
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
-def test_members_go_over_to_tls_in_the_order_that_is_advised(kind: str, tmp_path: Path) -> None:
+def test_procedure_for_enabling_peer_tls_keeps_the_cluster_available(kind: str, tmp_path: Path) -> None:
     """The procedure "Enable peer TLS" of the open-peers runbook."""
     authority = Authority(tmp_path)
     pair = authority.issue("peer", "etcd", valid=90 * DAY)

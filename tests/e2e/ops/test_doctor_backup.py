@@ -83,7 +83,7 @@ def test_last_values_of_a_dead_agent_are_ignored() -> None:
     assert problems(reporting(dead, GOOD, AgentStatus())) == []
 
 
-def test_agent_that_has_just_started_gets_time() -> None:
+def test_newly_started_backup_agent_gets_a_grace_period() -> None:
     assert problems(reporting(AgentStatus(), uptime_s=10)) == []
     assert problems(reporting(replace(GOOD, upload_s=T - DAY), uptime_s=10)) == []
     assert problems(reporting(AgentStatus(active=True), uptime_s=600)) == []
@@ -98,7 +98,7 @@ def test_upload_age_is_measured_on_the_members_clock(tmp_path: Path) -> None:
     assert "60 minutes ago" in archived(tmp_path)[0]
 
 
-def test_retention_and_earlier_histories_are_no_problem(tmp_path: Path) -> None:
+def test_retention_gaps_and_superseded_backups_cause_no_warning(tmp_path: Path) -> None:
     FakeHistory(tmp_path, 7, T).window(400 * DAY, 390 * DAY).finish(verify_error="old")
     FakeHistory(tmp_path, 7, T, 2).retained_year().finish()
     FakeHistory(tmp_path, 8, T, 3).finish()
@@ -115,13 +115,13 @@ def test_only_recent_gaps_are_reported(tmp_path: Path, reason: str, cause: str) 
     assert cause in text
 
 
-def test_archive_without_a_snapshot(tmp_path: Path) -> None:
+def test_archive_without_a_snapshot_is_reported_after_a_grace_period(tmp_path: Path) -> None:
     FakeHistory(tmp_path, 7, T).finish(None)
     assert archived(tmp_path, uptime_s=600) == []
     assert "no snapshot yet" in archived(tmp_path)[0]
 
 
-def test_corrupt_record_and_failed_verification(tmp_path: Path) -> None:
+def test_corrupt_record_and_failed_verification_are_reported(tmp_path: Path) -> None:
     history = FakeHistory(tmp_path, 7, T).window(DAY, 1).finish(verify_error="hash mismatch")
     history.write(horizon_name(history.name), b"{")
     corrupt, failed = archived(tmp_path)
@@ -129,7 +129,7 @@ def test_corrupt_record_and_failed_verification(tmp_path: Path) -> None:
     assert failed.endswith("failed: hash mismatch")
 
 
-def test_missing_archive_and_archive_of_another_cluster(tmp_path: Path) -> None:
+def test_missing_archive_and_archive_of_another_cluster_are_reported(tmp_path: Path) -> None:
     assert archived(tmp_path / "absent", uptime_s=DAY)[0].endswith("absent: no such directory")
     FakeHistory(tmp_path, 0xAB, T).window(DAY, 1).finish()
     assert archived(tmp_path, uptime_s=DAY)[0].endswith("no backup of this cluster (7), only of ab")

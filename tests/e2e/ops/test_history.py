@@ -17,7 +17,7 @@ from quorate.testing import EmbeddedMember
 from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running
 
 
-def test_values_are_shown_as_what_they_are() -> None:
+def test_values_are_rendered_as_text_json_yaml_or_hex() -> None:
     assert (render(b"").form, render(b"").text) == (TEXT, "")
     assert (render(b"plain").form, render(b"plain").text) == (TEXT, "plain\n")
     assert (render(b'{"a":[1]}').form, render(b'{"a":[1]}').text) == (JSON, '{\n  "a": [\n    1\n  ]\n}\n')
@@ -41,7 +41,7 @@ def test_values_are_shown_as_what_they_are() -> None:
         (b"\0\1", b"\0\2", ["-00000000: 0001", "+00000000: 0002"]),
     ],
 )
-def test_a_difference_is_never_empty(old: bytes, new: bytes, changed: list[str]) -> None:
+def test_diff_is_empty_only_for_equal_values(old: bytes, new: bytes, changed: list[str]) -> None:
     lines = [line for line in difference(old, new, "old", "new")[2:] if line[0] in "+-"]
     assert [line.partition("  ")[0] if ": " in line and "0000" in line else line for line in lines] == changed
 
@@ -49,19 +49,19 @@ def test_a_difference_is_never_empty(old: bytes, new: bytes, changed: list[str])
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
-def test_every_revision_that_is_left(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Random puts and deletions, now and then a compaction: what is found is what was written.
+def test_history_returns_every_uncompacted_revision(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After random puts, deletes and a compaction, the history equals what was written.
 
-    Without a watch from back then, for which a real member reads all values since before it serves the next write.
+    It must not use a watch from an old revision, because upstream etcd blocks writes while it reads those events.
     """
     monkeypatch.setattr(Client, "watch", None)
-    dice = random.Random(7)
+    rng = random.Random(7)
     keys = [b"a", b"b", b"c/\0"]
     written: dict[bytes, list[Revision]] = {key: [] for key in keys}
     compacted = 0
 
-    def left(key: bytes) -> list[Revision]:
-        """Return what a key should have left: what is newer than the compaction, and the value as of then."""
+    def retained(key: bytes) -> list[Revision]:
+        """Return the revisions of a key that are newer than the compaction, and the one that was current then."""
         newest = written[key][::-1]
         kept = [step for step in newest if step.mod_revision > compacted]
         older = newest[len(kept) : len(kept) + 1]
@@ -72,26 +72,26 @@ def test_every_revision_that_is_left(kind: str, monkeypatch: pytest.MonkeyPatch)
         async with Client(member.endpoint) as client:
             lease = (await client.lease_grant(600)).ID
             for number in range(300):
-                key = dice.choice(keys)
+                key = rng.choice(keys)
                 last = written[key][-1] if written[key] else Revision(DELETE, 0)
-                if dice.random() < 0.2 and last.kind == PUT:
+                if rng.random() < 0.2 and last.kind == PUT:
                     revision = (await client.delete(key)).header.revision
                     written[key].append(Revision(DELETE, revision))
                 else:
-                    value, held = b"%d" % number, dice.choice([0, lease])
+                    value, held = b"%d" % number, rng.choice([0, lease])
                     revision = (await client.put(key, value, lease=held)).header.revision
                     created = last.create_revision or revision
                     written[key].append(Revision(PUT, revision, last.version + 1, created, held, value))
                 if number == 150:
-                    compacted = revision - dice.randrange(20)
+                    compacted = revision - rng.randrange(20)
                     await client.compact(compacted, physical=True)
             for key in keys:
                 found = await history(client, key, limit=1000, since=1)
                 assert not found.more
                 assert found.searched == 0
-                # Whether a deletion at the very compaction is kept differs between versions.
+                # Only some etcd versions keep a deletion at exactly the compacted revision.
                 assert [step for step in found.revisions if step != Revision(DELETE, compacted)] == [
-                    step for step in left(key) if step != Revision(DELETE, compacted)
+                    step for step in retained(key) if step != Revision(DELETE, compacted)
                 ]
                 few = await history(client, key, limit=5)
                 assert (few.revisions, few.more) == (found.revisions[:5], True)
@@ -110,8 +110,8 @@ def test_every_revision_that_is_left(kind: str, monkeypatch: pytest.MonkeyPatch)
         asyncio.run(work(member))
 
 
-def test_a_request_holds_as_many_long_names_as_members_take(etcd: EmbeddedMember) -> None:
-    """Each read in it has the key's name."""
+def test_history_of_a_long_key_stays_within_the_request_size_limit(etcd: EmbeddedMember) -> None:
+    """Every range in a batched transaction repeats the key."""
 
     async def work() -> None:
         async with Client(etcd.endpoint) as client:
@@ -124,12 +124,12 @@ def test_a_request_holds_as_many_long_names_as_members_take(etcd: EmbeddedMember
     asyncio.run(work())
 
 
-def etcdctl(member: Member, *words: str) -> subprocess.CompletedProcess[str]:
-    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *words)
+def etcdctl(member: Member, *args: str) -> subprocess.CompletedProcess[str]:
+    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *args)
 
 
 @pytest.mark.process
-def test_the_command() -> None:
+def test_history_command_prints_revisions_diffs_and_errors() -> None:
     with running("quorate") as member:
         for value in ("one\ntwo", "one\n2"):
             etcdctl(member, "put", "a", value)
@@ -146,11 +146,11 @@ def test_the_command() -> None:
         changed = "--- revision 2\n+++ revision 3\n@@ -1,2 +1,2 @@\n one\n-two\n+2\n"
         assert etcdctl(member, "history", "a", "--diff=3").stdout == changed
         assert etcdctl(member, "history", "a", "--diff=2..3").stdout == changed
-        told = json.loads(etcdctl(member, "history", "a", "--limit=1", "-w", "json").stdout)
-        assert (told["key"], told["more"]) == ("YQ==", True)
+        result = json.loads(etcdctl(member, "history", "a", "--limit=1", "-w", "json").stdout)
+        assert (result["key"], result["more"]) == ("YQ==", True)
         newest = {"type": "PUT", "mod_revision": 5, "create_revision": 5, "version": 1, "lease": 0, "value": "YWdhaW4="}
-        told["history"][0].pop("written", None)
-        assert told["history"] == [newest]
+        result["history"][0].pop("written", None)
+        assert result["history"] == [newest]
         assert etcdctl(member, "history", "b").stdout == (
             "no revisions found: the key never existed, or was deleted before the last compaction\n"
         )

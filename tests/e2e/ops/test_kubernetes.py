@@ -18,7 +18,7 @@ from quorate.ops.keys.kubernetes import PROTOBUF, UnreadableError, read_value
 from quorate.ops.keys.rendering import as_yaml, difference, document
 from tests.support.oracle import QUORATE_ETCDCTL, run, running
 
-# Kinds that the API server speaks of, and never stores.
+# Kinds that occur in the Kubernetes API, but are never stored in etcd.
 NEVER_STORED = (
     "APIGroup", "APIVersions", "CreateOptions", "DeleteOptions", "GetOptions", "ListOptions", "PatchOptions", "Status",
     "UpdateOptions", "WatchEvent",
@@ -46,7 +46,7 @@ SECRET = stored(
 )
 
 
-def test_a_secret() -> None:
+def test_secret_is_rendered_as_yaml() -> None:
     assert document(SECRET, 7) == (
         "apiVersion: v1\n"
         "data:\n"
@@ -62,10 +62,11 @@ def test_a_secret() -> None:
     )
 
 
-def test_what_go_leaves_out_and_what_it_shows_empty() -> None:
+def test_absent_messages_are_omitted_and_empty_ones_are_shown() -> None:
     spec = message_field(2, message_field(1, varint_field(3, 80)))
     shown = {"apiVersion": "v1", "kind": "Service", "spec": {"ports": [{"port": 80, "targetPort": 0}]}}
-    assert read_value(stored("v1", "Service", spec)) == shown  # whoever wrote it knew no other fields
+    # Metadata and status are absent from the stored message.
+    assert read_value(stored("v1", "Service", spec)) == shown
     empty = message_field(1, b"") + message_field(3, message_field(1, b""))
     shown |= {"metadata": {}, "status": {"loadBalancer": {}}}
     assert read_value(stored("v1", "Service", spec + empty)) == shown
@@ -92,7 +93,7 @@ def test_what_go_leaves_out_and_what_it_shows_empty() -> None:
         (SECRET[:-3], "# corrupt Kubernetes object: protobuf: field longer than its message\n"),
     ],
 )
-def test_other_values(value: bytes, shown: str) -> None:
+def test_non_kubernetes_and_undecodable_values_are_rendered_as_yaml(value: bytes, shown: str) -> None:
     assert document(value) == shown
 
 
@@ -110,12 +111,12 @@ def test_corruption_is_reported_and_never_crashes_the_reader() -> None:
         ("resource.k8s.io/v1beta1", "ResourceClaim", "resource.k8s.io/v1beta1"),  # has other fields than v1
     ],
 )
-def test_an_earlier_version_is_shown_as_the_final_one(written: str, kind: str, shown: str) -> None:
+def test_beta_api_version_is_shown_as_v1_if_the_fields_are_equal(written: str, kind: str, shown: str) -> None:
     value = stored(written, kind, message_field(1, bytes_field(1, b"a")))
     assert document(value).startswith(f"apiVersion: {shown}\n")
 
 
-def test_managed_fields_show_only_where_nothing_else_has_changed() -> None:
+def test_diff_shows_managed_fields_only_if_nothing_else_changed() -> None:
     old, new = [
         json.dumps({"apiVersion": "a/v1", "kind": "A", "metadata": {"managedFields": [manager], "name": name}}).encode()
         for manager, name in (("one", "old"), ("two", "old"))
@@ -127,8 +128,8 @@ def test_managed_fields_show_only_where_nothing_else_has_changed() -> None:
     ]
 
 
-def test_what_an_api_server_has_stored_is_shown_as_kubectl_shows_it() -> None:
-    """tests/compat/kubernetes/record.py has written down both, of a real one: 56 kinds."""
+def test_recorded_objects_are_rendered_as_kubectl_renders_them() -> None:
+    """tests/compat/kubernetes/record.py recorded the stored values and kubectl's output for 56 kinds."""
     recorded = json.loads(gzip.decompress(Path(__file__).with_name("kubernetes_values.json.gz").read_bytes()))
     assert len(recorded) > 50
     for key, revision, value, shown in recorded:
@@ -140,9 +141,9 @@ def test_what_an_api_server_has_stored_is_shown_as_kubectl_shows_it() -> None:
 def samples() -> Path:
     """The folder in which Kubernetes keeps one filled object of each kind, as protobuf and as YAML."""
     if not shutil.which("go"):
-        pytest.skip("there is no Go to fetch k8s.io/api with")
-    words = ["go", "mod", "download", "-json", "k8s.io/api@v0.37.4"]
-    done = subprocess.run(words, capture_output=True, cwd="/", check=False, timeout=120)
+        pytest.skip("Go is needed to fetch k8s.io/api")
+    args = ["go", "mod", "download", "-json", "k8s.io/api@v0.37.4"]
+    done = subprocess.run(args, capture_output=True, cwd="/", check=False, timeout=120)
     if done.returncode:
         pytest.skip("k8s.io/api cannot be fetched")
     return Path(json.loads(done.stdout)["Dir"], "testdata/HEAD")
@@ -160,8 +161,8 @@ def test_every_stored_kind_is_shown_as_kubernetes_itself_does(samples: Path) -> 
 def test_etcdctl_shows_a_document_for_each_key() -> None:
     with running("quorate") as member:
 
-        def ctl(*words: str) -> tuple[int, str, str]:
-            done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *words)
+        def ctl(*args: str) -> tuple[int, str, str]:
+            done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *args)
             return done.returncode, done.stdout, done.stderr
 
         ctl("put", "a", '{"x":1}')

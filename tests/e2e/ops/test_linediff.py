@@ -1,4 +1,4 @@
-"""What has changed between two texts: right whatever they are, and found in bounded time."""
+"""The line diff is correct for any two texts, and takes bounded time."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from quorate.ops.keys.rendering import difference
 
 
 def patched(old: str, hunks: list[str]) -> list[str]:
-    """Return the lines that a diff makes of a text."""
+    """Apply a diff to a text, and return the resulting lines."""
     lines, done, at = old.splitlines(), [], 0
     for line in hunks:
         if line[0] == "@":
@@ -40,30 +40,30 @@ def changed(hunks: list[str]) -> int:
 
 
 @pytest.mark.parametrize("steps", [linediff.STEPS_MAX, 20, 0])
-def test_a_diff_leads_from_one_text_to_the_other(steps: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also when there is no time left to look for the shortest one."""
+def test_applying_the_diff_to_the_old_text_gives_the_new_text(steps: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This also holds when the search for the shortest diff reaches its step limit."""
     monkeypatch.setattr(linediff, "STEPS_MAX", steps)
-    dice = random.Random(1)
+    rng = random.Random(1)
     for _ in range(1000):
-        letters = dice.choice(["ab", "abcdef", [str(number) for number in range(50)]])
-        old = dice.choices(letters, k=dice.randrange(30))
+        letters = rng.choice(["ab", "abcdef", [str(number) for number in range(50)]])
+        old = rng.choices(letters, k=rng.randrange(30))
         new = list(old)
-        for _ in range(dice.randrange(6)):
-            at = dice.randrange(len(new) + 1)
-            new[at : at + dice.randrange(3)] = dice.choices(letters, k=dice.randrange(3))
-        hunks = changes("\n".join(old), "\n".join(new), dice.randrange(4))
+        for _ in range(rng.randrange(6)):
+            at = rng.randrange(len(new) + 1)
+            new[at : at + rng.randrange(3)] = rng.choices(letters, k=rng.randrange(3))
+        hunks = changes("\n".join(old), "\n".join(new), rng.randrange(4))
         assert patched("\n".join(old), hunks) == new
         assert bool(hunks) == (old != new)
 
 
-def test_it_is_written_as_difflib_writes_it() -> None:
+def test_output_matches_difflib_unified_diff() -> None:
     old = "".join([f"{number}\n" for number in range(60)])
     for new in ("", old.replace("5\n", "five\n"), old + "60\n", "-1\n" + old, old.replace("30\n31\n", "")):
         assert changes(old, new, 3) == list(unified_diff(old.splitlines(), new.splitlines(), lineterm=""))[2:]
 
 
 def lines_run(act: Callable[[], Any]) -> int:
-    """Return how many lines of Python something takes: a measure of time that is always the same."""
+    """Return how many lines of Python a call executes, as a deterministic measure of its time."""
     count = 0
 
     def trace(frame: FrameType, event: str, argument: Any) -> Any:
@@ -95,8 +95,8 @@ def test_twice_as_many_changes_take_twice_the_time() -> None:
 
 
 @pytest.mark.parametrize("letters", ["ab", [str(number) for number in range(500)]])
-def test_texts_with_nothing_in_common_but_their_lines(letters: Any) -> None:
-    """The fewest changes between such texts take the square of their length to find."""
-    dice = random.Random(1)
-    old, new = ["\n".join(dice.choices(letters, k=40_000)) for _ in range(2)]
+def test_diff_of_randomly_ordered_lines_takes_bounded_time(letters: Any) -> None:
+    """Finding the shortest diff of such texts would take quadratic time."""
+    rng = random.Random(1)
+    old, new = ["\n".join(rng.choices(letters, k=40_000)) for _ in range(2)]
     assert lines_run(lambda: changes(old, new, 3)) < 10 * linediff.STEPS_MAX

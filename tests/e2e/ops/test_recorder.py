@@ -1,4 +1,4 @@
-"""What the recorder keeps of a cluster: rates, durations, leaders, and members that fall silent."""
+"""The recorder that samples a cluster for `top` and the console: rates, latencies, leaders and down members."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from quorate.ops.probe.sampler import Reading, Sampler
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from tests.e2e.cluster.harness import cluster
-from tests.e2e.ops.front import front
+from tests.e2e.ops.load_balancer import load_balancer
 from tests.e2e.tls.certs import Authority
 from tests.support.oracle import free_port
 
 
 async def settled(recording: Recorder, members: int) -> Moment:
-    """Return the first moment for which all had the time to answer."""
+    """Return the first sample in which every member has responded or timed out."""
     moment = await recording.next()
     while len(moment.members) < members or moment.loading:
         moment = await recording.next(moment)
@@ -43,29 +43,29 @@ def test_a_quantile_lies_within_its_bucket() -> None:
     assert Histogram({1: 0, math.inf: 0}).quantile(0.99) is None
     later = Histogram({1: 0, 2: 50, 4: 120, math.inf: 120})
     assert later.since(found).quantile(0.5) == 3
-    assert found.since(later).count == 100  # the member has started anew
+    assert found.since(later).count == 100  # lower counts mean that the member has restarted
 
 
-def test_metrics_add_up() -> None:
+def test_metric_values_are_summed_over_labels() -> None:
     text = 'a{x="1",y="2"} 3\na{x="1",y="3"} 4\nb 1e+06\nh_bucket{x="1",le="1"} 2\nh_bucket{x="2",le="+Inf"} 3\n'
     found = Metrics(text)
     assert (found.value("a"), found.value("b"), found.value("c")) == (7, 1e6, 0)
     assert (found.histogram("h").count, found.histogram("h", 'x="1"').count) == (3, 0)
 
 
-def test_metrics_say_whose_they_are() -> None:
+def test_metrics_are_matched_to_a_member_by_server_id() -> None:
     found = Metrics('etcd_server_id{server_id="8e9e05c52164694d"} 1\n')
     assert (found.is_from(0x8E9E05C52164694D), found.is_from(1), Metrics("").is_from(1)) == (True, False, True)
 
 
-def test_only_the_second_sample_comes_sooner(monkeypatch: pytest.MonkeyPatch) -> None:
-    """However few moments are kept."""
+def test_only_the_first_sampling_interval_is_shortened(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This must hold even if the recorder retains no earlier samples."""
     pauses = []
-    really_sleep = asyncio.sleep
+    original_sleep = asyncio.sleep
 
     async def sleep(seconds: float) -> None:
         pauses.append(seconds)
-        await really_sleep(0)
+        await original_sleep(0)
 
     monkeypatch.setattr(recorder.asyncio, "sleep", sleep)
 
@@ -131,8 +131,8 @@ def test_waiter_gets_the_exception_of_the_recorder(monkeypatch: pytest.MonkeyPat
         asyncio.run(asyncio.wait_for(work(), 5))
 
 
-def test_certificates_that_are_being_renewed_end_nothing(etcd: EmbeddedMember, tmp_path: Path) -> None:
-    """The certificate is there before its key, and somebody joins in between."""
+def test_sampler_recovers_from_a_half_renewed_certificate(etcd: EmbeddedMember, tmp_path: Path) -> None:
+    """A member joins after the new certificate is written, but before its key is."""
     authority = Authority(tmp_path)
     old, new = authority.issue("old"), authority.issue("new")
     endpoint = f"http://{etcd.endpoint}"
@@ -141,14 +141,14 @@ def test_certificates_that_are_being_renewed_end_nothing(etcd: EmbeddedMember, t
 
     async def work() -> None:
         assert await find_endpoints(access, [member], {1: endpoint}) == {1: endpoint}
-        asking = Sampler(access, endpoint)
+        poller = Sampler(access, endpoint)
         errors = []
         for _ in range(2):
-            await asking.ask()
-            errors.append(asking.latest().error)
+            await poller.ask()
+            errors.append(poller.latest().error)
             old.key.write_bytes(new.key.read_bytes())
         assert errors == [f"{new.cert}, {old.key}: tls: private key does not match public key", ""]
-        await asking.close()
+        await poller.close()
 
     asyncio.run(work())
 
@@ -166,25 +166,27 @@ def test_connected_member_without_urls_has_started() -> None:
 
 
 def test_partitioned_member_does_not_count_toward_quorum() -> None:
-    well = [Reading("", id=number, leader=1, read_s=0.001) for number in (1, 2, 3)]
-    assert Moment(0, tuple(well)).margin == 1
-    assert Moment(0, tuple([replace(each, read_s=None) for each in well])).margin == -1  # they agree on nothing
-    assert Moment(0, (*well[:2], Reading("", id=3))).margin == 0
-    assert Moment(0, (*well[:2], Reading("", id=3, leader=1))).margin == 0  # its disk hangs
-    assert Moment(0, (*well[:2], Reading("", "refused", id=3))).margin == 1
-    assert Moment(0, (*well[:2], Reading("", "refused", down=True, id=3))).margin == 0
+    healthy = [Reading("", id=number, leader=1, read_s=0.001) for number in (1, 2, 3)]
+    assert Moment(0, tuple(healthy)).margin == 1
+    # No member can serve a linearizable read.
+    assert Moment(0, tuple([replace(each, read_s=None) for each in healthy])).margin == -1
+    assert Moment(0, (*healthy[:2], Reading("", id=3))).margin == 0
+    # Member 3 has a leader but serves no reads, as with a hung disk.
+    assert Moment(0, (*healthy[:2], Reading("", id=3, leader=1))).margin == 0
+    assert Moment(0, (*healthy[:2], Reading("", "refused", id=3))).margin == 1
+    assert Moment(0, (*healthy[:2], Reading("", "refused", down=True, id=3))).margin == 0
 
 
-def test_growth_is_seen_through_compactions() -> None:
+def test_database_growth_is_measured_across_compactions() -> None:
     recorder = Recorder(Access(["a:1"]))
     assert recorder.growth("a:1") is None
-    for minute in range(60):  # every five minutes most of it is given up; 100 bytes a minute stay
+    for minute in range(60):  # a compaction every five minutes leaves a net growth of 100 bytes per minute
         reading = Reading("a:1", in_use=10_000 + 100 * minute + 1000 * (minute % 5))
         recorder.moments.append(Moment(60.0 * minute, (reading,)))
     assert recorder.growth("a:1") == Growth(4000, 2400)
 
 
-def test_what_was_loaded_at_once_is_no_growth() -> None:
+def test_single_bulk_load_does_not_count_as_growth() -> None:
     recorder = Recorder(Access(["a:1"]))
     for minute in range(60):
         recorder.moments.append(Moment(60.0 * minute, (Reading("a:1", in_use=1 + 10_000_000 * (minute > 10)),)))
@@ -196,7 +198,7 @@ def test_what_was_loaded_at_once_is_no_growth() -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
-def test_an_eventful_minute(kind: str) -> None:
+def test_recorder_tracks_writes_a_paused_member_a_leader_change_and_a_crash(kind: str) -> None:
     with cluster([kind] * 3) as made:
         first = made.leader()
         second, third = made.followers()
@@ -223,10 +225,10 @@ def test_an_eventful_minute(kind: str) -> None:
 
                 assert third.process is not None
                 third.process.send_signal(signal.SIGSTOP)
-                begun_s = time.monotonic()
-                while not moment.members[int(third.name[1]) - 1].down:  # first for us, then for the others, too
+                started_s = time.monotonic()
+                while not moment.members[int(third.name[1]) - 1].down:  # wait until the paused member counts as down
                     moment = await recorder.next(moment)
-                assert time.monotonic() - begun_s < 12
+                assert time.monotonic() - started_s < 12
                 assert moment.margin == 0
                 assert sum(bool(each.error) for each in moment.members) == 1
                 third.process.send_signal(signal.SIGCONT)
@@ -248,13 +250,16 @@ def test_an_eventful_minute(kind: str) -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_one_address_for_several_members(kind: str) -> None:
-    """A load balancer leads elsewhere each time; what members advertise does not."""
+def test_advertised_urls_are_used_instead_of_a_load_balancer(kind: str) -> None:
+    """A load balancer picks another member for each connection, but an advertised URL always reaches the same one."""
     with cluster([kind] * 3) as made:
 
         async def work() -> None:
             backends = itertools.cycle(made.members)
-            async with front(backends) as port, Recorder(Access([f"127.0.0.1:{port}"]), interval_s=0.5) as recording:
+            async with (
+                load_balancer(backends) as port,
+                Recorder(Access([f"127.0.0.1:{port}"]), interval_s=0.5) as recording,
+            ):
                 moment = await recording.next()
                 assert [each.endpoint for each in moment.members] == [each.url for each in made.members]
 
@@ -264,8 +269,10 @@ def test_one_address_for_several_members(kind: str) -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_all_members_advertise_one_address(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As behind one Service of Kubernetes: whoever was met anywhere is not down, nor who was not met."""
+def test_members_that_share_an_advertised_url_are_not_reported_as_down(
+    kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Behind one Kubernetes Service, a connection may reach any member, and some members may never be reached."""
     port = free_port()
     url = f"http://127.0.0.1:{port}"
 
@@ -275,19 +282,19 @@ def test_all_members_advertise_one_address(kind: str, monkeypatch: pytest.Monkey
     with cluster([kind] * 3, [f"--advertise-client-urls={url}"]) as made:
 
         async def work() -> None:
-            # It is always another one that answers than who was looked for, and one is never met.
+            # Each connection reaches a different member than intended, and the third member is never reached.
             first, second, third = sorted(made.members, key=lambda each: int(made.id_of(each), 16))
             for scrape in (sampler.scrape, no_metrics):
                 with monkeypatch.context() as patch:
                     patch.setattr(sampler, "scrape", scrape)
                     backends = itertools.chain([second, second], itertools.repeat(first))
-                    async with front(backends, port=port), Recorder(Access([url]), interval_s=0.1) as recording:
+                    async with load_balancer(backends, port=port), Recorder(Access([url]), interval_s=0.1) as recording:
                         moment = await settled(recording, 3)
                 assert (moment.margin, [each.down for each in moment.members]) == (1, [False] * 3)
                 assert [each.name for each in moment.members if each.error] == [third.name]
 
             direct = Access([each.url for each in made.members])
-            async with front(itertools.repeat(first), port=port):
+            async with load_balancer(itertools.repeat(first), port=port):
                 async with Recorder(direct, interval_s=0.1) as recording:
                     moment = await settled(recording, 3)
                 assert [(each.endpoint, each.error) for each in moment.members] == [

@@ -1,4 +1,4 @@
-"""`etcdctl du`: bytes and keys by the levels of their names."""
+"""`etcdctl du`: bytes and key counts per key prefix."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ KEYS = st.dictionaries(st.text("ab/", max_size=8).map(str.encode), st.integers(0
 
 
 @given(KEYS, st.sampled_from([b"", b"a", b"a/"]))
-def test_each_level_has_what_begins_with_its_name(keys: dict[bytes, int], prefix: bytes) -> None:
+def test_each_prefix_totals_the_keys_under_it(keys: dict[bytes, int], prefix: bytes) -> None:
     usage = Usage(prefix)
     inside = {key: size for key, size in keys.items() if key.startswith(prefix)}
     for key, size in inside.items():
@@ -40,7 +40,7 @@ def test_each_level_has_what_begins_with_its_name(keys: dict[bytes, int], prefix
         assert level.largest == max(own.values(), default=0)
 
 
-def test_levels_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_tracked_prefixes_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(space, "LEVELS_MAX", 5)
     usage = Usage(b"")
     for number in range(100):
@@ -49,8 +49,8 @@ def test_levels_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(usage.top.below) == 4
 
 
-def test_a_stray_key_does_not_hide_what_is_below() -> None:
-    """Kubernetes has its objects below /registry/, and one key that is below nothing."""
+def test_dominant_prefix_is_expanded_despite_a_key_outside_it() -> None:
+    """Kubernetes stores its objects under /registry/, and one key outside any prefix."""
     usage = Usage(b"")
     for name, size in {b"/registry/pods/a": 900, b"/registry/pods/b": 900, b"/registry/leases/a": 900}.items():
         usage.add(name, size)
@@ -60,15 +60,15 @@ def test_a_stray_key_does_not_hide_what_is_below() -> None:
     assert [each.name for each in usage.rows(1)] == [b"/registry/pods/", b"/registry/leases/", b"/calico/"]
 
 
-def test_no_depth_is_too_much() -> None:
+def test_very_deep_key_and_huge_depth_are_handled() -> None:
     usage = Usage(b"")
     usage.add(b"/" * 5000, 1)
     usage.add(b"b", 10_000_000)
-    assert len(list(usage.rows(2**40))) == 1024  # no longer name is told apart
+    assert len(list(usage.rows(2**40))) == 1024  # prefixes are tracked up to a length of 1024 bytes
 
 
-def test_a_stray_key_beside_a_deep_tree(etcd: EmbeddedMember) -> None:
-    """Our members tell no more levels than they are asked for."""
+def test_deep_dominant_prefix_is_expanded_on_a_quorate_member(etcd: EmbeddedMember) -> None:
+    """A Quorate member returns only the requested depth, so du must request the deeper prefixes too."""
 
     async def work() -> None:
         async with Client(etcd.endpoint) as client:
@@ -88,14 +88,14 @@ def test_a_stray_key_beside_a_deep_tree(etcd: EmbeddedMember) -> None:
     asyncio.run(work())
 
 
-def test_a_name_cannot_forge_lines() -> None:
+def test_control_characters_in_key_names_are_not_printed() -> None:
     usage = Usage(b"")
     usage.add(b"/x/\n0 B\x1b[2J/y", 1)
     assert as_text(usage, list(usage.rows(1))).splitlines()[1].endswith("  /x/.0 B.[2J/")
 
 
-def test_a_member_that_is_not_there_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The patience with one that counts is for those that answer."""
+def test_du_fails_quickly_if_the_member_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The long timeout for counting applies only after the member has responded."""
 
     async def work() -> None:
         async with Client("127.0.0.1:1", timeout_s=0.1) as client:
@@ -106,32 +106,32 @@ def test_a_member_that_is_not_there_is_not_waited_for(monkeypatch: pytest.Monkey
     asyncio.run(work())
 
 
-def present(usage: Usage) -> dict[bytes, tuple[int, int, int]]:
-    """Return what there is now, which everybody can tell."""
+def live_usage(usage: Usage) -> dict[bytes, tuple[int, int, int]]:
+    """Return the usage of each prefix without history, which both Quorate and upstream etcd can report."""
     return {each.name: (each.keys, each.size, each.largest) for each in [usage.top, *usage.rows(2)]}
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_it_is_what_was_written(kind: str) -> None:
-    """Through random changes, compactions and a restart, whoever adds up."""
-    dice = random.Random(3)
+def test_measured_usage_matches_the_written_data(kind: str) -> None:
+    """The usage is compared after random writes, compactions and a restart."""
+    rng = random.Random(3)
     names = [f"{first}/{second}/{third}".encode() for first in "ab" for second in "cd" for third in range(30)]
     written: dict[bytes, int] = {}
 
     async def change(client: Client) -> None:
         for _ in range(60):
-            key = dice.choice(names)
-            if dice.random() < 0.3:
+            key = rng.choice(names)
+            if rng.random() < 0.3:
                 await client.delete(key)
                 written.pop(key, None)
             else:
-                written[key] = dice.randrange(2000)
+                written[key] = rng.randrange(2000)
                 await client.put(key, b"x" * written[key])
-        if dice.random() < 0.5:
+        if rng.random() < 0.5:
             revision = (await client.range("a", count_only=True)).header.revision
-            await client.compact(revision - dice.randrange(20), physical=True)
+            await client.compact(revision - rng.randrange(20), physical=True)
 
     async def compare(client: Client) -> None:
         for prefix in (b"", b"a/", b"a/c", b"b/d/", b"x/"):
@@ -141,15 +141,15 @@ def test_it_is_what_was_written(kind: str) -> None:
                     expected.add(key, size)
             found = Usage(prefix)
             await measure(client, found, 2)
-            assert present(found) == present(expected)
+            assert live_usage(found) == live_usage(expected)
             assert found.has_history == (kind == "quorate")
 
     async def work(member: Member) -> None:
         async with Client(member.endpoint) as client:
-            for turn in range(6):
+            for round_number in range(6):
                 await change(client)
                 await compare(client)
-                if turn == 3:
+                if round_number == 3:
                     await asyncio.to_thread(member.kill)
                     await asyncio.to_thread(member.start)
                     await compare(client)
@@ -158,14 +158,14 @@ def test_it_is_what_was_written(kind: str) -> None:
         asyncio.run(work(member))
 
 
-class Other:
-    """A member of another make, which notes how many keys its pages have and how many it has counted for them."""
+class FakeUpstream:
+    """A fake client of upstream etcd. It records the size of each page, and how many keys the server would count."""
 
     def __init__(self, sizes: dict[bytes, int], in_use: int = 1 << 30) -> None:
         self.sizes, self.keys, self.in_use = sizes, sorted(sizes), in_use
         self.pages: list[int] = []
         self.counted = 0
-        self.patient = True
+        self.serves_large_pages = True
 
     async def status(self) -> rpc_pb2.StatusResponse:
         return rpc_pb2.StatusResponse(dbSizeInUse=self.in_use)
@@ -179,15 +179,15 @@ class Other:
         first = bisect.bisect_left(self.keys, start)
         last = len(self.keys) if end == b"\0" else bisect.bisect_left(self.keys, end)
         self.counted += last - first
-        answer = rpc_pb2.RangeResponse(count=last - first, more=not count_only and first + limit < last)
+        response = rpc_pb2.RangeResponse(count=last - first, more=not count_only and first + limit < last)
         if not count_only:
             found = self.keys[first : min(first + limit, last)]
-            if not self.patient and sum(self.sizes[key] for key in found) > 10_000:
+            if not self.serves_large_pages and sum(self.sizes[key] for key in found) > 10_000:
                 raise DeadlineError("context deadline exceeded", maybe_applied=False)
             self.pages.append(len(found))
             for key in found:
-                answer.kvs.add(key=key, value=bytes(self.sizes[key]))
-        return answer
+                response.kvs.add(key=key, value=bytes(self.sizes[key]))
+        return response
 
     def measured(self, prefix: bytes = b"") -> Usage:
         usage = Usage(prefix)
@@ -195,37 +195,39 @@ class Other:
         return usage
 
 
-def test_pages_of_small_databases_are_few() -> None:
-    member = Other({b"%09d" % number: 1000 for number in range(20_000)}, in_use=30_000_000)
+def test_small_database_is_read_in_few_pages() -> None:
+    member = FakeUpstream({b"%09d" % number: 1000 for number in range(20_000)}, in_use=30_000_000)
     assert member.measured().top.keys == 20_000
     assert len(member.pages) < 30
 
 
-def test_no_page_is_large_whatever_comes() -> None:
-    """After many small values there may be many large ones. Each page has a member count what it is asked for."""
+def test_large_database_is_read_in_small_pages_of_narrow_ranges() -> None:
+    """Large values may follow many small ones. For each page, the server counts all keys of the requested range."""
     names = [b"/registry/events/default/%06d" % number for number in range(100_000)]
-    member = Other(dict.fromkeys(names, 10) | {b"/registry/secrets/%03d" % number: 20_000 for number in range(300)})
+    member = FakeUpstream(
+        dict.fromkeys(names, 10) | {b"/registry/secrets/%03d" % number: 20_000 for number in range(300)}
+    )
     assert member.measured().top.keys == 100_300
     assert max(member.pages) == 100
     assert len(member.pages) < 1300
     assert member.counted < 50 * 100_300
 
 
-def test_no_letter_that_all_names_share_is_counted_by_itself() -> None:
+def test_long_common_prefix_does_not_cause_a_count_per_character() -> None:
     names = [b"/registry/events/default/a-deployment-with-a-long-name-%06d" % number for number in range(20_000)]
-    member = Other(dict.fromkeys(names, 10))
+    member = FakeUpstream(dict.fromkeys(names, 10))
     assert member.measured().top.keys == 20_000
     assert member.counted < 20 * 20_000
 
 
-def test_a_page_that_does_not_come_in_time_is_asked_for_in_parts() -> None:
-    member = Other({b"%03d" % number: 10 if number < 400 else 9000 for number in range(500)})
-    member.patient = False
+def test_page_that_times_out_is_retried_in_smaller_pages() -> None:
+    member = FakeUpstream({b"%03d" % number: 10 if number < 400 else 9000 for number in range(500)})
+    member.serves_large_pages = False
     assert member.measured().top.keys == 500
 
 
-def test_a_member_that_is_still_counting_is_not_read() -> None:
-    class Slow(Other):
+def test_timeout_of_the_space_rpc_does_not_fall_back_to_a_full_scan() -> None:
+    class Slow(FakeUpstream):
         async def space(self, *_: object, **__: object) -> None:
             raise DeadlineError("context deadline exceeded", maybe_applied=False)
 
@@ -242,26 +244,26 @@ def test_each_key_is_read_once(sizes: dict[bytes, int], prefix: bytes) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(space, "PAGES", 2)
         patch.setattr(space, "FIRST", 1)
-        top = Other(sizes).measured(prefix).top
+        top = FakeUpstream(sizes).measured(prefix).top
     assert (top.keys, top.size) == (len(inside), sum(len(key) + size for key, size in inside.items()))
 
 
 @pytest.mark.process
 @pytest.mark.oracle
-def test_pages_are_small_from_the_first_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_page_of_large_values_stays_near_the_size_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     pages = []
 
     async def work(member: Member) -> None:
         async with Client(member.endpoint) as client:
             for number in range(150):
                 await client.put(f"/helm/{number:03}", b"x" * 100_000)
-            ask = client.range
+            original_range = client.range
 
-            async def watched(*words: Any, **more: Any) -> Any:
-                pages.append(await ask(*words, **more))
+            async def recording_range(*args: Any, **more: Any) -> Any:
+                pages.append(await original_range(*args, **more))
                 return pages[-1]
 
-            monkeypatch.setattr(client, "range", watched)
+            monkeypatch.setattr(client, "range", recording_range)
             usage = Usage(b"")
             await measure(client, usage, 1)
             assert usage.top.keys == 150
@@ -274,16 +276,16 @@ def test_pages_are_small_from_the_first_on(monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_du_of_kubernetes(kind: str) -> None:
+def test_du_lists_kubernetes_resource_prefixes(kind: str) -> None:
     with running(kind) as member:
         for key in ("/registry/pods/shop/a", "/registry/leases/shop/b", "compact_rev_key"):
             member.etcdctl("put", key, "x" * (1 if key == "compact_rev_key" else 500))
-        told = json.loads(du(member, "-w", "json").stdout)
-        assert {level["prefix"] for level in told["levels"]} == {"/registry/pods/", "/registry/leases/"}
+        result = json.loads(du(member, "-w", "json").stdout)
+        assert {level["prefix"] for level in result["levels"]} == {"/registry/pods/", "/registry/leases/"}
 
 
-def du(member: Member, *words: str) -> subprocess.CompletedProcess[str]:
-    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "du", *words)
+def du(member: Member, *args: str) -> subprocess.CompletedProcess[str]:
+    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "du", *args)
 
 
 EMPTY = {
@@ -310,8 +312,8 @@ FULL = {
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_a_cluster_is_read_in_pages(kind: str) -> None:
-    """Of others' history there is only what the whole database takes beside its keys."""
+def test_du_prints_usage_as_a_table_and_as_json(kind: str) -> None:
+    """For upstream etcd, history is only estimated, as the database size in use minus the live keys."""
     rest = r"history and storage overhead: \d+ kB \(database in use: \d+ kB\)\n"
     with running(kind) as member:
         assert re.sub(rest, "REST", du(member).stdout) == EMPTY[kind]

@@ -1,4 +1,4 @@
-"""`get --at`: which revision was current at a time, as far as anybody knows."""
+"""`get --at`: finding the revision that was current at a given time."""
 
 from __future__ import annotations
 
@@ -44,12 +44,12 @@ MINUTE, SECOND = [timedelta(seconds=length, microseconds=-1) for length in (60, 
         ("2026-06-02 12:31", NOW.replace(minute=31, second=0)),
     ],
 )
-def test_times_as_people_write_them(text: str, when: datetime) -> None:
+def test_relative_and_absolute_times_are_parsed(text: str, when: datetime) -> None:
     assert parse_when(text, NOW) == when
 
 
 @pytest.mark.parametrize("text", ["2026-12-21 07:08:05 UTC", "2026-12-21T07:08:05z", "07:08:05Z", "7:08:05 GMT"])
-def test_times_in_utc(text: str) -> None:
+def test_times_with_a_utc_suffix_are_parsed(text: str) -> None:
     now = datetime.fromisoformat("2026-12-21T23:00:00+05:00")
     assert parse_when(text, now, exact=True) == datetime.fromisoformat("2026-12-21T07:08:05Z")
 
@@ -64,7 +64,7 @@ def berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("berlin")
-def test_times_before_the_clocks_were_changed() -> None:
+def test_times_before_a_daylight_saving_change_use_the_old_offset() -> None:
     now = datetime(2026, 3, 29, 4, 0).astimezone()
     before = datetime(2026, 3, 29, 0, 30, tzinfo=UTC) + MINUTE
     assert [parse_when(text, now) for text in ("01:30", "2026-03-29 01:30")] == [before] * 2
@@ -72,7 +72,7 @@ def test_times_before_the_clocks_were_changed() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "soon", "10", "ago", "25:00", "10 parsecs ago", "5mm"])
-def test_no_times(text: str) -> None:
+def test_invalid_time_is_rejected(text: str) -> None:
     with pytest.raises(ValueError):
         parse_when(text, NOW)
 
@@ -80,8 +80,8 @@ def test_no_times(text: str) -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_leases_of_kubernetes_are_clocks(kind: str) -> None:
-    """A lease is renewed every 10 seconds of 2026-06-02, with other writes in between."""
+def test_revisions_are_dated_by_kubernetes_lease_renewals(kind: str) -> None:
+    """A Kubernetes Lease object is renewed every 10 seconds, with other writes in between."""
 
     async def work(endpoint: str) -> None:
         async with Client(endpoint) as client:
@@ -103,7 +103,7 @@ def test_leases_of_kubernetes_are_clocks(kind: str) -> None:
                 for later_s in (0, 9.9):
                     found = await revision_at(client, at + later_s)
                     assert (found.revision, found.at) == (following - 1, at)
-            if kind == "upstream":  # ours has noted the true times
+            if kind == "upstream":  # a Quorate member would return the times that it recorded itself
                 assert await times_of(client, [renewals[3][1], renewals[3][1] + 2]) == [renewals[3][0]] * 2
             await client.compact(renewals[20][1])
             with pytest.raises(UnknownTimeError):
@@ -116,7 +116,7 @@ def test_leases_of_kubernetes_are_clocks(kind: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-def test_a_lease_that_is_renewed_no_more_is_no_clock() -> None:
+def test_stale_kubernetes_lease_is_not_used_to_date_revisions() -> None:
     async def work(endpoint: str) -> None:
         async with Client(endpoint) as client:
 
@@ -146,8 +146,8 @@ def test_a_lease_that_is_renewed_no_more_is_no_clock() -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-def test_a_node_whose_clock_is_wrong_is_no_clock() -> None:
-    """Whoever has renewed last; as many others as there are nodes were switched off together."""
+def test_lease_of_a_node_with_a_wrong_clock_is_not_used_to_date_revisions() -> None:
+    """This holds whichever node renewed last, and although half of the nodes were shut down at the same time."""
 
     async def work(endpoint: str) -> None:
         async with Client(endpoint) as client:
@@ -168,7 +168,8 @@ def test_a_node_whose_clock_is_wrong_is_no_clock() -> None:
                 await renew(last, now_s + 3600 * (last == "node3"))
                 assert await times_of(client, list(written.values())) == list(written)
                 assert (await revision_at(client, now_s - 95)).at == now_s - 100
-                for time_s, revision in written.items():  # what history dates, --at finds
+                # --at must find each revision at the time that `history` shows.
+                for time_s, revision in written.items():
                     assert (await revision_at(client, time_s)).revision >= revision
 
     with running("upstream") as member:
@@ -176,7 +177,7 @@ def test_a_node_whose_clock_is_wrong_is_no_clock() -> None:
 
 
 @pytest.mark.process
-def test_our_members_take_notes() -> None:
+def test_get_at_uses_the_write_times_that_a_quorate_member_records() -> None:
     with running("quorate") as member:
         time.sleep(1.5)
         etcdctl(member, "put", "a", "old")
@@ -201,9 +202,9 @@ def test_our_members_take_notes() -> None:
 
 @pytest.mark.process
 def test_times_from_another_cluster_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is where a member advertises itself, seen from here."""
+    """From this host, the member's advertised URL leads to another cluster."""
 
-    async def note(endpoint: str) -> TimedRevision:
+    async def write_timed_revision(endpoint: str) -> TimedRevision:
         async with Client(endpoint) as client:
             while True:
                 revision = (await client.put("a", "")).header.revision
@@ -212,42 +213,44 @@ def test_times_from_another_cluster_are_ignored(monkeypatch: pytest.MonkeyPatch)
                 if time_s is not None:
                     return TimedRevision(revision - 1, time_s, "")
 
-    async def work(endpoint: str, noted: TimedRevision) -> None:
+    async def work(endpoint: str, timed: TimedRevision) -> None:
         async with Client(endpoint) as client:
             (own,) = await client.members()
-            assert own.clientURLs == [near.url]
-            for listed in ([own], [own, pb.Member(ID=1, clientURLs=[near.url])]):
+            assert own.clientURLs == [other_cluster.url]
+            for listed in ([own], [own, pb.Member(ID=1, clientURLs=[other_cluster.url])]):
                 monkeypatch.setattr(client, "members", AsyncMock(return_value=listed))
-                assert await times_of(client, [noted.revision]) == [None]
+                assert await times_of(client, [timed.revision]) == [None]
                 with pytest.raises(UnknownTimeError):
-                    await revision_at(client, noted.at)
+                    await revision_at(client, timed.at)
 
-    with running("quorate") as near:
-        noted = asyncio.run(asyncio.wait_for(note(near.endpoint), 60))
-        with running("quorate", flags=[f"--advertise-client-urls={near.url}"]) as member:
-            asyncio.run(asyncio.wait_for(work(member.endpoint, noted), 60))
+    with running("quorate") as other_cluster:
+        timed = asyncio.run(asyncio.wait_for(write_timed_revision(other_cluster.endpoint), 60))
+        with running("quorate", flags=[f"--advertise-client-urls={other_cluster.url}"]) as member:
+            asyncio.run(asyncio.wait_for(work(member.endpoint, timed), 60))
 
 
 @pytest.mark.parametrize(("user", "asked"), [("", 2), ("root", 1)])
-def test_which_members_are_queried_for_times(user: str, asked: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Through a tunnel no credentials leave this machine in clear."""
+def test_plaintext_urls_are_queried_for_times_only_without_credentials(
+    user: str, asked: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A local endpoint may be a tunnel, so credentials must not leave this host in plaintext."""
     urls = ["https://10.0.0.1:2379", "http://10.0.0.1:2379"]
-    ask = AsyncMock(return_value=TimesOfResponse(unix_nanos=[0]))
+    query = AsyncMock(return_value=TimesOfResponse(unix_nanos=[0]))
 
     async def work() -> None:
         async with Client("127.0.0.1:1", user=user) as client:
             monkeypatch.setattr(client, "members", AsyncMock(return_value=[pb.Member(ID=1, clientURLs=urls)]))
             monkeypatch.setattr(client, "range", AsyncMock(return_value=pb.RangeResponse()))
-            monkeypatch.setattr(client, "times_of", ask)
+            monkeypatch.setattr(client, "times_of", query)
             await times_of(client, [1])
 
     asyncio.run(work())
-    assert {each.args[1] for each in ask.await_args_list[1:]} == set(urls[:asked])
+    assert {each.args[1] for each in query.await_args_list[1:]} == set(urls[:asked])
 
 
 @pytest.mark.process
-def test_times_of_many_revisions_are_asked_for_in_portions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A member answers one request in one step."""
+def test_times_of_many_revisions_are_requested_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A member limits the request size, because it serves each request without yielding to other clients."""
 
     async def work(endpoint: str) -> None:
         async with Client(endpoint) as client:
@@ -255,16 +258,16 @@ def test_times_of_many_revisions_are_asked_for_in_portions(monkeypatch: pytest.M
             with pytest.raises(EtcdError, match="too many revisions in a request") as caught:
                 await client.times_of([1] * 10_001)
             assert caught.value.code == INVALID_ARGUMENT
-            answers = []
-            ask = client.times_of
+            responses = []
+            query = client.times_of
 
-            async def noting(revisions: list[int], *where: str, **options: float) -> TimesOfResponse:
-                answers.append(await ask(revisions, *where, **options))
-                return answers[-1]
+            async def recording(revisions: list[int], *where: str, **options: float) -> TimesOfResponse:
+                responses.append(await query(revisions, *where, **options))
+                return responses[-1]
 
-            monkeypatch.setattr(client, "times_of", noting)
+            monkeypatch.setattr(client, "times_of", recording)
             assert len(await times_of(client, [1] * 25_000)) == 25_000
-            assert [len(each.unix_nanos) for each in answers] == [10_000, 10_000, 5_000]
+            assert [len(each.unix_nanos) for each in responses] == [10_000, 10_000, 5_000]
 
     with running("quorate") as member:
         asyncio.run(work(member.endpoint))
@@ -274,14 +277,14 @@ def test_times_of_many_revisions_are_asked_for_in_portions(monkeypatch: pytest.M
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_history_works_without_permission_to_read_leases(kind: str) -> None:
-    """What our member has noted is gone when it starts again."""
+    """The restart discards the write times that Quorate recorded, so `history` tries Kubernetes' Lease objects."""
     with running(kind) as member:
-        for words in (
+        for args in (
             "put /app/a 1", "put /app/a 2", "user add root:r", "user grant-role root root",
             "user add ada:a", "role add app",
             "role grant-permission app read /app/ --prefix", "user grant-role ada app", "auth enable",
         ):  # fmt: skip
-            assert etcdctl(member, *words.split()).returncode == 0, words
+            assert etcdctl(member, *args.split()).returncode == 0, args
         member.stop()
         member.start()
         shown = etcdctl(member, "--user=ada:a", "history", "/app/a")

@@ -1,4 +1,4 @@
-"""`quorate top`: the frame fits any terminal, and the terminal is as before, whatever ends the command."""
+"""`quorate top`: the display fits any terminal, and the terminal is restored however the command exits."""
 
 from __future__ import annotations
 
@@ -32,26 +32,26 @@ from tests.e2e.ops.terminal import Terminal
 from tests.support.oracle import Member, environment
 
 TOP = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
-LEFT = b"\x1b[?25h\x1b[?1049l"  # the cursor is back, and what was on the screen before
+RESTORE_SCREEN = b"\x1b[?25h\x1b[?1049l"  # shows the cursor and leaves the alternate screen
 
 
 def reading(number: int, **fields: object) -> Reading:
-    """A member of a cluster that has something to do."""
-    told: dict[str, object] = {
+    """Return a sample of a busy member."""
+    defaults: dict[str, object] = {
         "endpoint": f"https://10.0.0.{number}:2379", "id": number, "name": f"etcd-{number}", "version": "3.7.4",
         "term": 12, "leader": 2, "revision": 123456789, "applied": 1234567, "size": 2_345_678_901, "quota": 8 << 30,
         "in_use": 1_234_567_890, "requests_s": 12345.6, "request_p50_s": 0.0012, "request_p99_s": 0.0234,
         "sync_p99_s": 0.0034, "commit_p99_s": 0.0123, "watchers": 12345, "memory": 1_234_567_890, "cores": 1.5,
         "read_s": 0.0123, "calls": (Calls("Range", 9000.0, 9000.0),),
     }  # fmt: skip
-    return Reading(**{**told, **fields})  # type: ignore[arg-type]
+    return Reading(**{**defaults, **fields})  # type: ignore[arg-type]
 
 
 def texts(lines: list[frame.Line]) -> list[str]:
     return ["".join([text for text, _ in line]) for line in lines]
 
 
-def test_member_that_is_loading_raises_no_alarm() -> None:
+def test_member_that_is_still_connecting_is_not_shown_as_a_problem() -> None:
     loading = Reading("a:1", "waiting for the first response", loading=True)
     for moment in (Moment(1e9, (loading,)), Moment(1e9, (reading(1), reading(2), loading))):
         head, row = frame.head(moment, None)[0], frame.members(moment, 80)[-1]
@@ -59,7 +59,7 @@ def test_member_that_is_loading_raises_no_alarm() -> None:
         assert not {style for _, style in [*head, *row]} & {frame.RED, frame.YELLOW}
 
 
-def test_all_that_matters_fits_into_eighty_columns() -> None:
+def test_main_member_columns_fit_into_80_characters() -> None:
     moment = Moment(1e9, (reading(1), reading(2), reading(3)))
     lines = texts(frame.members(moment, 80))
     assert " ".join(lines[0].split()) == "MEMBER ROLE LAG REQ/S FSYNC COMMIT SIZE USED QUOTA MEM WATCH"
@@ -68,7 +68,7 @@ def test_all_that_matters_fits_into_eighty_columns() -> None:
     assert "ENDPOINT" in texts(frame.members(moment, 160))[0]
 
 
-def test_a_proxy_is_no_learner() -> None:
+def test_grpc_proxy_is_not_shown_as_a_learner() -> None:
     (state, _) = texts(frame.head(Moment(1e9, (reading(2, proxy=True, name=""),)), None))
     assert state == "1 member  leader 2  term 12  no member list (gRPC proxy)"
 
@@ -88,7 +88,7 @@ READINGS = st.builds(
 
 
 @given(st.lists(READINGS, max_size=7), st.integers(1, 200), st.integers(1, 60))
-def test_no_line_is_too_long(members: list[Reading], columns: int, rows: int) -> None:
+def test_output_fits_any_terminal_size(members: list[Reading], columns: int, rows: int) -> None:
     moments = [Moment(1e9 + number, tuple(members)) for number in range(3)]
     assert len(frame.charts(moments, columns, rows)) <= rows
     assert len(frame.head(moments[1], moments[0])) in (2, 3)
@@ -97,8 +97,8 @@ def test_no_line_is_too_long(members: list[Reading], columns: int, rows: int) ->
             assert "connection refused" in line or width(line) <= columns
 
 
-def test_graphs_look_no_further_back_than_they_show() -> None:
-    """A frame takes as long after an hour as at the beginning."""
+def test_graphs_process_only_the_visible_samples() -> None:
+    """Drawing must not get slower as samples accumulate."""
     unread = [Moment(0, ())] * 1000
     shown = [Moment(float(number), (Reading("", size=7),)) for number in range(60 - frame.LABEL_CELLS)]
     seen = []
@@ -113,7 +113,7 @@ def test_graphs_look_no_further_back_than_they_show() -> None:
     ("number", "shown"),
     [(None, "-"), (0, "0"), (0.04, "0.0"), (1, "1"), (1.25, "1.2"), (12.5, "12"), (999.6, "1.0k"), (83e6, "83M")],
 )
-def test_numbers_are_short(number: float | None, shown: str) -> None:
+def test_counts_are_abbreviated(number: float | None, shown: str) -> None:
     assert frame.short_count(number) == shown
 
 
@@ -121,7 +121,7 @@ def test_wide_characters_take_two_cells() -> None:
     assert (width("日本"), cut("日本語", 5), cut("plain", 3), cut("plain", 0)) == (4, "日本…", "pl…", "")
 
 
-def test_writes_are_added_up_by_name() -> None:
+def test_writes_are_summed_by_key_prefix() -> None:
     names = {b"/registry/pods/a/b": b"/registry/pods/", b"a/b/c": b"a/b/", b"a/b": b"a/", b"/a": b"/a", b"": b""}
     assert {key: level_of(key) for key in names} == names
     writes = Writes()
@@ -135,7 +135,7 @@ def test_writes_are_added_up_by_name() -> None:
     ]
 
 
-def test_writes_a_second_are_those_of_the_seconds_that_count(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_rate_is_accurate_as_the_time_window_fills_and_slides(monkeypatch: pytest.MonkeyPatch) -> None:
     now_s = 100.0
     monkeypatch.setattr("quorate.ops.keys.writes.time", SimpleNamespace(monotonic=lambda: now_s))
     writes = Writes()
@@ -146,23 +146,23 @@ def test_writes_a_second_are_those_of_the_seconds_that_count(monkeypatch: pytest
             assert writes.busiest(1)[0].puts == pytest.approx(10, rel=0.06)
 
 
-def test_prefixes_wait_for_a_certificate_that_is_being_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_prefix_view_retries_after_a_certificate_error(monkeypatch: pytest.MonkeyPatch) -> None:
     screen: Any = SimpleNamespace()
     live = Live(Access([NOWHERE]), screen, interval_s=0.001)
     outcomes: list[Exception] = [OSError("key values mismatch"), PermissionDeniedError(PERMISSION_DENIED, "no")]
 
     def client(_: Access) -> Any:
-        told.append(live._error)
+        errors.append(live._error)
         raise outcomes.pop(0)
 
-    told: list[str] = []
+    errors: list[str] = []
     monkeypatch.setattr(Access, "client", client)
     asyncio.run(live._follow_writes())
-    assert told == ["", "key values mismatch"]
+    assert errors == ["", "key values mismatch"]
 
 
 def test_write_counting_resumes_after_a_compaction() -> None:
-    """The watched member was away meanwhile."""
+    """A watch is compacted if its member was unreachable for a while."""
     writes = Writes()
     outcomes: list[Any] = [
         CompactedError(5),
@@ -183,14 +183,14 @@ def test_write_counting_resumes_after_a_compaction() -> None:
     assert [each.name for each in writes.busiest(9)] == [b"a/"]
 
 
-def top(member: Member, *words: str, **env: str) -> Terminal:
-    return Terminal([*TOP, f"--endpoints={member.endpoint}", "top", *words], environment(env))
+def top(member: Member, *args: str, **env: str) -> Terminal:
+    return Terminal([*TOP, f"--endpoints={member.endpoint}", "top", *args], environment(env))
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
-def test_a_cluster_live(kind: str) -> None:
+def test_top_reacts_to_key_presses_resizing_and_a_member_failure(kind: str) -> None:
     with cluster([kind] * 3) as made:
         leader = made.leader()
         with top(leader, "--interval=500ms") as terminal:
@@ -223,21 +223,21 @@ def test_a_cluster_live(kind: str) -> None:
 
             terminal.type("q")
             assert terminal.end() == 0
-            assert terminal.raw.endswith(LEFT)
-            assert termios.tcgetattr(terminal._theirs) == terminal.modes
+            assert terminal.raw.endswith(RESTORE_SCREEN)
+            assert termios.tcgetattr(terminal.device) == terminal.modes
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
-def test_a_member_that_others_reach_is_not_down(kind: str) -> None:
-    """As through `kubectl port-forward` to one of them."""
+def test_member_reachable_only_by_its_peers_is_not_shown_as_down(kind: str) -> None:
+    """This happens when `top` connects through `kubectl port-forward` to one member."""
     with cluster([kind] * 3, [NOWHERE]) as made:
         first, _, third = made.members
         command = [*TOP, f"--endpoints={first.endpoint}", "top", "--interval=200ms"]
 
-        def told(down: list[bool], may_fail: int) -> dict[str, object]:
-            """Return what is told once these members are down, the others have a leader, and so many may fail."""
+        def wait_for(down: list[bool], may_fail: int) -> dict[str, object]:
+            """Return the first JSON sample with these members down and this failure tolerance."""
             with subprocess.Popen(
                 [*command, "-w", "json"], stdout=subprocess.PIPE, text=True, env=environment()
             ) as top:
@@ -251,26 +251,26 @@ def test_a_member_that_others_reach_is_not_down(kind: str) -> None:
             assert [bool(each["error"]) for each in moment["members"]] == [False, True, True]
             return moment
 
-        moment = told([False, False, False], 1)
+        moment = wait_for([False, False, False], 1)
         assert moment["leader"] == made.leader().name
         with top(first) as terminal:
             terminal.until(lambda: terminal.text.count("  not reachable from here  ") == 2)
         third.kill()
-        told([False, False, True], 0)
+        wait_for([False, False, True], 0)
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
-def test_a_learner_alone(kind: str) -> None:
-    """It knows who leads by number, and nobody else."""
+def test_top_connected_only_to_a_learner_shows_the_leader_id(kind: str) -> None:
+    """A learner reports the leader's ID, but does not serve the member list."""
     with cluster([kind]) as made, top(made.join(kind, "--learner")) as terminal:
         terminal.until(lambda: "only learners respond" in terminal.text)
         assert f"leader {made.id_of(made.members[0])}" in terminal.text
 
 
 @pytest.mark.process
-def test_the_terminal_is_as_before() -> None:
+def test_terminal_is_restored_after_signals_suspension_and_a_crash() -> None:
     with cluster(["quorate"]) as made:
         member = made.members[0]
         for stop in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
@@ -281,15 +281,15 @@ def test_the_terminal_is_as_before() -> None:
                 else:
                     terminal.process.send_signal(stop)
                 assert terminal.end() == -stop
-                assert terminal.raw.endswith(LEFT)
+                assert terminal.raw.endswith(RESTORE_SCREEN)
                 assert b"\x1b[3" not in terminal.raw
-                assert termios.tcgetattr(terminal._theirs) == terminal.modes
+                assert termios.tcgetattr(terminal.device) == terminal.modes
 
         with top(member) as terminal:
             terminal.until(lambda: "leader m1" in terminal.text)
-            terminal.type("\x1a")  # Ctrl-Z, and `fg`
+            terminal.type("\x1a")  # Ctrl-Z suspends the command
             os.waitid(os.P_PID, terminal.process.pid, os.WSTOPPED)
-            terminal.until(lambda: terminal.raw.endswith(LEFT))
+            terminal.until(lambda: terminal.raw.endswith(RESTORE_SCREEN))
             terminal.process.send_signal(signal.SIGCONT)
             terminal.until(lambda: terminal.raw.count(b"\x1b[?1049h") == 2)
             terminal.type("q")
@@ -302,39 +302,39 @@ def test_the_terminal_is_as_before() -> None:
             [sys.executable, "-c", crash, f"--endpoints={member.endpoint}", "top"], environment()
         ) as terminal:
             assert terminal.end() != 0
-            left, _, said = terminal.raw.partition(LEFT)
-            assert b"\x1b[?1049h" in left
-            assert b"TypeError" in said
-            assert termios.tcgetattr(terminal._theirs) == terminal.modes
+            before, _, after = terminal.raw.partition(RESTORE_SCREEN)
+            assert b"\x1b[?1049h" in before
+            assert b"TypeError" in after
+            assert termios.tcgetattr(terminal.device) == terminal.modes
 
         command = [*TOP, f"--endpoints={member.endpoint}", "top", "--interval=200ms"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as piped:
             assert piped.stdout is not None
-            told = [json.loads(piped.stdout.readline()) for _ in range(3)]
+            result = [json.loads(piped.stdout.readline()) for _ in range(3)]
             piped.terminate()
-        assert [each["leader"] for each in told] == ["m1"] * 3
-        assert told[2]["members"][0]["requests_s"] == 0
+        assert [each["leader"] for each in result] == ["m1"] * 3
+        assert result[2]["members"][0]["requests_s"] == 0
 
 
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_at_once_gives_the_terminal_back(stop: signal.Signals) -> None:
-    """While `top` still loads what asks the cluster, and at a password's prompt."""
+def test_terminal_is_restored_after_a_signal_during_startup(stop: signal.Signals) -> None:
+    """The signal arrives while `top` is still importing its modules, or at the password prompt."""
     command = [*TOP, "--endpoints=127.0.0.1:1"]
     with Terminal([*command, "top"], environment()) as terminal:
         terminal.until(lambda: b"connecting to the cluster" in terminal.raw)
         terminal.process.send_signal(stop)
         assert terminal.end() == -stop
-        assert terminal.raw.endswith(LEFT)
-        assert termios.tcgetattr(terminal._theirs) == terminal.modes
+        assert terminal.raw.endswith(RESTORE_SCREEN)
+        assert termios.tcgetattr(terminal.device) == terminal.modes
     with Terminal([*command, "--user=root", "get", "x"], environment()) as terminal:
-        terminal.until(lambda: "Password:" in terminal.text and termios.tcgetattr(terminal._theirs) != terminal.modes)
+        terminal.until(lambda: "Password:" in terminal.text and termios.tcgetattr(terminal.device) != terminal.modes)
         terminal.process.send_signal(stop)
         assert terminal.end() == -stop
-        assert termios.tcgetattr(terminal._theirs) == terminal.modes
+        assert termios.tcgetattr(terminal.device) == terminal.modes
 
 
 @pytest.mark.process
-def test_a_key_before_the_first_answer() -> None:
+def test_key_pressed_before_the_first_response_is_handled() -> None:
     with cluster(["quorate"]) as made, top(made.members[0]) as terminal:
         terminal.until(lambda: b"connecting to the cluster" in terminal.raw)
         terminal.type("s")
@@ -343,7 +343,7 @@ def test_a_key_before_the_first_answer() -> None:
         assert terminal.end() == 0
 
 
-def test_no_member_responds() -> None:
+def test_top_shows_the_error_if_no_member_responds() -> None:
     with Terminal([*TOP, "--endpoints=127.0.0.1:1", "top"], environment()) as terminal:
         terminal.until(lambda: "no member responds" in terminal.text)
         assert "connection refused" in terminal.text

@@ -33,7 +33,7 @@ with EmbeddedMember(warning_apply_duration="1ns") as etcd, etcd.client() as clie
 
 
 @pytest.mark.parametrize("project", ["pyproject.toml", "packaging/client/pyproject.toml"])
-def test_the_declared_floor_is_the_tested_one(project: str) -> None:
+def test_declared_minimum_protobuf_version_is_the_tested_one(project: str) -> None:
     dependencies = tomllib.loads((ROOT / project).read_text())["project"]["dependencies"]
     assert {f"protobuf>={FLOOR}", f"types-protobuf>={FLOOR}"} <= set(dependencies)
 
@@ -49,7 +49,7 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     return environment({"PYTHONPATH": os.pathsep.join([str(folder), str(ROOT / "src")])})
 
 
-def test_client_member_and_gateway(env: dict[str, str]) -> None:
+def test_client_member_and_gateway_work_with_the_oldest_protobuf(env: dict[str, str]) -> None:
     command = [sys.executable, "-c", PROGRAM]
     done = subprocess.run(command, env=env, capture_output=True, text=True, check=False, timeout=100)
     assert done.stdout == f"{OLDEST} b'v' dg==\n", done.stderr

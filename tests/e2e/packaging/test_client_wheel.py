@@ -34,7 +34,7 @@ with etcd3.client(host, int(port)) as client:
 
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The wheel, built in a copy of the tree: setuptools writes beside its sources."""
+    """The wheel, built in a copy of the tree, because setuptools writes into the source directory."""
     tree = tmp_path_factory.mktemp("tree")
     ignored = shutil.ignore_patterns("__pycache__", "*.so", "*.egg-info", "build")
     for name in ("src", "packaging"):
@@ -45,7 +45,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return next((tree / "packaging" / "client").glob("*.whl"))
 
 
-def test_it_needs_no_more_than_it_says(wheel: Path, tmp_path: Path) -> None:
+def test_client_wheel_works_with_only_protobuf_installed(wheel: Path, tmp_path: Path) -> None:
     assert wheel.name == f"quorate_client-{VERSION}-py3-none-any.whl"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "env"], check=True)
     packages = next((tmp_path / "env").glob("lib/python*/site-packages"))

@@ -1,4 +1,4 @@
-"""What stands before members: a load balancer, with TLS or without."""
+"""A TCP load balancer in front of members, which can terminate TLS."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from tests.support.oracle import Member
 
 
 @asynccontextmanager
-async def front(
+async def load_balancer(
     backends: Iterator[Member], *, port: int = 0, tls: ssl.SSLContext | None = None, seen: bytearray | None = None
 ) -> AsyncIterator[int]:
-    """Lead each connection to the next of some members; give the port. `seen` gets what clients send."""
+    """Forward each connection to the next backend, and yield the listening port. `seen` collects what clients send."""
 
     async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, seen: bytearray | None = None) -> None:
         with suppress(OSError):
@@ -25,8 +25,8 @@ async def front(
         writer.close()
 
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        there, back = await asyncio.open_connection("127.0.0.1", next(backends).client_port)
-        await asyncio.gather(copy(reader, back, seen), copy(there, writer))
+        backend_reader, backend_writer = await asyncio.open_connection("127.0.0.1", next(backends).client_port)
+        await asyncio.gather(copy(reader, backend_writer, seen), copy(backend_reader, writer))
 
     async with await asyncio.start_server(forward, "127.0.0.1", port, ssl=tls) as server:
         yield server.sockets[0].getsockname()[1]

@@ -25,10 +25,10 @@ from quorate.proto.auth_pb2 import Permission
 from quorate.testing import EmbeddedMember
 from tests.e2e.tls.certs import Authority
 
-OTHERS = [b"/app/m", b"/cfg/1", b"/team/red/app"]  # that ada may not read
+FORBIDDEN_KEYS = [b"/app/m", b"/cfg/1", b"/team/red/app"]  # keys that the user ada may not read
 
 
-def test_ranges_that_touch_are_one() -> None:
+def test_adjacent_and_overlapping_key_ranges_are_merged() -> None:
     ranges = joined([(b"x", NO_END), (b"b", b"c"), (b"a", b"b"), (b"e", b"g"), (b"e", b"f"), (b"y", b"z")])
     assert ranges == [(b"a", b"c"), (b"e", b"g"), (b"x", NO_END)]
     assert cut(ranges, b"b", b"e") == [(b"b", b"c")]
@@ -37,7 +37,7 @@ def test_ranges_that_touch_are_one() -> None:
 
 @pytest.fixture
 def endpoint(etcd: EmbeddedMember) -> str:
-    """The address of a member on which ada may read some of the keys."""
+    """The endpoint of a member on which the user ada may read only some of the keys."""
     with etcd.client() as client:
         for key in ("/app/a", "/app/b", "/app/m", "/app/x", "/cfg/1", "/team/blue/app", "/team/red/app"):
             client.put(key, "")
@@ -54,26 +54,26 @@ def endpoint(etcd: EmbeddedMember) -> str:
 
 
 def session_of(endpoint: str, use_txn: bool = False) -> Session:
-    """Return that of a browser in which ada has signed in."""
+    """Return a console session that is signed in as the user ada."""
     access = Access([endpoint], user="ada", password="a")
     return Session(access, access.client(), Health(access), strategy=QueryStrategy(use_txn=use_txn))
 
 
 def request(session: Session, **query: str) -> Any:
-    words = "&".join([f"{name}={value}" for name, value in query.items()])
-    return SimpleNamespace(scope={"query_string": words.encode()}, state=SimpleNamespace(session=session))
+    args = "&".join([f"{name}={value}" for name, value in query.items()])
+    return SimpleNamespace(scope={"query_string": args.encode()}, state=SimpleNamespace(session=session))
 
 
 @pytest.mark.parametrize("use_txn", [False, True])
-def test_a_tree_and_a_search_of_what_may_be_read(endpoint: str, use_txn: bool) -> None:
-    """Whatever is typed on the way to a key, and where a permission ends within a level."""
+def test_tree_and_search_show_only_readable_keys(endpoint: str, use_txn: bool) -> None:
+    """This includes partly typed key names, and a permission that covers only part of a prefix."""
 
     async def work() -> None:
         session = session_of(endpoint, use_txn)
 
         async def names(call: Any, **query: str) -> list[str]:
-            answer = await call(request(session, **query))
-            return [each["name"] for each in json.loads(answer.body)["entries"]]
+            response = await call(request(session, **query))
+            return [each["name"] for each in json.loads(response.body)["entries"]]
 
         assert await names(api.level) == ["/app/", "/team/"]
         assert await names(api.level, **{"in": "/app/"}) == ["/app/a", "/app/b", "/app/x"]
@@ -91,57 +91,59 @@ def test_a_tree_and_a_search_of_what_may_be_read(endpoint: str, use_txn: bool) -
     asyncio.run(work())
 
 
-def test_what_takes_the_space_is_told_while_it_may_be_read(endpoint: str) -> None:
+def test_space_report_is_denied_after_read_permission_is_revoked(endpoint: str) -> None:
     async def work() -> None:
         session, reports = session_of(endpoint), Reports()
-        asked = request(session, **{"in": "/team/blue/"})
-        asked.app = SimpleNamespace(state=SimpleNamespace(reports=reports))
-        while not (told := json.loads((await api.space(asked)).body))["done"]:
+        http_request = request(session, **{"in": "/team/blue/"})
+        http_request.app = SimpleNamespace(state=SimpleNamespace(reports=reports))
+        while not (result := json.loads((await api.space(http_request)).body))["done"]:
             await asyncio.sleep(0.01)
-        assert told["keys"] == 1
+        assert result["keys"] == 1
         async with Client(endpoint, user="root", password="r") as root:
             await root.role_revoke("some", "/team/blue/", prefix=True)
         with pytest.raises(PermissionDeniedError):
-            await api.space(asked)
+            await api.space(http_request)
         await session.close()
 
     asyncio.run(work())
 
 
-def test_a_few_users_are_asked_for_at_once() -> None:
-    asked: list[int] = []
+def test_user_list_limits_its_concurrent_requests() -> None:
+    in_flight: list[int] = []
 
-    class Asked(AsyncMock):
+    class CountingClient(AsyncMock):
         now = 0
 
         async def user_get(self, name: str) -> list[str]:
-            Asked.now += 1
-            asked.append(Asked.now)
+            CountingClient.now += 1
+            in_flight.append(CountingClient.now)
             await asyncio.sleep(0)
-            Asked.now -= 1
+            CountingClient.now -= 1
             return [name]
 
-    client = Asked()
+    client = CountingClient()
     client.users.return_value = names = [str(number) for number in range(100)]
     client.roles.return_value = []
-    told = asyncio.run(users.list_all(client))["users"]
-    assert told == [{"name": name, "roles": [name]} for name in names]
-    assert max(asked) <= users.BATCH_SIZE
+    result = asyncio.run(users.list_all(client))["users"]
+    assert result == [{"name": name, "roles": [name]} for name in names]
+    assert max(in_flight) <= users.BATCH_SIZE
 
 
-def test_changes_that_take_long_to_compare_are_named(monkeypatch: pytest.MonkeyPatch, etcd: EmbeddedMember) -> None:
+def test_live_event_has_no_diff_when_the_time_budget_is_used_up(
+    monkeypatch: pytest.MonkeyPatch, etcd: EmbeddedMember
+) -> None:
     monkeypatch.setattr(api, "DIFF_BUDGET_S", 0)
 
     async def work() -> Any:
         async with Client(etcd.endpoint) as client:
             session, feeds = SimpleNamespace(client=client), Feeds()
-            asked: Any = request(session, feed="0")  # type: ignore[arg-type]
-            asked.app = SimpleNamespace(state=SimpleNamespace(feeds=feeds))
-            found = json.loads((await api.live(asked)).body)
+            http_request: Any = request(session, feed="0")  # type: ignore[arg-type]
+            http_request.app = SimpleNamespace(state=SimpleNamespace(feeds=feeds))
+            found = json.loads((await api.live(http_request)).body)
             await client.put("k", "1")
             while not found["events"]:
-                asked.scope["query_string"] = f"feed={found['feed']}&after={found['after']}".encode()
-                found = json.loads((await api.live(asked)).body)
+                http_request.scope["query_string"] = f"feed={found['feed']}&after={found['after']}".encode()
+                found = json.loads((await api.live(http_request)).body)
                 await asyncio.sleep(0.01)
             feeds.close()
             return found["events"]
@@ -149,7 +151,7 @@ def test_changes_that_take_long_to_compare_are_named(monkeypatch: pytest.MonkeyP
     assert asyncio.run(work()) == [{"key": "k", "kind": "created", "diff": []}]
 
 
-def test_a_certificate_names_its_user(tmp_path: Path) -> None:
+def test_user_name_is_taken_from_the_client_certificate(tmp_path: Path) -> None:
     pair = Authority(tmp_path).issue("ada", "ada")
     client = AsyncMock()
     client.user_get.return_value = ["some"]
@@ -162,38 +164,38 @@ def test_a_certificate_names_its_user(tmp_path: Path) -> None:
     assert asyncio.run(users.name(client, access)) == ""
 
 
-def test_a_deletion_takes_what_was_shown(endpoint: str) -> None:
-    """Also when its user may have more meanwhile, and not when another one has signed in."""
+def test_deletion_removes_only_the_previewed_keys(endpoint: str) -> None:
+    """Permissions granted after the preview do not widen the deletion. It is refused if another user has signed in."""
 
     async def work() -> None:
         session = session_of(endpoint)
         async with Client(endpoint, user="root", password="r") as root:
             await root.role_grant("some", "write", "/", prefix=True)
-            what = json.loads((await api.delete_preview(request(session, key="/", prefix="1"))).body)["what"]
-            asked = request(session)
-            asked.json = AsyncMock(return_value=what)
+            preview = json.loads((await api.delete_preview(request(session, key="/", prefix="1"))).body)["what"]
+            http_request = request(session)
+            http_request.json = AsyncMock(return_value=preview)
             ada, session.access = session.access, Access([endpoint], user="root", password="r")
             with pytest.raises(HTTPException, match="the signed-in user has changed"):
-                await api.delete(asked)
+                await api.delete(http_request)
             session.access = ada
             await root.role_grant("some", "readwrite", "/", prefix=True)
-            gone = json.loads((await api.delete(asked)).body)
-            assert gone["count"] == 4
-            assert [pair.key for pair in (await root.range("/", prefix=True)).kvs] == OTHERS
-            asked.json.return_value = {"id": gone["id"]}
-            assert json.loads((await api.undelete(asked)).body)["written"] == 4
+            deletion = json.loads((await api.delete(http_request)).body)
+            assert deletion["count"] == 4
+            assert [pair.key for pair in (await root.range("/", prefix=True)).kvs] == FORBIDDEN_KEYS
+            http_request.json.return_value = {"id": deletion["id"]}
+            assert json.loads((await api.undelete(http_request)).body)["written"] == 4
         await session.close()
 
     asyncio.run(work())
 
 
-def test_rights_that_change_show(endpoint: str) -> None:
+def test_tree_reflects_granted_and_revoked_permissions(endpoint: str) -> None:
     async def work() -> None:
         session = session_of(endpoint)
 
         async def names(level: str = "") -> list[str]:
-            answer = await api.level(request(session, **{"in": level}))
-            return [each["name"] for each in json.loads(answer.body)["entries"]]
+            response = await api.level(request(session, **{"in": level}))
+            return [each["name"] for each in json.loads(response.body)["entries"]]
 
         assert await names() == ["/app/", "/team/"]
         async with Client(endpoint, user="root", password="r") as root:
@@ -207,7 +209,7 @@ def test_rights_that_change_show(endpoint: str) -> None:
 
 
 @pytest.mark.parametrize("use_txn", [False, True])
-def test_many_permissions_below_one_level_hide_no_other(endpoint: str, use_txn: bool) -> None:
+def test_many_permissions_under_one_prefix_do_not_hide_other_prefixes(endpoint: str, use_txn: bool) -> None:
     permitted = [(b"/app/%03d" % number, b"/app/%03d\0" % number) for number in range(300)]
     permitted += [(b"/app/a", b"/app/n"), (b"/app/x", b"/d"), (b"/team/", b"/team0")]
 
@@ -220,21 +222,23 @@ def test_many_permissions_below_one_level_hide_no_other(endpoint: str, use_txn: 
     assert asyncio.run(work()) == Page([Entry(name, is_level=True) for name in (b"/app/", b"/cfg/", b"/team/")])
 
 
-def test_changes_are_told_while_they_may_be_read(endpoint: str) -> None:
+def test_live_feed_is_denied_after_read_permission_is_revoked(endpoint: str) -> None:
     async def work() -> None:
         session, feeds = session_of(endpoint), Feeds()
 
-        async def told(last: Any) -> Any:
-            asked = request(session, **{"in": "/team/blue/", "feed": str(last["feed"]), "after": str(last["after"])})
-            asked.app = SimpleNamespace(state=SimpleNamespace(feeds=feeds))
-            return json.loads((await api.live(asked)).body)
+        async def poll(last: Any) -> Any:
+            http_request = request(
+                session, **{"in": "/team/blue/", "feed": str(last["feed"]), "after": str(last["after"])}
+            )
+            http_request.app = SimpleNamespace(state=SimpleNamespace(feeds=feeds))
+            return json.loads((await api.live(http_request)).body)
 
         async def changes(last: Any) -> Any:
-            while not (last := await told(last))["events"]:
+            while not (last := await poll(last))["events"]:
                 await asyncio.sleep(0.01)
             return last
 
-        first = await told({"feed": 0, "after": 0})
+        first = await poll({"feed": 0, "after": 0})
         async with Client(endpoint, user="root", password="r") as root:
             await root.put("/team/blue/app", "1")
             last = await changes(first)
@@ -243,7 +247,7 @@ def test_changes_are_told_while_they_may_be_read(endpoint: str) -> None:
             await root.put("/team/blue/app", "2")
             with pytest.raises(PermissionDeniedError):
                 await changes(last)
-            assert (await told(last))["denied"]
+            assert (await poll(last))["denied"]
         feeds.close()
         await session.close()
 

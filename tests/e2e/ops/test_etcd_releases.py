@@ -1,4 +1,4 @@
-"""The commands that are ours, with each release of etcd, and with the flags that all of etcdctl's commands take."""
+"""Quorate's diagnostic commands against each etcd release, and with etcdctl's global flags."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ FLAGS = [
 ]  # fmt: skip
 
 
-def signed(member: Member) -> str:
-    """Turn users on, and return a token that the member has signed for root."""
+def enable_auth(member: Member) -> str:
+    """Enable authentication, and return an auth token for root."""
     with BlockingClient(member.endpoint) as client:
         client.user_add("root", "secret")
         client.role_add("root")
         client.user_grant_role("root", "root")
         client.auth_enable()
-    asked = [sys.executable, "-c", LOG_IN, member.endpoint]
-    return subprocess.run(asked, capture_output=True, text=True, check=True, env=environment()).stdout
+    command = [sys.executable, "-c", LOG_IN, member.endpoint]
+    return subprocess.run(command, capture_output=True, text=True, check=True, env=environment()).stdout
 
 
 LOG_IN = """
@@ -47,10 +47,10 @@ print(session._headers[0][1].decode(), end="")
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
-    """That takes a majority, which is gone: the moment to decide whether to force a new cluster."""
+    """A login needs quorum. After quorum loss, the operator must still see which members are running."""
     with cluster([kind] * 3) as made:
         first, *others = made.members
-        signed(first)
+        enable_auth(first)
         for each in others:
             each.kill()
         flags = [f"--endpoints={','.join(each.endpoint for each in reversed(made.members))}", "--user=root:secret"]
@@ -70,25 +70,25 @@ def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.4", "3.6", "3.7"])
-def test_they_work_with_a_signed_token(kind: str, tmp_path: Path) -> None:
+def test_diagnostic_commands_work_with_a_jwt(kind: str, tmp_path: Path) -> None:
     with running(kind, flags=["--bcrypt-cost=4", option(tmp_path, "RS256")]) as member:
         with BlockingClient(member.endpoint) as client:
             for value in ("1", "22", "333"):
                 client.put("/a/b", value)
             client.put("/a/c", "x" * 100)
-        flags = [*FLAGS, f"--auth-jwt-token={signed(member)}"]
+        flags = [*FLAGS, f"--auth-jwt-token={enable_auth(member)}"]
 
-        def ctl(*words: str, status: int = 0) -> str:
-            done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *flags, *words)
+        def ctl(*args: str, status: int = 0) -> str:
+            done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *flags, *args)
             assert (done.returncode, done.stderr) == (status, "")
             return done.stdout
 
-        told = json.loads(ctl("du", "-w", "json"))
-        assert (told["keys"], told["bytes"], told["largestValue"]) == (2, 111, 100)
+        result = json.loads(ctl("du", "-w", "json"))
+        assert (result["keys"], result["bytes"], result["largestValue"]) == (2, 111, 100)
         if kind == "quorate":
-            assert told["history"] == 11
+            assert result["history"] == 11
         else:
-            assert told["inUse"] > 1000
+            assert result["inUse"] > 1000
         assert "\\x2f\\x61\\x2f" in ctl("du", "--hex")
         assert [each["version"] for each in json.loads(ctl("history", "/a/b", "-w", "json"))["history"]] == [3, 2, 1]
         old = ["old-version"] if kind == "3.4" else []
@@ -106,10 +106,10 @@ def test_they_work_with_a_signed_token(kind: str, tmp_path: Path) -> None:
             assert served.get("session")["user"] == "root"
 
 
-def look_at_all(member: Member) -> None:
-    """Use whatever only looks: the commands and the console's pages."""
-    words = (["doctor"], ["du"], ["history", "a"], ["get", "a", "--at=1s"], ["get", "a", "-w", "yaml"])
-    for each in words:
+def run_all_diagnostics(member: Member) -> None:
+    """Run the read-only commands, and request the data of the console's pages."""
+    args = (["doctor"], ["du"], ["history", "a"], ["get", "a", "--at=1s"], ["get", "a", "-w", "yaml"])
+    for each in args:
         done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *each)
         assert done.stdout or "stores no timestamps" in done.stderr, done
     command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "top", "--interval=200ms"]
@@ -130,18 +130,18 @@ def test_diagnostics_write_no_raft_entries(kind: str) -> None:
         until(lambda: json.loads(member.get("/version"))["etcdcluster"] != "not_decided")
         client.put("a", "b")
         before = client.status().raftIndex
-        look_at_all(member)
+        run_all_diagnostics(member)
         assert client.status().raftIndex == before
 
 
 @pytest.mark.process
 @pytest.mark.oracle
 def test_diagnostics_are_safe_during_an_upgrade_from_3_4() -> None:
-    """Members of 3.4 end for good at an entry for AuthStatus, which those of 3.5 write."""
+    """etcd 3.5 writes a Raft entry for AuthStatus, which crashes a 3.4 member permanently."""
     with cluster(["3.4", "3.5"]) as made:
         newer = made.members[1]
         made.retry(newer, "put", "a", "b")
-        look_at_all(newer)
+        run_all_diagnostics(newer)
         with console(newer.endpoint) as served:
             assert served.get("users") == {"enabled": False, "users": [], "roles": []}
         made.retry(newer, "put", "a", "c")

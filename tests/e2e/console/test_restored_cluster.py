@@ -16,7 +16,7 @@ pytestmark = pytest.mark.process
 
 
 def restore(member: Member, backup: Path) -> None:
-    """Let a member begin anew with what a backup has."""
+    """Restore a member from a snapshot file, and start it again."""
     member.stop()
     shutil.rmtree(member.data_dir)
     name, url = member.name, member.peer_url
@@ -28,27 +28,27 @@ def restore(member: Member, backup: Path) -> None:
 
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_what_was_asked_before_a_restore_changes_nothing_behind_it(kind: str, tmp_path: Path) -> None:
-    """Neither a deletion nor its undoing, also once the log is as long as it was; and Live says that it lacks some."""
+def test_delete_and_undo_prepared_before_a_restore_are_refused_after_it(kind: str, tmp_path: Path) -> None:
+    """They stay refused when the Raft log has grown to its old length. The Live page reports missed changes."""
     with running(kind) as member, console(member.endpoint, "--write") as served:
         with BlockingClient(member.endpoint) as client:
             for number in range(9):
                 client.put(f"/app/{number}", "old")
             client.snapshot(tmp_path / "backup")
             client.put("/gone", "old")
-            gone = served.delete("/gone")[1]["id"]
+            deletion_id = served.delete("/gone")[1]["id"]
             for number in range(9):
                 client.put("/tick", str(number))
             live = served.get("changes?in=/app/")
-            asked = served.get("doomed?key=/app/&prefix=1")["what"]
+            preview = served.get("doomed?key=/app/&prefix=1")["what"]
         restore(member, tmp_path / "backup")
         with BlockingClient(member.endpoint) as client:
             client.put("/app/new", "")
-            assert served.post("delete", **asked)[0] == 409
+            assert served.post("delete", **preview)[0] == 409
             for number in range(40):
                 client.put("/tick", str(number))
-            assert served.post("delete", **asked)[0] == 409
-            assert served.post("bring-back", id=gone)[0] == 410
+            assert served.post("delete", **preview)[0] == 409
+            assert served.post("bring-back", id=deletion_id)[0] == 410
             assert client.range("/app/", prefix=True).count == 10
             assert client.get("/gone") is None
         assert until(lambda: served.get(f"changes?in=/app/&feed={live['feed']}&after={live['after']}")["lost"])

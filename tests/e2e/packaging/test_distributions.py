@@ -19,7 +19,7 @@ from tests.support.oracle import ROOT, free_port
 pytestmark = pytest.mark.process
 
 COMMANDS = {"benchmark", "etcd", "etcdctl", "etcdutl", "quorate", "quorate-benchmark", "quorate-certs"}
-LIGHT = """
+PRINT_SERVER_MODULES = """
 import sys
 from quorate.client import BlockingClient
 print([name for name in sys.modules if name.split(".")[:2] in (["quorate", "server"], ["quorate", "runtime"])])
@@ -33,7 +33,7 @@ with BlockingClient("127.0.0.1:2379") as client:
 
 
 def run(*command: str | Path, **env: str) -> str:
-    """Run it far from the source tree, and return what it prints."""
+    """Run a command outside the source tree, and return its output."""
     clean = {key: value for key, value in os.environ.items() if not key.startswith(("PYTHON", "QUORATE_", "ETCD"))}
     done = subprocess.run(command, capture_output=True, text=True, check=False, env=clean | env, cwd="/")
     assert done.returncode == 0, (command, done.stdout[-2000:], done.stderr[-4000:])
@@ -42,7 +42,7 @@ def run(*command: str | Path, **env: str) -> str:
 
 @pytest.fixture(scope="module")
 def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The sdist, made of what git holds and nothing else."""
+    """The sdist, built from a copy of the tree without the files that git ignores."""
     tree = tmp_path_factory.mktemp("tree")
     listed = subprocess.run(
         ["git", "ls-files", "-co", "--exclude-standard"], cwd=ROOT, capture_output=True, text=True, check=True
@@ -60,7 +60,7 @@ def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The wheel, compiled in an environment that pip makes for it."""
+    """The wheel, compiled in pip's isolated build environment."""
     env = tmp_path_factory.mktemp("builder")
     folder = tmp_path_factory.mktemp("dist")
     run(sys.executable, "-m", "venv", env)
@@ -70,7 +70,7 @@ def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def serves(env: Path, folder: Path) -> bool:
-    """Whether the environment's `etcd` takes a put and gives it back."""
+    """Return whether the environment's `etcd` serves a put and a get."""
     port, peer = free_port(), free_port()
     client = f"http://127.0.0.1:{port}"
     flags = [f"--data-dir={folder}/data", f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
@@ -89,25 +89,25 @@ def serves(env: Path, folder: Path) -> bool:
 
 @pytest.fixture(scope="module")
 def env(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An environment that had nothing in it before the wheel."""
+    """A new virtual environment with only the wheel and its dependencies."""
     env = tmp_path_factory.mktemp("env")
     run(sys.executable, "-m", "venv", env)
     run(env / "bin" / "pip", "install", wheel)
     return env
 
 
-def test_the_wheel(env: Path, tmp_path: Path) -> None:
+def test_installed_wheel_serves_requests(env: Path, tmp_path: Path) -> None:
     assert serves(env, tmp_path)
 
 
-def test_the_quorate_command_and_the_console_need_no_extra(env: Path) -> None:
+def test_quorate_command_and_console_need_no_optional_dependency(env: Path) -> None:
     assert run(env / "bin" / "quorate", "version").startswith(f"Quorate version: {VERSION}\n")
     assert run(env / "bin" / "quorate", "ctl", "version").startswith("etcdctl version: ")
     run(env / "bin" / "python", "-c", "import quorate.cli.quorate.console")
 
 
-def test_the_client_loads_nothing_of_the_server(env: Path) -> None:
-    assert run(env / "bin" / "python", "-c", LIGHT) == "[]\n"
+def test_client_imports_no_server_module(env: Path) -> None:
+    assert run(env / "bin" / "python", "-c", PRINT_SERVER_MODULES) == "[]\n"
 
 
 def test_a_type_checker_sees_the_fields_of_messages(env: Path, tmp_path: Path) -> None:
@@ -120,14 +120,14 @@ def test_a_type_checker_sees_the_fields_of_messages(env: Path, tmp_path: Path) -
     ]
 
 
-def test_what_the_wheel_puts_where(wheel: Path) -> None:
+def test_wheel_has_the_expected_files_and_entry_points(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         names = archive.namelist()
         scripts = archive.read(f"quorate-{VERSION}.dist-info/entry_points.txt").decode()
     others = {name for name in names if not name.startswith(("quorate/", f"quorate-{VERSION}.dist-info/"))}
     assert others == {f"quorate-{VERSION}.data/scripts/etcdctl", "quorate_pytest.py"}
     assert any(re.fullmatch(r"quorate/server/consensus/raft_loop\.[^/]*\.(so|pyd)", name) for name in names), (
-        "it is not compiled"
+        "the wheel is not compiled"
     )
     assert "quorate/py.typed" in names
     assert "quorate/proto/rpc_pb2.pyi" in names
@@ -138,13 +138,13 @@ def test_what_the_wheel_puts_where(wheel: Path) -> None:
     assert plugins.strip() == "quorate_pytest = quorate_pytest"
 
 
-def test_the_sdist_without_a_compiler(sdist: Path, tmp_path: Path) -> None:
+def test_sdist_installs_and_serves_without_compilation(sdist: Path, tmp_path: Path) -> None:
     run(sys.executable, "-m", "venv", tmp_path / "env")
     run(tmp_path / "env" / "bin" / "pip", "install", sdist, QUORATE_PURE="1")
     assert serves(tmp_path / "env", tmp_path)
 
 
-def test_the_sdist_holds_no_more_than_it_needs(sdist: Path) -> None:
+def test_sdist_has_no_unexpected_top_level_files(sdist: Path) -> None:
     with tarfile.open(sdist) as archive:
         top = {name.split("/")[1] for name in archive.getnames() if "/" in name}
     assert top <= {

@@ -1,4 +1,4 @@
-"""A million keys: the tree's first screen is there at once, and whoever writes hardly notices that people browse."""
+"""With a million keys, the key tree loads quickly, and browsing barely affects write latency."""
 
 from __future__ import annotations
 
@@ -42,30 +42,30 @@ async def fill(endpoint: str) -> None:
 
 
 def first_screen(served: Console) -> tuple[float, int]:
-    """Return what opening the tree takes, in seconds and in bytes sent."""
-    begun_s, size = time.monotonic(), 0
+    """Return the seconds and the response bytes that loading the Keys page takes."""
+    started_s, size = time.monotonic(), 0
     for path in FIRST_SCREEN:
         status, headers, _ = served.send("GET", path)
         assert status == 200
         size += int(headers["content-length"])
-    return time.monotonic() - begun_s, size
+    return time.monotonic() - started_s, size
 
 
-def slowest_puts(client: BlockingClient) -> float:
-    """Return the 99th percentile of a small put's time, in seconds."""
+def put_p99(client: BlockingClient) -> float:
+    """Return the p99 latency of small puts, in seconds."""
     times = []
-    until_s = time.monotonic() + ROUND_S
-    while time.monotonic() < until_s:
-        begun_s = time.perf_counter()
+    deadline_s = time.monotonic() + ROUND_S
+    while time.monotonic() < deadline_s:
+        started_s = time.perf_counter()
         client.put("/probe", "x")
-        times.append(time.perf_counter() - begun_s)
+        times.append(time.perf_counter() - started_s)
         time.sleep(0.002)
     return statistics.quantiles(times, n=100)[-1]
 
 
 @pytest.mark.slow
 @pytest.mark.process
-def test_a_million_keys() -> None:
+def test_tree_of_a_million_keys_loads_quickly_without_slowing_writes() -> None:
     with running("quorate") as member:
         asyncio.run(fill(member.endpoint))
         with console(member.endpoint) as served, BlockingClient(member.endpoint) as client:
@@ -82,15 +82,15 @@ def test_a_million_keys() -> None:
 
             browser = threading.Thread(target=browse)
             browser.start()
-            slowest: dict[bool, list[float]] = {False: [], True: []}
+            p99: dict[bool, list[float]] = {False: [], True: []}
             for number in range(2 * ROUNDS):
                 busy = number % 2 == 1
                 browsing.set() if busy else browsing.clear()
-                slowest[busy].append(slowest_puts(client))
+                p99[busy].append(put_p99(client))
             ended.set()
             browser.join()
-    alone, beside = [statistics.median(slowest[busy]) for busy in (False, True)]
-    print(f"a put's p99: {1000 * alone:.2f} ms, while somebody browses {1000 * beside:.2f} ms")
+    baseline, while_browsing = [statistics.median(p99[busy]) for busy in (False, True)]
+    print(f"a put's p99: {1000 * baseline:.2f} ms, while browsing {1000 * while_browsing:.2f} ms")
     assert seconds < 0.5
     assert size < 100_000
-    assert beside < 1.1 * alone
+    assert while_browsing < 1.1 * baseline
