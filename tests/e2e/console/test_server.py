@@ -120,9 +120,11 @@ def test_static_files_are_small_and_use_no_external_url_or_inner_html() -> None:
     """The only URL allowed is the SVG namespace."""
     static = Path(__file__).parents[3] / "src/quorate/console/static"
     files = list(static.iterdir())
-    assert sum(path.stat().st_size for path in files if path.stem not in ON_DEMAND) < 60_000
+    # Whitespace is not counted, so that the limits do not depend on the formatter's line breaks.
+    sizes = {path: len(b"".join(path.read_bytes().split())) for path in files}
+    assert sum(sizes[path] for path in files if path.stem not in ON_DEMAND) < 50_500
     for name in ON_DEMAND:
-        assert sum(path.stat().st_size for path in files if path.stem == name) < 12_000, name
+        assert sum(sizes[path] for path in files if path.stem == name) < 10_100, name
     for path in files:
         text = path.read_text().replace("http://www.w3.org/2000/svg", "")
         assert not re.search(r"https?://\w", text), path.name

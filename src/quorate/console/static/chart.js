@@ -13,7 +13,11 @@ export function chart({ title, lines, at, marks, write, quota }) {
 	const x = (time) => (100 * (time - at[0])) / span;
 	const y = (number) => 100 - (100 * number) / top;
 	const path = (tag, numbers, place) => {
-		const steps = numbers.map((number, index) => (number == null ? "" : `${numbers[index - 1] == null ? "M" : "L"}${x(at[index]).toFixed(2)} ${y(number).toFixed(1)}h0`));
+		const steps = numbers.map((number, index) =>
+			number == null
+				? ""
+				: `${numbers[index - 1] == null ? "M" : "L"}${x(at[index]).toFixed(2)} ${y(number).toFixed(1)}h0`,
+		);
 		return tinted(svg(tag, { d: steps.join("") }), place);
 	};
 	const across = (tag, number) => svg(tag, { x2: "100%", y1: `${y(number)}%`, y2: `${y(number)}%` });
@@ -23,19 +27,45 @@ export function chart({ title, lines, at, marks, write, quota }) {
 	const pointermove = ({ clientX }) => {
 		const box = picture.getBoundingClientRect();
 		const time = at[0] + ((clientX - box.left) / box.width) * span;
-		const index = at.reduce((best, each, index) => (Math.abs(each - time) < Math.abs(at[best] - time) ? index : best), 0);
+		const index = at.reduce(
+			(best, each, index) => (Math.abs(each - time) < Math.abs(at[best] - time) ? index : best),
+			0,
+		);
 		for (const end of ["x1", "x2"]) pointer.setAttribute(end, `${x(at[index])}%`);
 		tip.classList.toggle("left", x(at[index]) > 50);
-		tip.replaceChildren(clock(at[index]), ...lines.map(({ name, numbers }, place) => h("div", tinted(h("i"), place), `${name}: ${numbers[index] == null ? "–" : write(numbers[index])}`)));
+		tip.replaceChildren(
+			clock(at[index]),
+			...lines.map(({ name, numbers }, place) =>
+				h("div", tinted(h("i"), place), `${name}: ${numbers[index] == null ? "–" : write(numbers[index])}`),
+			),
+		);
 	};
 	const picture = svg(
 		"svg",
 		{ role: "img", "aria-label": title, pointermove, pointerdown: pointermove },
-		ticks(top).map((number) => [across("line", number), svg("text.y", { x: -6, y: `${y(number)}%`, dy: 4 }, write(number))]),
-		["start", "middle", "end"].map((anchor, half) => svg("text.x", { x: `${50 * half}%`, y: "100%", dy: 16, "text-anchor": anchor }, clock(at[0] + (span * half) / 2))),
+		ticks(top).map((number) => [
+			across("line", number),
+			svg("text.y", { x: -6, y: `${y(number)}%`, dy: 4 }, write(number)),
+		]),
+		["start", "middle", "end"].map((anchor, half) =>
+			svg(
+				"text.x",
+				{ x: `${50 * half}%`, y: "100%", dy: 16, "text-anchor": anchor },
+				clock(at[0] + (span * half) / 2),
+			),
+		),
 		quota && across("line.quota", quota),
-		elections.map((mark) => svg("line.mark", { x1: `${x(mark.at)}%`, x2: `${x(mark.at)}%`, y2: "100%" }, svg("title", mark.title))),
-		svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" }, lines.map((line, place) => [path("path", line.numbers, place), line.file && path("path.file", line.file, place)])),
+		elections.map((mark) =>
+			svg("line.mark", { x1: `${x(mark.at)}%`, x2: `${x(mark.at)}%`, y2: "100%" }, svg("title", mark.title)),
+		),
+		svg(
+			"svg",
+			{ viewBox: "0 0 100 100", preserveAspectRatio: "none" },
+			lines.map((line, place) => [
+				path("path", line.numbers, place),
+				line.file && path("path.file", line.file, place),
+			]),
+		),
 		pointer,
 	);
 	const legend = facts(

@@ -4,7 +4,14 @@ import { bytes, clock, count, empty, facts, get, h, plural, seconds, tinted } fr
 import { Report, caller, missing, range, records, text, when } from "./lists.js";
 import { go } from "./main.js";
 
-const ORDERS = { sent: "Bytes sent", received: "Bytes received", requests: "Requests", watches: "Watches", backlog: "Backlog", lists: "Large lists" };
+const ORDERS = {
+	sent: "Bytes sent",
+	received: "Bytes received",
+	requests: "Requests",
+	watches: "Watches",
+	backlog: "Backlog",
+	lists: "Large lists",
+};
 
 class Clients extends Report {
 	heading = "Clients";
@@ -14,25 +21,53 @@ class Clients extends Report {
 	denied = () => "Only users with the root role can see clients and slow requests.";
 
 	filters({ slow }) {
-		const tab = (title, params) => h("button", { role: "tab", "aria-selected": `${!params.slow === !slow}`, click: () => go("clients", params) }, title);
+		const tab = (title, params) =>
+			h(
+				"button",
+				{ role: "tab", "aria-selected": `${!params.slow === !slow}`, click: () => go("clients", params) },
+				title,
+			);
 		return h("div.tabs", { role: "tablist" }, tab("Connections", {}), tab("Slow requests", { slow: 1 }));
 	}
 
 	async load({ slow, order = "sent" }) {
 		const found = await get(slow ? "slow" : "clients", { order });
 		if (found.reporting) return [missing(found), slow ? slowRequests(found) : connections(found, order)].flat();
-		if (found.failed.length) return [empty("No member reported its clients", "Check the members below, then refresh."), ...missing(found)];
-		return [empty("This page needs Quorate members", "Upstream etcd does not report its clients or its slow requests.")];
+		if (found.failed.length)
+			return [
+				empty("No member reported its clients", "Check the members below, then refresh."),
+				...missing(found),
+			];
+		return [
+			empty("This page needs Quorate members", "Upstream etcd does not report its clients or its slow requests."),
+		];
 	}
 }
 
 function connections({ rows, connections: open, omitted }, order) {
-	const options = Object.entries(ORDERS).map(([value, title]) => h("option", { value, selected: value === order }, title));
-	const sort = h("label", "Sort by ", h("select", { change: ({ target }) => go("clients", { order: target.value }) }, options));
+	const options = Object.entries(ORDERS).map(([value, title]) =>
+		h("option", { value, selected: value === order }, title),
+	);
+	const sort = h(
+		"label",
+		"Sort by ",
+		h("select", { change: ({ target }) => go("clients", { order: target.value }) }, options),
+	);
 	return [
-		h("div.row.apart", facts(h("b", plural(open, "open connection")), omitted && `${count(omitted)} more not shown`, `as of ${clock()}`), sort),
+		h(
+			"div.row.apart",
+			facts(
+				h("b", plural(open, "open connection")),
+				omitted && `${count(omitted)} more not shown`,
+				`as of ${clock()}`,
+			),
+			sort,
+		),
 		rows.length ? records(CONNECTIONS, rows) : empty("No clients", "No client has connected recently."),
-		h("p.note", "Rates cover the last 10 to 20 seconds, with totals below them. The backlog is what a member has buffered because the client has not read it. The console's own connections are included."),
+		h(
+			"p.note",
+			"Rates cover the last 10 to 20 seconds, with totals below them. The backlog is what a member has buffered because the client has not read it. The console's own connections are included.",
+		),
 	];
 }
 
@@ -42,16 +77,39 @@ function remarks({ stalled_s, lag_revisions, watched, lists }) {
 	const watch = watched ? ["Watch of ", range(watched)] : ["A watch"];
 	const behind = `${plural(lag_revisions, "revision")} behind`;
 	const all = [
-		stalled_s >= 1 ? h("div.problem", watch, ` stalled for ${seconds(stalled_s)}`, lag_revisions > 0 && `, ${behind}`) : lag_revisions > 0 && h("div", watch, ` is ${behind}`),
-		...lists.map((each) => h("div", "Listed ", range(each.range), ` ${plural(each.count, "time")} in the last minute, ${bytes(each.size)}`)),
+		stalled_s >= 1
+			? h("div.problem", watch, ` stalled for ${seconds(stalled_s)}`, lag_revisions > 0 && `, ${behind}`)
+			: lag_revisions > 0 && h("div", watch, ` is ${behind}`),
+		...lists.map((each) =>
+			h(
+				"div",
+				"Listed ",
+				range(each.range),
+				` ${plural(each.count, "time")} in the last minute, ${bytes(each.size)}`,
+			),
+		),
 	].filter(Boolean);
 	return all.length > 0 && all;
 }
 
 const CONNECTIONS = [
-	["Client", "text", (row) => [caller(row), h("div.note", row.closed ? plural(row.closed, "closed connection") : row.protocol !== "grpc" && row.protocol)]],
+	[
+		"Client",
+		"text",
+		(row) => [
+			caller(row),
+			h(
+				"div.note",
+				row.closed ? plural(row.closed, "closed connection") : row.protocol !== "grpc" && row.protocol,
+			),
+		],
+	],
 	["Member", "text", ({ member }) => text(member)],
-	["Requests", "number", (row) => two(`${count(+row.request_rate.toFixed(row.request_rate < 10 ? 1 : 0))}/s`, count(row.requests))],
+	[
+		"Requests",
+		"number",
+		(row) => two(`${count(+row.request_rate.toFixed(row.request_rate < 10 ? 1 : 0))}/s`, count(row.requests)),
+	],
 	["Sent", "number", (row) => two(`${bytes(Math.round(row.sent_rate))}/s`, bytes(row.sent_bytes))],
 	["Received", "number", (row) => two(`${bytes(Math.round(row.received_rate))}/s`, bytes(row.received_bytes))],
 	["Watches", "number", ({ watches }) => count(watches)],
@@ -62,7 +120,14 @@ const CONNECTIONS = [
 function slowRequests({ rows, total, threshold_s }) {
 	const slower = `longer than ${seconds(threshold_s)}`;
 	if (!rows.length) return [empty("No slow requests", `No request has taken ${slower} since the members started.`)];
-	return [facts([h("b", plural(total, "request")), ` took ${slower}`], total > rows.length && `showing the latest ${rows.length}`, `as of ${clock()}`), records(SLOW, rows)];
+	return [
+		facts(
+			[h("b", plural(total, "request")), ` took ${slower}`],
+			total > rows.length && `showing the latest ${rows.length}`,
+			`as of ${clock()}`,
+		),
+		records(SLOW, rows),
+	];
 }
 
 // A bar with a part per phase, and the phases that took at least 1% of the time.
@@ -73,14 +138,20 @@ function phases({ phases: times, total_s }) {
 		part.style.width = `${(100 * time) / total_s}%`;
 		return part;
 	});
-	const labels = all.filter(({ time }) => time >= total_s / 100).map(({ name, time, place }) => [tinted(h("i"), place), `${name} ${seconds(time)}`]);
+	const labels = all
+		.filter(({ time }) => time >= total_s / 100)
+		.map(({ name, time, place }) => [tinted(h("i"), place), `${name} ${seconds(time)}`]);
 	return h("div.phases", h("div", parts), facts(...labels));
 }
 
 const SLOW = [
 	["Time", "text", (row) => two(when(row.at), text(row.member))],
 	["Client", "text", caller],
-	["Request", "long", (row) => [h("div", row.method, row.outcome !== "OK" && h("span.problem", ` ${row.outcome}`)), range(row.range)]],
+	[
+		"Request",
+		"long",
+		(row) => [h("div", row.method, row.outcome !== "OK" && h("span.problem", ` ${row.outcome}`)), range(row.range)],
+	],
 	["Size", "number", (row) => two(`${bytes(row.response_bytes)} sent`, `${bytes(row.request_bytes)} received`)],
 	["Duration", "number", ({ total_s }) => h("b", seconds(total_s))],
 	["Phases", "long", phases],

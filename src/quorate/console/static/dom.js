@@ -1,28 +1,42 @@
 // DOM construction, API requests and formatting.
 
-const maker = (space) => (tag, ...children) => {
-	const props = children[0]?.constructor === Object ? children.shift() : {};
-	const [name, ...classes] = tag.split(".");
-	const node = space ? document.createElementNS(space, name) : document.createElement(name);
-	if (classes.length) node.setAttribute("class", classes.join(" "));
-	for (const [name, value] of Object.entries(props)) {
-		if (typeof value === "function") node.addEventListener(name, value);
-		else if (value === true) node.setAttribute(name, "");
-		else if (value !== false && value != null) node.setAttribute(name, value);
-	}
-	for (const child of children.flat(2)) if (child != null && child !== false) node.append(child);
-	return node;
-};
+const maker =
+	(space) =>
+	(tag, ...children) => {
+		const props = children[0]?.constructor === Object ? children.shift() : {};
+		const [name, ...classes] = tag.split(".");
+		const node = space ? document.createElementNS(space, name) : document.createElement(name);
+		if (classes.length) node.setAttribute("class", classes.join(" "));
+		for (const [name, value] of Object.entries(props)) {
+			if (typeof value === "function") node.addEventListener(name, value);
+			else if (value === true) node.setAttribute(name, "");
+			else if (value !== false && value != null) node.setAttribute(name, value);
+		}
+		for (const child of children.flat(2)) if (child != null && child !== false) node.append(child);
+		return node;
+	};
 
 export const h = maker();
 export const svg = maker("http://www.w3.org/2000/svg");
 
 export function table(kind, rows, heads) {
-	const line = (cells, tag) => h("tr", cells.map((cell) => (cell?.localName === "td" ? cell : h(tag, cell))));
-	return h(`table.${kind}`, heads && h("thead", line(heads, "th")), h("tbody", rows.map((row) => line(row, "td"))));
+	const line = (cells, tag) =>
+		h(
+			"tr",
+			cells.map((cell) => (cell?.localName === "td" ? cell : h(tag, cell))),
+		);
+	return h(
+		`table.${kind}`,
+		heads && h("thead", line(heads, "th")),
+		h(
+			"tbody",
+			rows.map((row) => line(row, "td")),
+		),
+	);
 }
 
-export const stylesheet = (href) => new Promise((done) => document.head.append(h("link", { rel: "stylesheet", href, load: done, error: done })));
+export const stylesheet = (href) =>
+	new Promise((done) => document.head.append(h("link", { rel: "stylesheet", href, load: done, error: done })));
 
 // Color the nth of several series.
 export function tinted(node, place) {
@@ -32,7 +46,10 @@ export function tinted(node, place) {
 }
 
 // Text with `code` in it.
-export const withCode = (text) => sentence(text).split("`").map((part, at) => (at % 2 ? h("code", part) : part));
+export const withCode = (text) =>
+	sentence(text)
+		.split("`")
+		.map((part, at) => (at % 2 ? h("code", part) : part));
 
 // -- API requests
 
@@ -81,7 +98,9 @@ export function readable(name) {
 	try {
 		text = decodeURIComponent(name);
 	} catch {
-		text = name.replace(/%([0-9A-F]{2})/g, (_, hex) => (hex < "80" ? String.fromCharCode(parseInt(hex, 16)) : `\\x${hex.toLowerCase()}`));
+		text = name.replace(/%([0-9A-F]{2})/g, (_, hex) =>
+			hex < "80" ? String.fromCharCode(parseInt(hex, 16)) : `\\x${hex.toLowerCase()}`,
+		);
 	}
 	return text.replace(/\p{C}/gu, (letter) => `\\u{${letter.codePointAt(0).toString(16)}}`);
 }
@@ -122,7 +141,12 @@ export function bytes(size) {
 }
 
 export function seconds(time) {
-	for (const [unit, name] of [[86400, "d"], [3600, "h"], [60, "min"]]) if (time >= unit) return `${Math.round(time / unit)} ${name}`;
+	for (const [unit, name] of [
+		[86400, "d"],
+		[3600, "h"],
+		[60, "min"],
+	])
+		if (time >= unit) return `${Math.round(time / unit)} ${name}`;
 	if (time >= 1 || !time) return `${+time.toFixed(1)} s`;
 	return `${+(time * 1000).toPrecision(2)} ms`;
 }
@@ -145,14 +169,23 @@ export function toast(text, action, act) {
 	fading = setTimeout(end, action ? 20000 : 3000 + 60 * note.textContent.length);
 }
 
-export const facts = (...all) => h("p.facts", all.filter(Boolean).map((fact) => h("span", fact)));
+export const facts = (...all) =>
+	h(
+		"p.facts",
+		all.filter(Boolean).map((fact) => h("span", fact)),
+	);
 
 export const empty = (title, text, more) => h("div.empty", { role: "status" }, h("h2", title), h("p", text), more);
 
 export const failure = (error, again) =>
-	empty(error.status === 403 ? "Permission denied" : "Request failed", sentence(error.message), again && h("button", { click: again }, "Retry"));
+	empty(
+		error.status === 403 ? "Permission denied" : "Request failed",
+		sentence(error.message),
+		again && h("button", { click: again }, "Retry"),
+	);
 
-export const sentence = (text) => text.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()) + (/[.!?]$/.test(text) ? "" : ".");
+export const sentence = (text) =>
+	text.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()) + (/[.!?]$/.test(text) ? "" : ".");
 
 export function dialog(title, ...children) {
 	const leave = () => box.dispatchEvent(new Event("cancel", { cancelable: true })) && box.close();

@@ -21,13 +21,22 @@ class Keys extends HTMLElement {
 			event.preventDefault();
 		};
 		this.search = h("input", { type: "search", placeholder: "Search keys", input, keydown });
-		const tree = (label) => h("ul.tree", { role: "tree", "aria-label": label, keydown: (event) => this.move(event) });
+		const tree = (label) =>
+			h("ul.tree", { role: "tree", "aria-label": label, keydown: (event) => this.move(event) });
 		this.tree = tree("Keys");
 		this.found = tree("Search results");
 		this.list = h("div.list", this.tree, this.found);
 		this.unsure = h("div.bar.note", "No response from a quorum. These keys come from one member and may be stale.");
 		this.detail = h("key-value");
-		this.append(h("section.side", h("div.bar", this.search, session.write && h("button", { click: deletions }, "Deletions")), this.unsure, this.list), this.detail);
+		this.append(
+			h(
+				"section.side",
+				h("div.bar", this.search, session.write && h("button", { click: deletions }, "Deletions")),
+				this.unsure,
+				this.list,
+			),
+			this.detail,
+		);
 		this.read = () => {
 			this.unsure.hidden = true;
 			this.tree.replaceChildren();
@@ -56,15 +65,25 @@ class Keys extends HTMLElement {
 		try {
 			const answer = await get("level", { in: level, from }).finally(() => clearTimeout(wait));
 			this.unsure.hidden &&= answer.sure;
-			for (const each of list.querySelectorAll(":scope > .wait, :scope > .more, :scope > .more ~ li")) each.remove();
+			for (const each of list.querySelectorAll(":scope > .wait, :scope > .more, :scope > .more ~ li"))
+				each.remove();
 			const known = new Set([...list.children].map((item) => item.dataset.name));
 			list.append(...answer.entries.filter((each) => !known.has(each.name)).map((each) => this.row(each, level)));
-			if (answer.next) list.append(h("li.more", h("button.link", { click: () => this.load(list, level, answer.next) }, "Load more")));
+			if (answer.next)
+				list.append(
+					h("li.more", h("button.link", { click: () => this.load(list, level, answer.next) }, "Load more")),
+				);
 			if (!list.children.length) list.append(nothing(level));
 			const [first, second] = answer.entries;
-			if (!from && first?.level && !second && opened < OPENED) await this.open(list.firstElementChild, opened + 1);
+			if (!from && first?.level && !second && opened < OPENED)
+				await this.open(list.firstElementChild, opened + 1);
 		} catch (error) {
-			list.replaceChildren(h("li", failure(error, () => (list.replaceChildren(), this.load(list, level, from)))));
+			list.replaceChildren(
+				h(
+					"li",
+					failure(error, () => (list.replaceChildren(), this.load(list, level, from))),
+				),
+			);
 		}
 	}
 
@@ -78,7 +97,8 @@ class Keys extends HTMLElement {
 		});
 		label.append(readable(name.slice(above.length)) || "(this key)");
 		const item = h(level ? "li.level" : "li", { "data-name": name, role: "none" }, label);
-		if (level) label.addEventListener("click", () => (item.querySelector("ul") ? this.close(item) : this.open(item)));
+		if (level)
+			label.addEventListener("click", () => (item.querySelector("ul") ? this.close(item) : this.open(item)));
 		return item;
 	}
 
@@ -185,12 +205,19 @@ class Keys extends HTMLElement {
 }
 
 const nothing = (level) =>
-	level ? h("li.wait", "No keys under this prefix") : h("li", empty("No keys yet", ["Create one with ", h("code", "etcdctl put /greeting hello")]));
+	level
+		? h("li.wait", "No keys under this prefix")
+		: h("li", empty("No keys yet", ["Create one with ", h("code", "etcdctl put /greeting hello")]));
 
 function highlight(label, text) {
 	const name = label.textContent;
 	const at = name.toLowerCase().indexOf(text.toLowerCase());
-	if (at >= 0) label.replaceChildren(name.slice(0, at), h("mark", name.slice(at, at + text.length)), name.slice(at + text.length));
+	if (at >= 0)
+		label.replaceChildren(
+			name.slice(0, at),
+			h("mark", name.slice(at, at + text.length)),
+			name.slice(at + text.length),
+		);
 }
 
 customElements.define("page-keys", Keys);

@@ -8,19 +8,36 @@ class Leases extends Report {
 	heading = "Leases";
 
 	// etcdctl takes the ID as a signed number.
-	command = ({ id }) => (/^[\da-f]+$/i.test(id ?? "") ? `lease timetolive --keys ${quoted(BigInt.asIntN(64, BigInt(`0x${id}`)).toString(16))}` : "lease list");
+	command = ({ id }) =>
+		/^[\da-f]+$/i.test(id ?? "")
+			? `lease timetolive --keys ${quoted(BigInt.asIntN(64, BigInt(`0x${id}`)).toString(16))}`
+			: "lease list";
 
-	denied = () => "Listing leases requires permission to read all keys that are attached to any lease. You can still enter the ID of a lease, or follow the link on the page of one of your keys.";
+	denied = () =>
+		"Listing leases requires permission to read all keys that are attached to any lease. You can still enter the ID of a lease, or follow the link on the page of one of your keys.";
 
 	unavailable = "Only the leader knows the remaining TTLs, so this page needs quorum.";
 
-	filters = ({ id = "" }) => filters("Show", (values) => go("leases", { id: encode(values.id.trim()) }), field("Lease ID", "id", readable(id), "In hexadecimal"));
+	filters = ({ id = "" }) =>
+		filters(
+			"Show",
+			(values) => go("leases", { id: encode(values.id.trim()) }),
+			field("Lease ID", "id", readable(id), "In hexadecimal"),
+		);
 
 	async load({ id, from }) {
 		const { leases, total, before, previous, next } = await get("leases", { id, from });
 		const all = h("a", { href: link("leases") }, "All leases");
-		if (id && !leases.length) return [empty("Lease not found", "It has expired, was revoked, or never existed.", all)];
-		if (!id && !total) return [empty("No leases", ["A lease deletes its keys when it expires. Create one with ", h("code", "etcdctl lease grant 60"), "."])];
+		if (id && !leases.length)
+			return [empty("Lease not found", "It has expired, was revoked, or never existed.", all)];
+		if (!id && !total)
+			return [
+				empty("No leases", [
+					"A lease deletes its keys when it expires. Create one with ",
+					h("code", "etcdctl lease grant 60"),
+					".",
+				]),
+			];
 		const paged = (previous || next) && leases.length > 0;
 		return [
 			facts(
@@ -37,16 +54,30 @@ class Leases extends Report {
 
 // Two units, so that a renewal is visible.
 function duration(time) {
-	const parts = [[time / 86400, "d"], [(time / 3600) % 24, "h"], [(time / 60) % 60, "min"], [time % 60, "s"]].map(([number, unit]) => [Math.floor(number), unit]);
+	const parts = [
+		[time / 86400, "d"],
+		[(time / 3600) % 24, "h"],
+		[(time / 60) % 60, "min"],
+		[time % 60, "s"],
+	].map(([number, unit]) => [Math.floor(number), unit]);
 	const first = parts.findIndex(([number]) => number);
-	return first < 0 ? "0 s" : parts.slice(first, first + 2).filter(([number]) => number).flat().join(" ");
+	return first < 0
+		? "0 s"
+		: parts
+				.slice(first, first + 2)
+				.filter(([number]) => number)
+				.flat()
+				.join(" ");
 }
 
 function attached({ id, keys, key_count: all }, alone) {
 	if (!keys) return h("span.note", "You may not read all of its keys");
 	if (!all) return h("span.note", "none");
 	const more = `and ${count(all - keys.length)} more`;
-	return [keys.map((key) => h("div", keyLink(key))), all > keys.length && (alone ? h("span.note", more) : h("a", { href: link("leases", { id }) }, more))];
+	return [
+		keys.map((key) => h("div", keyLink(key))),
+		all > keys.length && (alone ? h("span.note", more) : h("a", { href: link("leases", { id }) }, more)),
+	];
 }
 
 const columns = (alone) => [

@@ -14,12 +14,19 @@ export class Report extends HTMLElement {
 		const request = (this.request = {});
 		const again = () => this.show(params);
 		const body = h("div.report", h("p.note", "Loading…"));
-		this.replaceChildren(head(this.heading, () => this.command(params), h("button", { click: again }, "Refresh")), this.filters?.(params) ?? "", body);
+		this.replaceChildren(
+			head(this.heading, () => this.command(params), h("button", { click: again }, "Refresh")),
+			this.filters?.(params) ?? "",
+			body,
+		);
 		let parts;
 		try {
 			parts = await this.load(params);
 		} catch (error) {
-			parts = [error.answer?.denied ? empty("Permission denied", this.denied(params)) : failure(error, again), error.status === 502 && h("p.note.hint", this.unavailable)];
+			parts = [
+				error.answer?.denied ? empty("Permission denied", this.denied(params)) : failure(error, again),
+				error.status === 502 && h("p.note.hint", this.unavailable),
+			];
 		}
 		if (this.request === request) body.replaceChildren(...parts.flat().filter(Boolean));
 	}
@@ -34,10 +41,21 @@ export function records(columns, rows) {
 			return h(`td${classes[kind]}`, { "data-label": title }, content ? h("div", content) : null);
 		});
 	const heads = columns.map(([title, kind]) => h(`th${classes[kind]}`, title));
-	return h("div.wide", h("table.numbers.records", h("thead", h("tr", heads)), h("tbody", rows.map((row) => h("tr", line(row))))));
+	return h(
+		"div.wide",
+		h(
+			"table.numbers.records",
+			h("thead", h("tr", heads)),
+			h(
+				"tbody",
+				rows.map((row) => h("tr", line(row))),
+			),
+		),
+	);
 }
 
-export const field = (label, name, value, placeholder) => h("label", label, h("input", { name, value, placeholder, autocomplete: "off" }));
+export const field = (label, name, value, placeholder) =>
+	h("label", label, h("input", { name, value, placeholder, autocomplete: "off" }));
 
 // `apply` receives the values of the fields by name.
 export function filters(button, apply, ...fields) {
@@ -49,14 +67,19 @@ export function filters(button, apply, ...fields) {
 }
 
 // A name that the server has shortened links to the keys that start with it.
-export const keyLink = ({ name, level }) => h("a.key", { href: link("keys", level ? { in: name } : { key: name }) }, readable(name), level && "…");
+export const keyLink = ({ name, level }) =>
+	h("a.key", { href: link("keys", level ? { in: name } : { key: name }) }, readable(name), level && "…");
 
 export function range(keys) {
 	if (!keys) return null;
 	const { scope, key, end } = keys;
 	if (scope === "all") return "all keys";
 	if (scope !== "range") return keyLink({ name: key, level: scope === "prefix" });
-	return h("span", h("span.key", readable(key)), ...(end === "%00" ? [" and all later keys"] : [" up to ", h("span.key", readable(end))]));
+	return h(
+		"span",
+		h("span.key", readable(key)),
+		...(end === "%00" ? [" and all later keys"] : [" up to ", h("span.key", readable(end))]),
+	);
 }
 
 // A name that a client chose. Control characters are escaped, and it cannot reorder the text around it.
@@ -64,13 +87,24 @@ export const text = (name) => h("bdi", readable(encodeURIComponent(name)));
 
 export function caller({ user, cert, address }) {
 	const name = user || cert;
-	return h("div", name && h("div", text(name), cert && cert !== user && h("span.note", user ? [" with certificate ", text(cert)] : " (certificate)")), h(name ? "div.note" : "div", address || (!name && "–")));
+	return h(
+		"div",
+		name &&
+			h(
+				"div",
+				text(name),
+				cert && cert !== user && h("span.note", user ? [" with certificate ", text(cert)] : " (certificate)"),
+			),
+		h(name ? "div.note" : "div", address || (!name && "–")),
+	);
 }
 
 export const when = (time) => new Date(time * 1000).toLocaleString("sv"); // 2026-12-21 14:05:30
 
 // Notes about the members that contributed nothing.
 export const missing = ({ upstream, failed }) => [
-	...(upstream.length ? [h("p.note", `Not included: ${upstream.join(", ")} (upstream etcd or an older Quorate).`)] : []),
+	...(upstream.length
+		? [h("p.note", `Not included: ${upstream.join(", ")} (upstream etcd or an older Quorate).`)]
+		: []),
 	...failed.map(({ name, error }) => h("p.problem", "No response from ", text(name), `: ${error}`)),
 ];

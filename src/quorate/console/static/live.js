@@ -52,7 +52,11 @@ class Live extends HTMLElement {
 			({ feed: feed.feed, after: feed.after } = found);
 			if (found.problem) this.stop(sentence(found.problem));
 			else if (this.running) {
-				this.state.textContent = !found.ready ? "The cluster is not responding" : this.seen ? `${plural(this.seen, "change")} so far` : "Waiting for changes";
+				this.state.textContent = !found.ready
+					? "The cluster is not responding"
+					: this.seen
+						? `${plural(this.seen, "change")} so far`
+						: "Waiting for changes";
 			}
 		} catch (error) {
 			this.state.textContent = sentence(error.message);
@@ -67,9 +71,20 @@ class Live extends HTMLElement {
 		if (lost) this.events.prepend(h("li.note", "Changes may be missing here after a compaction or restore"));
 		if (others) this.events.prepend(h("li.note", `${plural(others, "more change")} not shown`));
 		for (const event of events) {
-			const line = [h("time", time), h(`b.${event.kind}`, event.kind), h("a.key", { href: link("keys", { key: event.key }) }, readable(event.key))];
+			const line = [
+				h("time", time),
+				h(`b.${event.kind}`, event.kind),
+				h("a.key", { href: link("keys", { key: event.key }) }, readable(event.key)),
+			];
 			const lines = event.kind === "deleted" ? [] : event.diff;
-			this.events.prepend(h("li", lines.length ? h("details", { open: lines.length < 12 }, h("summary", line), diff(lines)) : h("div.summary", line)));
+			this.events.prepend(
+				h(
+					"li",
+					lines.length
+						? h("details", { open: lines.length < 12 }, h("summary", line), diff(lines))
+						: h("div.summary", line),
+				),
+			);
 		}
 		while (this.events.children.length > KEPT) this.events.lastElementChild.remove();
 	}

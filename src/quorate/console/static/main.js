@@ -1,6 +1,23 @@
 // The application shell.
 
-import { Refused, dialog, empty, failure, get, h, parent, plural, post, readable, request, sentence, svg, table, toast, withCode } from "./dom.js";
+import {
+	Refused,
+	dialog,
+	empty,
+	failure,
+	get,
+	h,
+	parent,
+	plural,
+	post,
+	readable,
+	request,
+	sentence,
+	svg,
+	table,
+	toast,
+	withCode,
+} from "./dom.js";
 
 const PAGES = {
 	overview: ["Overview", "M2 9h3l2-5 3 9 2-4h2"],
@@ -33,11 +50,16 @@ let page;
 export function place() {
 	const [name, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
 	const pairs = query.matchAll(/(\w+)=([^&]*)/g);
-	return [Object.hasOwn(PAGES, name) ? name : "overview", Object.fromEntries([...pairs].map((pair) => pair.slice(1)))];
+	return [
+		Object.hasOwn(PAGES, name) ? name : "overview",
+		Object.fromEntries([...pairs].map((pair) => pair.slice(1))),
+	];
 }
 
 export function link(name, params = {}) {
-	const query = Object.entries(params).filter(([, value]) => value).map((pair) => pair.join("="));
+	const query = Object.entries(params)
+		.filter(([, value]) => value)
+		.map((pair) => pair.join("="));
 	return `#/${name}${query.length ? `?${query.join("&")}` : ""}`;
 }
 
@@ -70,8 +92,18 @@ function frame() {
 			"nav",
 			h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "", width: 20 }), "etcd"),
 			links,
-			h("div.where", { title: session.endpoints.join("\n") }, session.endpoints[0].replace(/^https?:\/\//, ""), session.endpoints.length > 1 && " …"),
-			h("div.foot", !session.write && h("span.badge", { title: "To change keys, run quorate console --write" }, "read-only"), userButton),
+			h(
+				"div.where",
+				{ title: session.endpoints.join("\n") },
+				session.endpoints[0].replace(/^https?:\/\//, ""),
+				session.endpoints.length > 1 && " …",
+			),
+			h(
+				"div.foot",
+				!session.write &&
+					h("span.badge", { title: "To change keys, run quorate console --write" }, "read-only"),
+				userButton,
+			),
 			h(
 				"div.foot",
 				h("button.icon", { title: "Switch theme (t)", click: toggleTheme }, "◐"),
@@ -92,7 +124,13 @@ function toggleTheme() {
 }
 
 function help() {
-	dialog("Keyboard shortcuts", table("plain", SHORTCUTS.map(([key, text]) => [h("kbd", key), text])));
+	dialog(
+		"Keyboard shortcuts",
+		table(
+			"plain",
+			SHORTCUTS.map(([key, text]) => [h("kbd", key), text]),
+		),
+	);
 }
 
 // -- The banner about members that are down
@@ -102,10 +140,20 @@ async function watchMembers(banner, before) {
 	const { down, quorum_lost: lost, advice, silent } = found;
 	const now = JSON.stringify(found);
 	if (now !== before) {
-		const names = down.map(({ name, id, learner }) => `${learner ? "learner " : ""}${name}${id && ` (ID ${id})`}`).join(", ");
+		const names = down
+			.map(({ name, id, learner }) => `${learner ? "learner " : ""}${name}${id && ` (ID ${id})`}`)
+			.join(", ");
 		const title = silent ? "No member responds." : lost ? sentence(lost) : `${plural(down.length, "member")} down:`;
 		const help = silent ? "Check the members and the network path to them." : lost && `All writes fail. ${advice}`;
-		const text = h("p", h("b", title), help && " Down:", ` ${names}. `, help && withCode(help), " ", h("a", { href: "#/" }, "Details"));
+		const text = h(
+			"p",
+			h("b", title),
+			help && " Down:",
+			` ${names}. `,
+			help && withCode(help),
+			" ",
+			h("a", { href: "#/" }, "Details"),
+		);
 		banner.replaceChildren(down.length ? text : "");
 	}
 	setTimeout(watchMembers, 5000, banner, now);
@@ -132,7 +180,14 @@ function signIn(reason = "") {
 	};
 	signInBox = dialog(
 		"Sign in to etcd",
-		h("form", { submit: enter }, h("label", "User", name), h("label", "Password", password), problem, h("div.row", h("button.main", "Sign in"))),
+		h(
+			"form",
+			{ submit: enter },
+			h("label", "User", name),
+			h("label", "Password", password),
+			problem,
+			h("div.row", h("button.main", "Sign in")),
+		),
 	);
 }
 
@@ -148,7 +203,12 @@ function switchUser(user) {
 
 addEventListener("refused", ({ detail }) => {
 	if (detail.answer.locked) {
-		document.body.replaceChildren(empty("Not signed in", "Open the latest URL that the console printed. Each URL signs in one browser, once."));
+		document.body.replaceChildren(
+			empty(
+				"Not signed in",
+				"Open the latest URL that the console printed. Each URL signs in one browser, once.",
+			),
+		);
 	} else if (!session.user) signIn("This cluster requires authentication.");
 });
 
@@ -165,7 +225,8 @@ addEventListener("unhandledrejection", (event) => {
 
 // -- Page headers
 
-export const head = (title, command, ...tools) => h("header", h("h1", title), h("div.row", tools, commandButton(command)));
+export const head = (title, command, ...tools) =>
+	h("header", h("h1", title), h("div.row", tools, commandButton(command)));
 
 // Breadcrumbs for a key or level.
 export function path(name, page) {
@@ -184,7 +245,10 @@ function commandButton(command) {
 		const program = /^(backup|blame|clients|doctor|du|history|slow|top)\b/.test(words) ? "quorate" : "etcdctl";
 		const code = h("code", `${session.command.replace("etcdctl", program)} ${words}`);
 		// If copying is denied, the text can still be selected.
-		const copied = await navigator.clipboard?.writeText(code.textContent).then(() => "Copied ", () => "");
+		const copied = await navigator.clipboard?.writeText(code.textContent).then(
+			() => "Copied ",
+			() => "",
+		);
 		toast(h("output.command", copied, code));
 	};
 	return h("button.copy", { title: "Shortcut: c", click: copy }, "Copy command");
@@ -195,15 +259,17 @@ function commandButton(command) {
 addEventListener("keydown", (event) => {
 	if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, dialog")) return;
 	const name = Object.keys(PAGES)["1234567890".indexOf(event.key)];
-	const act = {
-		"?": help,
-		t: toggleTheme,
-		c: () => document.querySelector("button.copy")?.click(),
-		"/": () => {
-			const field = document.querySelector("input[type=search]");
-			field ? field.focus() : go("keys", { search: "-" });
-		},
-	}[event.key] ?? (name && (() => go(name)));
+	const act =
+		{
+			"?": help,
+			t: toggleTheme,
+			c: () => document.querySelector("button.copy")?.click(),
+			"/": () => {
+				const field = document.querySelector("input[type=search]");
+				field ? field.focus() : go("keys", { search: "-" });
+			},
+		}[event.key] ??
+		(name && (() => go(name)));
 	if (act) {
 		event.preventDefault();
 		act();

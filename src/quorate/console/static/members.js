@@ -24,10 +24,28 @@ const ALL = {
 export function members(all, columns = FEW) {
 	const rows = all.map((member) => {
 		const { name, endpoint, id, error, down, loading, leads, learner } = member;
-		const label = [h(down ? "i.dot.down" : leads ? "i.dot.lead" : "i.dot"), name || endpoint || id, h("span.note", leads ? " leader" : learner ? " learner" : "")];
-		const cells = Object.values(columns).map(([field, write]) => (member[field] == null ? "–" : write(member[field])));
+		const label = [
+			h(down ? "i.dot.down" : leads ? "i.dot.lead" : "i.dot"),
+			name || endpoint || id,
+			h("span.note", leads ? " leader" : learner ? " learner" : ""),
+		];
+		const cells = Object.values(columns).map(([field, write]) =>
+			member[field] == null ? "–" : write(member[field]),
+		);
 		if (loading) return [label, h("td.note", { colspan: cells.length }, "Connecting…")];
-		return [label, ...(error ? [h(down ? "td.problem" : "td", { colspan: cells.length }, down ? `Down${id === "0" ? "" : ` (ID ${id})`}: ` : "Unreachable from the console: ", error)] : cells)];
+		return [
+			label,
+			...(error
+				? [
+						h(
+							down ? "td.problem" : "td",
+							{ colspan: cells.length },
+							down ? `Down${id === "0" ? "" : ` (ID ${id})`}: ` : "Unreachable from the console: ",
+							error,
+						),
+					]
+				: cells),
+		];
 	});
 	return table("numbers", rows, ["Member", ...Object.keys(columns)]);
 }
@@ -46,7 +64,10 @@ export async function follow(part, show) {
 class Members extends HTMLElement {
 	show() {
 		const all = h("div.wide");
-		this.replaceChildren(head("Members", () => "endpoint status --cluster -w table"), all);
+		this.replaceChildren(
+			head("Members", () => "endpoint status --cluster -w table"),
+			all,
+		);
 		follow(all, (metrics) => all.replaceChildren(members(metrics.members, ALL)));
 	}
 }

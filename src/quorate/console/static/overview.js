@@ -22,12 +22,23 @@ class Overview extends HTMLElement {
 		this.charts = h("div.charts");
 		this.members = h("div.wide");
 		this.autopilot = h("section");
-		this.append(head(this.verdict, () => "doctor", this.again), this.facts, this.findings, this.span, this.charts, this.members, this.autopilot);
+		this.append(
+			head(this.verdict, () => "doctor", this.again),
+			this.facts,
+			this.findings,
+			this.span,
+			this.charts,
+			this.members,
+			this.autopilot,
+		);
 		follow(this.charts, (metrics) => {
 			this.facts.replaceChildren(summary(metrics));
 			this.members.replaceChildren(members(metrics.members));
 			if (!this.charts.querySelector(".plot:hover")) this.charts.replaceChildren(...charts(metrics));
-			this.span.textContent = this.charts.firstChild && metrics.at.length > 1 ? `Last ${seconds(metrics.at.at(-1) - metrics.at[0])}` : "";
+			this.span.textContent =
+				this.charts.firstChild && metrics.at.length > 1
+					? `Last ${seconds(metrics.at.at(-1) - metrics.at[0])}`
+					: "";
 		});
 	}
 
@@ -62,7 +73,10 @@ class Overview extends HTMLElement {
 	// Return its warnings.
 	async showAutopilot() {
 		const found = await request("autopilot", { quiet: true });
-		const parts = found.state === "on" ? (await import("./autopilot.js")).actions(found) : h("p.note", withCode(NO_AUTOPILOT[found.state]));
+		const parts =
+			found.state === "on"
+				? (await import("./autopilot.js")).actions(found)
+				: h("p.note", withCode(NO_AUTOPILOT[found.state]));
 		const section = h("section", h("h2", "Autopilot"), parts);
 		if (!section.isEqualNode(this.autopilot)) this.autopilot.replaceWith((this.autopilot = section));
 		return found.warnings;
@@ -82,7 +96,12 @@ function summary({ members, margin, leader, loading }) {
 	return facts(
 		plural(members.length, "member"),
 		leader ? ["leader ", h("b", leader)] : "no leader",
-		margin != null && (margin < 0 ? "no quorum: writes fail" : margin ? `tolerates ${plural(margin, "member failure")}` : "cannot tolerate a member failure"),
+		margin != null &&
+			(margin < 0
+				? "no quorum: writes fail"
+				: margin
+					? `tolerates ${plural(margin, "member failure")}`
+					: "cannot tolerate a member failure"),
 		versions.length > 0 && `etcd ${versions.join(" and ")}`,
 		leader && `revision ${count(Math.max(...members.map(({ revision }) => revision)))}`,
 	);
@@ -102,19 +121,42 @@ export function finding({ check, severity, text, advice }) {
 function charts({ members, at, series, elections }) {
 	if (!series.size.flat().some(Boolean)) return [];
 	const marks = elections.map((each) => ({ at: each.at, title: `${each.leader} became leader` }));
-	const lines = (name) => members.map((member, place) => ({ name: member.name || member.endpoint || member.id, numbers: series[name][place], file: name === "in_use" ? series.size[place] : null }));
+	const lines = (name) =>
+		members.map((member, place) => ({
+			name: member.name || member.endpoint || member.id,
+			numbers: series[name][place],
+			file: name === "in_use" ? series.size[place] : null,
+		}));
 	// Only request rates are summed over the members.
-	const sum = at.map((_, place) => series.requests_s.reduce((all, numbers) => (numbers[place] == null ? all : all + numbers[place]), null));
-	const quota = members.map((member) => member.quota).filter(Boolean).sort((one, other) => one - other)[0];
+	const sum = at.map((_, place) =>
+		series.requests_s.reduce((all, numbers) => (numbers[place] == null ? all : all + numbers[place]), null),
+	);
+	const quota = members
+		.map((member) => member.quota)
+		.filter(Boolean)
+		.sort((one, other) => one - other)[0];
 	const all = [
-		["Requests per second", "requests_s", (number) => `${count(number < 10 ? +number.toFixed(2) : Math.round(number))}/s`],
+		[
+			"Requests per second",
+			"requests_s",
+			(number) => `${count(number < 10 ? +number.toFixed(2) : Math.round(number))}/s`,
+		],
 		["p99 request latency", "request_p99_s", seconds],
 		["p99 WAL fsync latency", "sync_p99_s", seconds],
 		["p99 backend commit latency", "commit_p99_s", seconds],
 		["Database in use", "in_use", bytes, quota],
 		["Memory", "memory", bytes],
 	];
-	return all.map(([title, name, write, quota]) => chart({ title, lines: name === "requests_s" ? [{ name: "all members", numbers: sum }] : lines(name), at, marks, write, quota }));
+	return all.map(([title, name, write, quota]) =>
+		chart({
+			title,
+			lines: name === "requests_s" ? [{ name: "all members", numbers: sum }] : lines(name),
+			at,
+			marks,
+			write,
+			quota,
+		}),
+	);
 }
 
 customElements.define("page-overview", Overview);

@@ -1,6 +1,22 @@
 // The Space page: a treemap and a table.
 
-import { Refused, bytes, clock, count, empty, facts, failure, get, h, plural, quoted, readable, stylesheet, table, tinted } from "./dom.js";
+import {
+	Refused,
+	bytes,
+	clock,
+	count,
+	empty,
+	facts,
+	failure,
+	get,
+	h,
+	plural,
+	quoted,
+	readable,
+	stylesheet,
+	table,
+	tinted,
+} from "./dom.js";
 import { head, link, path } from "./main.js";
 
 const POLL_MS = 400;
@@ -32,13 +48,20 @@ class Space extends HTMLElement {
 			if (!found.done) this.next = setTimeout(() => this.show(params), POLL_MS);
 		} catch (error) {
 			this.found = null;
-			this.replaceChildren(this.head(), error.answer?.denied ? denied(this.level, error.answer) : failure(error, () => this.show(params, 1)));
+			this.replaceChildren(
+				this.head(),
+				error.answer?.denied ? denied(this.level, error.answer) : failure(error, () => this.show(params, 1)),
+			);
 		}
 	}
 
 	head() {
 		const title = this.level ? [h("a", { href: "#/space" }, "Space"), " ", path(this.level, "space")] : "Space";
-		return head(title, () => `du ${quoted(this.level)}`, h("button", { click: () => this.show({ in: this.level }, 1) }, "Rescan"));
+		return head(
+			title,
+			() => `du ${quoted(this.level)}`,
+			h("button", { click: () => this.show({ in: this.level }, 1) }, "Rescan"),
+		);
 	}
 
 	draw() {
@@ -53,10 +76,23 @@ class Space extends HTMLElement {
 		);
 		if (!top.below.length) return this.replaceChildren(this.head(), sum);
 		const map = h("div.map", { role: "img", "aria-label": "Treemap of the table below" });
-		this.replaceChildren(this.head(), sum, map, h("p.note", `Each area is the size of the keys and values under a prefix${history ? ", including their history" : ""}.`), this.table(top));
+		this.replaceChildren(
+			this.head(),
+			sum,
+			map,
+			h(
+				"p.note",
+				`Each area is the size of the keys and values under a prefix${history ? ", including their history" : ""}.`,
+			),
+			this.table(top),
+		);
 		const { width, height } = map.getBoundingClientRect();
 		const all = squarify(parts(top), 0, 0, width, height);
-		map.append(...all.flatMap((each, place) => split(each, (width * height) / 3).map((part) => tinted(tile(top, ...part), place))));
+		map.append(
+			...all.flatMap((each, place) =>
+				split(each, (width * height) / 3).map((part) => tinted(tile(top, ...part), place)),
+			),
+		);
 	}
 
 	table(top) {
@@ -64,7 +100,9 @@ class Space extends HTMLElement {
 		const shown = top.below.length > 3 ? top.below : top.below.flatMap((level) => [level, ...level.below]);
 		const rest = other(top);
 		const rows = [...shown, ...(rest.keys || totalSize(rest) ? [rest] : [])].map((level) => [
-			level.rest ? h("span", { title: "Keys that are in none of the listed prefixes" }, "(other keys)") : h("a.key", { href: link("space", { in: level.name }) }, readable(level.name)),
+			level.rest
+				? h("span", { title: "Keys that are in none of the listed prefixes" }, "(other keys)")
+				: h("a.key", { href: link("space", { in: level.name }) }, readable(level.name)),
 			bytes(totalSize(level)),
 			share(level, this.found),
 			bytes(level.size),
@@ -73,7 +111,10 @@ class Space extends HTMLElement {
 			level.rest ? "–" : bytes(level.largest),
 			h("a", { href: link("keys", { in: level.name }) }, "Keys"),
 		]);
-		return h("div.wide", table("numbers", rows, ["Prefix", "Total", "Share", "Current", "History", "Keys", "Largest value", ""]));
+		return h(
+			"div.wide",
+			table("numbers", rows, ["Prefix", "Total", "Share", "Current", "History", "Keys", "Largest value", ""]),
+		);
 	}
 }
 
@@ -85,15 +126,28 @@ function share(level, top) {
 }
 
 function denied(level, { allowed = [] }) {
-	const why = level ? "You can measure a prefix only if you may read all of its keys." : "Only users who may read all keys can measure the whole keyspace.";
+	const why = level
+		? "You can measure a prefix only if you may read all of its keys."
+		: "Only users who may read all keys can measure the whole keyspace.";
 	const links = allowed.map((name) => h("li", h("a.key", { href: link("space", { in: name }) }, readable(name))));
-	return empty("Permission denied", `${why} ${links.length ? "Select a prefix that you may read." : "Sign in as a user who may read them."}`, h("ul.allowed", links));
+	return empty(
+		"Permission denied",
+		`${why} ${links.length ? "Select a prefix that you may read." : "Sign in as a user who may read them."}`,
+		h("ul.allowed", links),
+	);
 }
 
 // A level's own keys and its unlisted children, so that the sizes add up.
 function other(level) {
 	const rest = (field) => level.below.reduce((left, below) => left - below[field], level[field]);
-	return { name: level.name, rest: true, size: rest("size"), history: rest("history"), keys: rest("keys"), below: [] };
+	return {
+		name: level.name,
+		rest: true,
+		size: rest("size"),
+		history: rest("history"),
+		keys: rest("keys"),
+		below: [],
+	};
 }
 
 const parts = (level) => [...level.below, other(level)].sort((one, another) => totalSize(another) - totalSize(one));
@@ -103,8 +157,11 @@ const parts = (level) => [...level.below, other(level)].sort((one, another) => t
 function split(whole, large) {
 	const [level, x, y, width, height] = whole;
 	const [first, second] = level.below;
-	if (!(second || first?.below.length) || (width * height * totalSize(first)) / totalSize(level) < LABELED_AREA) return [whole];
-	return squarify(parts(level), x, y, width, height).flatMap((part) => (part[3] * part[4] > large ? split(part, large) : [part]));
+	if (!(second || first?.below.length) || (width * height * totalSize(first)) / totalSize(level) < LABELED_AREA)
+		return [whole];
+	return squarify(parts(level), x, y, width, height).flatMap((part) =>
+		part[3] * part[4] > large ? split(part, large) : [part],
+	);
 }
 
 function tile(top, level, x, y, width, height) {

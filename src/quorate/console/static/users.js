@@ -8,11 +8,35 @@ class Users extends HTMLElement {
 		const top = head("Users and roles", () => "user list");
 		try {
 			const { enabled, users, roles } = await get("users");
-			const open = enabled === false && h("p.note", "Authentication is not enabled: any client can read and write all keys. To enable it, run ", h("code", "etcdctl user add root"), ", then ", h("code", "etcdctl auth enable"));
-			const of = ({ name, permissions }) => (name === "root" ? "all permissions" : permissions.length ? permissions.map(permission) : "no permissions");
-			this.replaceChildren(top, open || "", h("div.halves", list("Users", users, ({ roles }) => roles.join(", ") || "no roles"), list("Roles", roles, of)));
+			const open =
+				enabled === false &&
+				h(
+					"p.note",
+					"Authentication is not enabled: any client can read and write all keys. To enable it, run ",
+					h("code", "etcdctl user add root"),
+					", then ",
+					h("code", "etcdctl auth enable"),
+				);
+			const of = ({ name, permissions }) =>
+				name === "root"
+					? "all permissions"
+					: permissions.length
+						? permissions.map(permission)
+						: "no permissions";
+			this.replaceChildren(
+				top,
+				open || "",
+				h(
+					"div.halves",
+					list("Users", users, ({ roles }) => roles.join(", ") || "no roles"),
+					list("Roles", roles, of),
+				),
+			);
 		} catch (error) {
-			this.replaceChildren(top, failure(error, () => this.show()));
+			this.replaceChildren(
+				top,
+				failure(error, () => this.show()),
+			);
 		}
 	}
 }

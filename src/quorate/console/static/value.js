@@ -1,6 +1,25 @@
 // The detail pane of the Keys page, for a key or a level.
 
-import { bytes, count, dialog, empty, encode, facts, failure, get, h, parent, plural, post, quoted, readable, seconds, sentence, table, toast } from "./dom.js";
+import {
+	bytes,
+	count,
+	dialog,
+	empty,
+	encode,
+	facts,
+	failure,
+	get,
+	h,
+	parent,
+	plural,
+	post,
+	quoted,
+	readable,
+	seconds,
+	sentence,
+	table,
+	toast,
+} from "./dom.js";
 import { go, head, link, path, session } from "./main.js";
 
 class KeyValue extends HTMLElement {
@@ -10,21 +29,36 @@ class KeyValue extends HTMLElement {
 		this.key = key;
 		this.level = level;
 		if (!key && !level) {
-			this.replaceChildren(empty("Select a key", ["Or press ", h("kbd", "/"), " to search."], session.write && h("button", { click: () => create("/") }, "New key")));
+			this.replaceChildren(
+				empty(
+					"Select a key",
+					["Or press ", h("kbd", "/"), " to search."],
+					session.write && h("button", { click: () => create("/") }, "New key"),
+				),
+			);
 			return;
 		}
 		this.replaceChildren(this.head(), h("p.note", "Loading…"));
 		try {
 			await (key ? this.showKey(options) : this.showLevel());
 		} catch (error) {
-			if (error.name !== "AbortError") this.replaceChildren(this.head(), failure(error, () => this.show(key, level, options)));
+			if (error.name !== "AbortError")
+				this.replaceChildren(
+					this.head(),
+					failure(error, () => this.show(key, level, options)),
+				);
 		}
 	}
 
 	head(...tools) {
 		const name = this.key ?? this.level;
 		const title = [h("a.back", { href: "#/keys" }, "← Keys"), path(name, "keys")];
-		return head(title, () => `get ${this.key ? "" : "--prefix --keys-only "}${quoted(name)}`, tools, h("a.button", { href: link("audit", { key: name, prefix: !this.key && 1 }) }, "Audit log"));
+		return head(
+			title,
+			() => `get ${this.key ? "" : "--prefix --keys-only "}${quoted(name)}`,
+			tools,
+			h("a.button", { href: link("audit", { key: name, prefix: !this.key && 1 }) }, "Audit log"),
+		);
 	}
 
 	async showKey(options) {
@@ -34,7 +68,16 @@ class KeyValue extends HTMLElement {
 			this.replaceChildren(this.head(), empty("Key not found", "Its retained history:"), body);
 			return;
 		}
-		const tab = (title, past) => h("button", { role: "tab", "aria-selected": `${past === options.past}`, click: () => this.show(this.key, "", { past }) }, title);
+		const tab = (title, past) =>
+			h(
+				"button",
+				{
+					role: "tab",
+					"aria-selected": `${past === options.past}`,
+					click: () => this.show(this.key, "", { past }),
+				},
+				title,
+			);
 		this.replaceChildren(
 			this.head(
 				session.write && found.editable && h("button", { click: () => this.edit() }, "Edit"),
@@ -44,7 +87,15 @@ class KeyValue extends HTMLElement {
 				`version ${count(found.version)}`,
 				`revision ${count(found.mod)}`,
 				bytes(found.size),
-				found.ttl && h("a", { href: link("leases", { id: found.lease }), title: `Lease ${found.lease}, attached to ${plural(found.lease_keys, "key")}` }, `lease expires in ${seconds(found.ttl)} unless renewed`),
+				found.ttl &&
+					h(
+						"a",
+						{
+							href: link("leases", { id: found.lease }),
+							title: `Lease ${found.lease}, attached to ${plural(found.lease_keys, "key")}`,
+						},
+						`lease expires in ${seconds(found.ttl)} unless renewed`,
+					),
 			),
 			h("div.tabs", { role: "tablist" }, tab("Value"), tab("History", 1)),
 			body,
@@ -56,7 +107,8 @@ class KeyValue extends HTMLElement {
 		return h(
 			"div.value",
 			note && h("p.note", sentence(note)),
-			redacted && h("p.note", "Secrets are hidden. ", h("button.link", { click: again({ reveal: 1 }) }, "Show secrets")),
+			redacted &&
+				h("p.note", "Secrets are hidden. ", h("button.link", { click: again({ reveal: 1 }) }, "Show secrets")),
 			text ? h(`pre.${form}`, { tabindex: 0 }, paint(text)) : h("p.note", "The value is empty."),
 			cut && h("button.link", { click: again({ whole: 1 }) }, "Show the full value"),
 		);
@@ -65,10 +117,20 @@ class KeyValue extends HTMLElement {
 	async history() {
 		const { revisions, now, before } = await get("history", { key: this.key }, this.asked.signal);
 		const steps = revisions.map((step, at) => {
-			const restore = session.write && at > 0 && step.kind !== "deleted" && h("button.link", { click: () => this.restore(step, now) }, "Restore");
+			const restore =
+				session.write &&
+				at > 0 &&
+				step.kind !== "deleted" &&
+				h("button.link", { click: () => this.restore(step, now) }, "Restore");
 			return h(
 				"li",
-				facts(h("b", step.kind), step.at && when(step.at), `revision ${count(step.mod)}`, step.size > 0 && bytes(step.size), restore),
+				facts(
+					h("b", step.kind),
+					step.at && when(step.at),
+					`revision ${count(step.mod)}`,
+					step.size > 0 && bytes(step.size),
+					restore,
+				),
 				step.diff && (step.diff.length ? diff(step.diff) : h("p.note", "Rewritten with no visible change.")),
 			);
 		});
@@ -94,9 +156,18 @@ class KeyValue extends HTMLElement {
 	async showLevel() {
 		const found = await get("doomed", { key: this.level, prefix: 1 }, this.asked.signal);
 		this.replaceChildren(
-			this.head(session.write && found.count > 0 && h("button.danger", { click: () => remove(this.level, true) }, "Delete all")),
+			this.head(
+				session.write &&
+					found.count > 0 &&
+					h("button.danger", { click: () => remove(this.level, true) }, "Delete all"),
+			),
 			facts(`${plural(found.count, "key")} under this prefix`),
-			h("div.row", h("a.button", { href: link("space", { in: this.level }) }, "Show space usage"), h("a.button", { href: link("live", { in: this.level }) }, "Watch changes"), session.write && h("button", { click: () => create(this.level) }, "New key")),
+			h(
+				"div.row",
+				h("a.button", { href: link("space", { in: this.level }) }, "Show space usage"),
+				h("a.button", { href: link("live", { in: this.level }) }, "Watch changes"),
+				session.write && h("button", { click: () => create(this.level) }, "New key"),
+			),
 		);
 	}
 }
@@ -105,12 +176,17 @@ const when = (time) => new Date(time * 1000).toLocaleString("en-GB", { dateStyle
 
 // Highlight field names.
 function paint(text) {
-	return text.split(/^([ ]*(?:- )*(?:"(?:[^"\\]|\\.)*"|[\w./$-]+):)(?=\s|$)/m).map((part, at) => (at % 2 ? h("i", part) : part));
+	return text
+		.split(/^([ ]*(?:- )*(?:"(?:[^"\\]|\\.)*"|[\w./$-]+):)(?=\s|$)/m)
+		.map((part, at) => (at % 2 ? h("i", part) : part));
 }
 
 export function diff(lines) {
 	const kinds = { "+": "ins", "-": "del" };
-	return h("pre.diff", lines.map((line) => (line[0] === "@" ? h("hr") : h(kinds[line[0]] ?? "span", `${line}\n`))));
+	return h(
+		"pre.diff",
+		lines.map((line) => (line[0] === "@" ? h("hr") : h(kinds[line[0]] ?? "span", `${line}\n`))),
+	);
 }
 
 // -- Edits and deletions, each with a preview
@@ -140,12 +216,20 @@ function edit(key, text, seen, done) {
 	let now;
 	const review = async () => {
 		field.readOnly = true; // save only what was reviewed
-		const { lines, same, mod, problem: others } = await post("preview", { key, text: field.value, mod: seen }).finally(() => (field.readOnly = false));
+		const {
+			lines,
+			same,
+			mod,
+			problem: others,
+		} = await post("preview", { key, text: field.value, mod: seen }).finally(() => (field.readOnly = false));
 		problem.textContent = others && sentence(others);
 		now = mod;
 		changes.replaceChildren(lines.length ? diff(lines) : h("p.note", same ? "No changes." : "The value is empty."));
 		field.hidden = true;
-		buttons.replaceChildren(h("button", { click: back }, "Back"), same ? "" : h("button.main", { click: save }, now ? "Save" : "Create"));
+		buttons.replaceChildren(
+			h("button", { click: back }, "Back"),
+			same ? "" : h("button.main", { click: save }, now ? "Save" : "Create"),
+		);
 	};
 	const back = () => {
 		field.hidden = false;
@@ -167,7 +251,10 @@ function edit(key, text, seen, done) {
 	};
 	const buttons = h("div.row");
 	const box = dialog(readable(key), field, problem, changes, buttons);
-	box.addEventListener("cancel", (event) => field.value === text || confirm("Discard your changes?") || event.preventDefault());
+	box.addEventListener(
+		"cancel",
+		(event) => field.value === text || confirm("Discard your changes?") || event.preventDefault(),
+	);
 	back();
 	field.focus();
 }
@@ -191,12 +278,20 @@ async function remove(key, prefix, problem) {
 		problem && h("p.problem", problem),
 		names(found),
 		h("p.note", "You can undo this from “Deletions” until the history is compacted or the console exits."),
-		h("div.row", h("button", { click: () => box.close() }, "Cancel"), h("button.danger.main", { click: act }, "Delete")),
+		h(
+			"div.row",
+			h("button", { click: () => box.close() }, "Cancel"),
+			h("button.danger.main", { click: act }, "Delete"),
+		),
 	);
 }
 
 const names = ({ keys, count: all }) =>
-	h("ul.keys", keys.map((name) => h("li", readable(name))), all > keys.length && h("li.note", `and ${count(all - keys.length)} more`));
+	h(
+		"ul.keys",
+		keys.map((name) => h("li", readable(name))),
+		all > keys.length && h("li.note", `and ${count(all - keys.length)} more`),
+	);
 
 async function undo(id) {
 	try {
@@ -206,7 +301,15 @@ async function undo(id) {
 			toast(`Restored ${plural(back.written, "key")}${back.more ? " so far…" : ""}`);
 		} while (back.more);
 		const { away: skipped } = back;
-		if (skipped.count) dialog("Some keys were not restored", h("p", "These keys are too large to write, or their lease has expired or is shared with keys that you cannot access."), names(skipped));
+		if (skipped.count)
+			dialog(
+				"Some keys were not restored",
+				h(
+					"p",
+					"These keys are too large to write, or their lease has expired or is shared with keys that you cannot access.",
+				),
+				names(skipped),
+			);
 	} finally {
 		reloadTree();
 	}
@@ -219,7 +322,10 @@ export async function deletions() {
 		each.sure ? plural(each.count, "key") : "outcome unknown",
 		h("button.link", { click: () => (box.close(), undo(each.id)) }, "Undo"),
 	]);
-	const box = dialog("Deletions in this browser", rows.length ? table("plain", rows) : h("p.note", "No deletions to undo."));
+	const box = dialog(
+		"Deletions in this browser",
+		rows.length ? table("plain", rows) : h("p.note", "No deletions to undo."),
+	);
 }
 
 customElements.define("key-value", KeyValue);
