@@ -1,4 +1,4 @@
-"""Autopilot in scripted simulations: real members, virtual time."""
+"""Autopilot in scripted simulations that run the production member code in virtual time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorate.sim.clients import Client
 from quorate.sim.history import Op
 from quorate.sim.node import Node
 from quorate.sim.plan import Plan
-from tests.sim.quiet import leader_of, quiet
+from tests.sim.fault_free import leader_of, start_without_faults
 
 QUOTA = 4_000_000
 VALUE = b"v" * 20_000
@@ -28,7 +28,7 @@ class Cluster:
         plan.sync_ns = plan.job_ns = MILLISECOND // 10
         plan.batch_interval_ns, plan.compaction_batch, plan.strict_reconfig = 100 * MILLISECOND, 1000, False
         plan.durable_sample = 0
-        self.world = quiet(plan)
+        self.world = start_without_faults(plan)
         self.client = Client(self.world, "test", None)
         self.leader = leader_of(self.world)
         self.followers = [node for node in self.world.nodes.values() if node is not self.leader]
@@ -91,7 +91,7 @@ def test_defragmentation_waits_for_a_member_that_is_down() -> None:
 def test_defragmentation_waits_for_a_manual_one() -> None:
     cluster = Cluster()
     backend = cluster.followers[0].member()[0].backend
-    cluster.followers[0].loop.call(backend.suspend)  # its defragmentation then waits for a commit
+    cluster.followers[0].loop.call(backend.suspend)  # This member's defragmentation now waits for a database commit.
     cluster.put("key")
     manual = cluster.client.call(pb.DefragmentRequest(), cluster.followers[0], 60 * SECOND)
     for _ in range(40):
@@ -127,7 +127,7 @@ def test_new_leader_waits_for_the_defragmentation_that_its_predecessor_started()
     assert [each.member_id for each in successor.actions] == [cluster.leader.member_id, second.member_id]
 
 
-def test_members_without_the_flag_or_disk_space_are_skipped() -> None:
+def test_members_without_autopilot_or_disk_space_are_not_defragmented() -> None:
     cluster = Cluster()
     plain, full = cluster.followers
     plain.member()[0].config.autopilot = False
@@ -150,7 +150,7 @@ def test_failed_defragmentations_are_retried_less_and_less_often() -> None:
     assert (cluster.leader.member_id, "done") in cluster.actions("defragment")
 
 
-def test_only_the_latest_ticket_of_the_current_term_starts_a_defragmentation() -> None:
+def test_defragmentation_starts_only_for_latest_request_from_current_leader() -> None:
     cluster = Cluster()
     server = cluster.followers[0].member()[0]
     agent = server.autopilot.agent
@@ -163,11 +163,11 @@ def test_only_the_latest_ticket_of_the_current_term_starts_a_defragmentation() -
     for wrong in ({"term": server.raft.term - 1}, {"term": server.raft.term + 1}, {"member_id": 1}, {"cluster_id": 1}):
         assert poll(ticket=latest, **wrong) is None
     assert not poll(ticket=outdated).defragmenting
-    assert not poll(ticket=latest).defragmenting  # the previous report has replaced it
+    assert not poll(ticket=latest).defragmenting  # Each poll issues a new ticket, so `latest` is outdated too.
     assert poll(ticket=poll().ticket).defragmenting
 
 
-def test_overwrites_are_never_refused_and_recent_history_is_kept() -> None:
+def test_autopilot_compacts_before_the_quota_is_hit_and_keeps_recent_history() -> None:
     cluster = Cluster(2 * QUOTA)
     cluster.followers[0].member()[0].quota.limit_bytes = QUOTA
     store, kept = cluster.server.store, []
@@ -205,7 +205,7 @@ def test_under_nospace_history_is_compacted_before_any_defragmentation() -> None
     cluster = Cluster(QUOTA // 2)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("quorate.server.autopilot.poll.Poller.begin", lambda *_: None)
-        cluster.fragment()  # this deletes a lot, but the next puts reuse the pages
+        cluster.fragment()  # The compaction frees many pages, but the next puts reuse them.
         while cluster.put("key").error is None:
             pass
         cluster.run(1)
@@ -224,7 +224,7 @@ def test_near_the_quota_a_compaction_keeps_pace_with_the_writes() -> None:
     assert cluster.actions("compact")
 
 
-def test_corrupt_alarm_stays() -> None:
+def test_autopilot_disarms_nospace_but_not_corrupt_alarms() -> None:
     cluster = Cluster()
     cluster.alarm(cluster.leader.member_id)
     cluster.alarm(7, "CORRUPT")
@@ -244,7 +244,7 @@ def test_alarm_of_a_removed_member_is_gone_when_the_removal_returns() -> None:
     assert not other.member()[0].alarms.no_space
 
 
-def test_alarm_from_before_the_start_is_gone_when_the_member_is_ready() -> None:
+def test_stale_nospace_alarm_is_disarmed_before_restarted_member_is_ready() -> None:
     cluster = Cluster()
     cluster.server.autopilot.enabled = False
     cluster.alarm(7)
@@ -258,7 +258,7 @@ def test_alarm_from_before_the_start_is_gone_when_the_member_is_ready() -> None:
 
 
 @pytest.mark.parametrize("marked", [True, False])
-def test_only_a_marked_learner_that_has_started_is_promoted(marked: bool) -> None:
+def test_learner_is_auto_promoted_only_if_requested_and_started(marked: bool) -> None:
     cluster = Cluster()
     node = cluster.world.new_node()
     node.joining = True

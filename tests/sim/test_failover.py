@@ -16,13 +16,13 @@ from quorate.server.shared.entry import PUT
 from quorate.sim.node import Node
 from quorate.sim.plan import Plan
 from quorate.sim.world import World
-from tests.sim.quiet import leader_of, quiet
+from tests.sim.fault_free import leader_of, start_without_faults
 
 ELECTION_NS = SECOND
 
 
 class Outcome(Completion):
-    """Notes when a put was acknowledged."""
+    """Records when a put was acknowledged."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -32,22 +32,22 @@ class Outcome(Completion):
         self.done_ns = self.world.clock.now_ns
 
     def fail(self, error: RpcError) -> None:
-        """A client would try again."""
+        """Ignore the failure, because the test keeps sending new puts."""
 
 
-def five(seed: int) -> World:
+def five_members(seed: int) -> World:
     """Return five members with default settings that have a leader."""
     plan = Plan(seed, 5)
     plan.links.delay_ns, plan.links.jitter_ns = MILLISECOND, 0
     plan.pre_vote = True
     plan.sync_ns = MILLISECOND // 2
-    world = quiet(plan)
+    world = start_without_faults(plan)
     world.clock.run_until(world.clock.now_ns + seed * 7 * MILLISECOND)
     return world
 
 
-def gap_ns(world: World, lost: list[Node], fault: str) -> int:
-    """Lose members, and put on a survivor every 10 ms; return how long it takes until one of these is acknowledged."""
+def write_outage_ns(world: World, lost: list[Node], fault: str) -> int:
+    """Fail some members, put on a survivor every 10 ms, and return the time until the first acknowledgement."""
     for node in lost:
         if fault == "kill":
             node.kill()
@@ -74,16 +74,16 @@ def gap_ns(world: World, lost: list[Node], fault: str) -> int:
 @pytest.mark.parametrize("fault", ["kill", "pause", "cut"])
 @pytest.mark.parametrize("seed", range(1, 7))
 def test_writes_resume_within_two_election_timeouts(seed: int, fault: str) -> None:
-    world = five(seed)
+    world = five_members(seed)
     leader = leader_of(world)
     follower = next(node for node in world.nodes.values() if node is not leader)
     lost = [leader, follower]
-    assert gap_ns(world, lost, fault) < 2 * ELECTION_NS
+    assert write_outage_ns(world, lost, fault) < 2 * ELECTION_NS
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause", "cut"])
-def test_the_loss_of_followers_delays_nothing(fault: str) -> None:
-    world = five(6)
+def test_losing_two_of_four_followers_does_not_delay_writes(fault: str) -> None:
+    world = five_members(6)
     leader = leader_of(world)
     lost = [node for node in world.nodes.values() if node is not leader][:2]
-    assert gap_ns(world, lost, fault) < 20 * MILLISECOND
+    assert write_outage_ns(world, lost, fault) < 20 * MILLISECOND

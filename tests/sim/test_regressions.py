@@ -18,7 +18,7 @@ from quorate.sim.wires import End, Port
 from quorate.sim.world import World
 from quorate.storage.wal_reader import valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
-from tests.sim.quiet import leader_of, quiet
+from tests.sim.fault_free import leader_of, start_without_faults
 from tests.unit.raft.group import Member as RaftMember
 from tests.unit.raft.group import storage_with
 
@@ -36,14 +36,15 @@ class Outcome(Completion):
         self.error = error
 
 
-def undisturbed(members: int) -> World:
+def fault_free_cluster(members: int) -> World:
     plan = Plan(1, members)
     plan.sync_ns = MILLISECOND // 10
-    return quiet(plan)
+    return start_without_faults(plan)
 
 
-def test_a_candidate_asks_for_votes_only_when_its_own_is_durable() -> None:
-    # It may come back without the vote and with a shorter log, ask again in the same term, and win by the first votes.
+def test_candidate_asks_for_votes_only_after_its_own_vote_is_durable() -> None:
+    # Otherwise a candidate could restart without its vote and with a shorter log, campaign again in the same term, and
+    # win with the votes from its first campaign.
     node = RaftMember(1, storage_with([], [1, 2, 3])).node
     node.campaign()
     ready = node.ready()
@@ -52,7 +53,7 @@ def test_a_candidate_asks_for_votes_only_when_its_own_is_durable() -> None:
     assert ready.early == 0
 
 
-def test_a_leader_sends_entries_before_its_own_sync() -> None:
+def test_leader_sends_entries_before_its_own_fsync() -> None:
     member = RaftMember(1, storage_with([], [1, 2, 3]))
     member.node.campaign()
     member.work()
@@ -63,10 +64,10 @@ def test_a_leader_sends_entries_before_its_own_sync() -> None:
     assert ready.early == len(ready.messages)
 
 
-def test_a_leader_that_was_replaced_does_not_have_its_successor_revoke_a_lease() -> None:
-    # The revocation was decided, and before the next turn another leader is heard of. It must not be forwarded: the
-    # holder may have renewed the lease there (etcd's issue 17425).
-    world = undisturbed(3)
+def test_deposed_leader_does_not_forward_lease_expiry_to_new_leader() -> None:
+    # The leader decides to revoke a lease, and learns of a new leader before it proposes the revocation. It must not
+    # forward the proposal, because the client may have renewed the lease on the new leader (etcd's issue 17425).
+    world = fault_free_cluster(3)
     old = leader_of(world)
     other = next(node for node in world.nodes.values() if node is not old)
     server, parts = old.server, old.parts
@@ -85,10 +86,10 @@ def test_a_leader_that_was_replaced_does_not_have_its_successor_revoke_a_lease()
     assert not [message for message in sent if message.type == MSG_PROP]
 
 
-def test_a_deposed_leader_whose_sync_takes_long_renews_no_lease() -> None:
-    # Raft knows that it does not lead any more; the turn, waiting for the disk, does not. Its successor counts from its
-    # own election, and would expire the lease before what the holder was told.
-    world = undisturbed(3)
+def test_deposed_leader_with_stalled_fsync_does_not_renew_leases() -> None:
+    # Raft has stepped down, but the server waits for the disk and has not noticed. The new leader would not see the
+    # renewal, and would expire the lease earlier than the client expects.
+    world = fault_free_cluster(3)
     old = leader_of(world)
     server = old.server
     assert server is not None
@@ -102,19 +103,19 @@ def test_a_deposed_leader_whose_sync_takes_long_renews_no_lease() -> None:
     server.proposer.submit(PUT, put, put.SerializeToString(), Outcome())
     world.network.isolate(old.name, list(world.nodes))
     world.clock.run_until(world.clock.now_ns + 4 * SECOND)
-    assert server.raft.leading  # as far as the turn knows
+    assert server.raft.leading  # The server has not yet noticed that it was deposed.
     answers: list[tuple[int, RpcError | None]] = []
     server.leasing.renew(7, lambda ttl_s, error: answers.append((ttl_s, error)))
     world.clock.run_until(world.clock.now_ns + SECOND)
     assert not [ttl_s for ttl_s, error in answers if ttl_s > 0]
-    looks: list[object] = []
-    server.leasing.time_to_live(7, False, "", lambda *found: looks.append(found))
-    assert not looks
+    lookups: list[object] = []
+    server.leasing.time_to_live(7, False, "", lambda *found: lookups.append(found))
+    assert not lookups
 
 
 def test_writes_through_a_follower_wait_for_a_slow_connection_to_the_leader() -> None:
-    # Nobody repeats a proposal that is dropped: its client would hear nothing for 7 s, and then that it timed out.
-    world = undisturbed(3)
+    # Dropped proposals are not retried, so the client would wait for 7 s and then get a timeout.
+    world = fault_free_cluster(3)
     leader = leader_of(world)
     server = next(node for node in world.nodes.values() if node is not leader).server
     assert server is not None
@@ -129,13 +130,14 @@ def test_writes_through_a_follower_wait_for_a_slow_connection_to_the_leader() ->
     assert all(outcome.done and outcome.error is None for outcome in outcomes)
 
 
-def test_a_leader_that_has_been_removed_answers_who_asks_for_a_promotion() -> None:
-    # It leads on until it stops, half a second later, and is no part of its own configuration any more.
-    world = undisturbed(3)
+def test_removed_leader_still_responds_to_member_promote() -> None:
+    # A removed leader keeps leading until it exits half a second later, but is no longer in its own Raft configuration.
+    world = fault_free_cluster(3)
     leader = leader_of(world)
     server = leader.server
     assert server is not None
-    world.clock.run_until(world.clock.now_ns + 6 * SECOND)  # until all count as connected
+    # Wait until the health check counts all members as connected.
+    world.clock.run_until(world.clock.now_ns + 6 * SECOND)
     added: list[Member | None] = []
     server.members.add(["http://n9:2380"], True, lambda member, _error: added.append(member))
     world.clock.run_until(world.clock.now_ns + SECOND)
@@ -151,17 +153,17 @@ def test_a_leader_that_has_been_removed_answers_who_asks_for_a_promotion() -> No
     assert answers == [errors.LEARNER_NOT_READY]
 
 
-def test_a_hash_that_waits_while_a_snapshot_replaces_the_store_is_that_of_the_new_store() -> None:
-    # It took its revision from the old store and its entries from the new one: a wrong hash at a right revision, which
-    # members compare to find corruption.
-    world = undisturbed(1)
+def test_hash_requested_during_snapshot_install_uses_the_new_store() -> None:
+    # The bug: the revision came from the old store and the keys from the new store. Members compare this hash, so it
+    # would have raised a false corruption alarm.
+    world = fault_free_cluster(1)
     node = leader_of(world)
     server, parts = node.server, node.parts
     assert server is not None
     assert parts is not None
     store = parts.store
     hashes: list[tuple[int, int, int]] = []
-    parts.backend.hold()  # as while a database is adopted
+    parts.backend.hold()  # Block commits, as installing a snapshot does.
     store.hash_by_rev(0, lambda *found: hashes.append(found))
     for number in range(3):
         request = PutRequest(key=b"k", value=b"%d" % number)
@@ -179,9 +181,9 @@ def test_a_hash_that_waits_while_a_snapshot_replaces_the_store_is_that_of_the_ne
     assert hashes[0] == hashes[1]
 
 
-def test_the_log_never_records_a_snapshot_behind_a_newer_one() -> None:
-    # One's own was being written when the leader's came: its record stood behind entries that it does not fit.
-    world = undisturbed(1)
+def test_wal_never_records_an_older_snapshot_after_a_newer_one() -> None:
+    # The bug: a local snapshot was being saved when the leader's snapshot arrived, and its WAL record came last.
+    world = fault_free_cluster(1)
     node = leader_of(world)
     server, parts = node.server, node.parts
     assert server is not None
@@ -198,9 +200,9 @@ def test_the_log_never_records_a_snapshot_behind_a_newer_one() -> None:
     assert recorded == [0, index]
 
 
-def test_a_purge_under_way_at_the_stop_leaves_the_log_alone() -> None:
-    # The stop gives up the locks on the log's segments, and a purge takes whatever is not locked.
-    world = undisturbed(1)
+def test_purge_during_shutdown_keeps_needed_wal_segments() -> None:
+    # Shutdown releases the locks on the WAL segments, and a purge deletes any segment that is not locked.
+    world = fault_free_cluster(1)
     node = leader_of(world)
     server = node.server
     assert server is not None
@@ -219,7 +221,7 @@ def test_a_purge_under_way_at_the_stop_leaves_the_log_alone() -> None:
     server.proposer.submit(PUT, request, request.SerializeToString(), Outcome())
     world.clock.run_until(world.clock.now_ns + MILLISECOND)
     node.loop.call(lambda: server.stop(lambda: stopped.append(True)))
-    while node.loop.workers[1].job is None:  # the last commit
+    while node.loop.workers[1].job is None:  # Wait until the final database commit starts.
         world.clock.step()
     server.snapshots.purge()
     world.clock.run_until(world.clock.now_ns + 10 * SECOND)
@@ -231,9 +233,9 @@ def test_a_purge_under_way_at_the_stop_leaves_the_log_alone() -> None:
     assert node.server.store.current_rev == 42
 
 
-def test_the_last_member_leads_again_after_a_kill() -> None:
-    # It had applied the other one's removal; that this was committed stood in no file but the database.
-    world = undisturbed(2)
+def test_last_remaining_member_becomes_leader_after_a_kill() -> None:
+    # The bug: the member had applied its peer's removal, but the WAL did not record that entry as committed.
+    world = fault_free_cluster(2)
     node = leader_of(world)
     other = next(one for one in world.nodes.values() if one is not node)
     assert node.server is not None
@@ -247,22 +249,22 @@ def test_the_last_member_leads_again_after_a_kill() -> None:
     assert node.server.raft.leading
 
 
-def test_a_machine_that_is_up_again_resets_the_connections_of_its_former_life() -> None:
-    # Else a member that knows no other yet hears nothing for good: only the others can come to it.
-    world = undisturbed(2)
+def test_rebooted_machine_resets_connections_from_before_the_crash() -> None:
+    # Otherwise the peers never reconnect, and a new member that does not know their addresses stays isolated.
+    world = fault_free_cluster(2)
     ends, errors = [], []
     for node in world.nodes.values():
         port = Port(world, node, lambda: None)  # type: ignore[arg-type, return-value]
         reply = WholeReply(100, lambda _status, _body, error: errors.append(error))
         ends.append(End(port, Exchange(node.loop.monotonic_ns, b"GET", reply, 3600 * SECOND)))
-    ours, theirs = ends
-    ours.other, theirs.other = theirs, ours
-    theirs.port.die(silently=True)
-    theirs.port.node.kill()
+    local, remote = ends
+    local.other, remote.other = remote, local
+    remote.port.die(silently=True)
+    remote.port.node.kill()
     world.clock.run_until(world.clock.now_ns + 5 * SECOND)
-    assert not ours.over
-    theirs.port.node.start()
-    ours.pump()
+    assert not local.over
+    remote.port.node.start()
+    local.pump()
     world.clock.run_until(world.clock.now_ns + SECOND)
-    assert ours.over
+    assert local.over
     assert errors == ["EOF"]

@@ -40,11 +40,11 @@ from quorate.wire.rpc import Router, ServerCall
 from tests.unit.mvcc.fakes import FakeBackend, FakeLoop
 
 CONNECTION_BYTES = 4 << 20
-"""How much the calls of a connection may leave unread."""
+"""The number of unread response bytes above which a connection is backpressured."""
 
 
 class FakeCall(ServerCall):
-    """A call. `messages` is all that was sent; `error` and `finished` say how it ended."""
+    """A fake gRPC call. `messages` holds the responses; `error` and `finished` record how the call ended."""
 
     def __init__(self, metadata: dict[bytes, bytes] | None = None, path: bytes = b"/test") -> None:
         self.path = path
@@ -59,10 +59,10 @@ class FakeCall(ServerCall):
         self.finished = False
         self.slow = False
         self.waiting = 0
-        self.connection = [self]  # the calls on it
-        self.patient = True  # the client can be made to keep its messages
-        self.kept: list[bytes] | None = None  # which it does now
-        self.pieces: list[Piece] = []  # of the last message with events
+        self.connection = [self]  # All calls that share this call's connection.
+        self.pausable = True  # Whether flow control can pause the client's requests.
+        self.paused_requests: list[bytes] | None = None  # The requests held back while paused; None if not paused.
+        self.pieces: list[Piece] = []  # The chunks of the last watch response that had events.
 
     def metadata(self, name):
         return self.headers.get(name)
@@ -104,19 +104,19 @@ class FakeCall(ServerCall):
         return sum(call.waiting for call in self.connection) > CONNECTION_BYTES
 
     def pause(self):
-        if self.patient:
-            self.kept = []
+        if self.pausable:
+            self.paused_requests = []
 
     def resume(self):
-        kept, self.kept = self.kept or [], None
-        for message in kept:
+        paused_requests, self.paused_requests = self.paused_requests or [], None
+        for message in paused_requests:
             self.receive(message)
 
-    # The client's side
+    # Methods that simulate the client
 
     def receive(self, message):
-        if self.kept is not None:
-            self.kept.append(message)
+        if self.paused_requests is not None:
+            self.paused_requests.append(message)
         elif not self.ended and self.on_message is not None:
             self.on_message(message if isinstance(message, bytes) else message.SerializeToString())
 
@@ -131,19 +131,19 @@ class FakeCall(ServerCall):
                 self.on_end()
 
     def drain(self):
-        """The client has read everything."""
+        """Simulate the client reading all queued responses."""
         self.waiting = 0
         if not self.ended and self.on_drain is not None:
             self.on_drain()
 
     def take(self, message_type):
-        """Return what was sent since the last time, parsed."""
+        """Parse and return the responses sent since the previous `take`."""
         messages, self.messages = self.messages, []
         return [message_type.FromString(message) for message in messages]
 
 
 class WorkLoop(FakeLoop):
-    """The loop with a worker that does its jobs in the next turn, and a random source that says the middle."""
+    """A fake loop that runs worker jobs in the next iteration, and whose random numbers are always mid-range."""
 
     def work(self, job, done):
         def run():
@@ -161,7 +161,7 @@ class WorkLoop(FakeLoop):
 
 
 class FakeView:
-    """A pinned view of some bytes."""
+    """A fake read view of a database file with the given content."""
 
     def __init__(self, data: bytes) -> None:
         self.data = data
@@ -181,7 +181,7 @@ class FakeView:
 
 
 class FakeFile(FakeBackend):
-    """The backend with what the Maintenance service asks for."""
+    """A fake backend with the methods that the Maintenance service needs."""
 
     def __init__(self, loop):
         super().__init__(loop)
@@ -214,7 +214,7 @@ class FakeFile(FakeBackend):
 
 
 class FakeServer(Server):
-    """Executes every request when it comes, or when `release` is called while `hold` is set. Plays all parts itself."""
+    """A fake server that executes requests immediately or, while `hold` is set, when `release` is called."""
 
     def __init__(self, config: ServerConfig | None = None) -> None:
         self.loop = WorkLoop()
@@ -259,11 +259,11 @@ class FakeServer(Server):
         self._loop, self._lessor = self.loop, self.lessor
         self.hold = False
         self.held = []
-        self.logged: list[bytes] = []  # the bytes of the requests that went into the log
+        self.logged: list[bytes] = []  # The encoded requests that were proposed to Raft.
         self.read_error: RpcError | None = None
-        self.asked: list[tuple] = []  # what was asked of the cluster
+        self.cluster_requests: list[tuple] = []  # Membership, leader transfer and downgrade requests.
         self.outcome: RpcError | None = None
-        self.room = True
+        self.has_space = True
 
     term = 2
     applied_index = 11
@@ -327,14 +327,14 @@ class FakeServer(Server):
         self._logged(self.machine.lease_revoke, request, raw, done)
 
     def submit_auth(self, kind, request, raw, done):
-        who = NOBODY
+        user = NOBODY
         if self.auth.enabled and kind != entry.AUTHENTICATE:
-            who = self.access.authenticated_user(done)
-            if isinstance(who, RpcError):
-                done.fail(who)
+            user = self.access.authenticated_user(done)
+            if isinstance(user, RpcError):
+                done.fail(user)
                 return
         applier = AuthApplier(self.auth, self.tokens, self.machine.current_header)
-        self._logged(lambda change: applier.execute(kind, change, who, 4711, True), request, raw, done)
+        self._logged(lambda change: applier.execute(kind, change, user, 4711, True), request, raw, done)
 
     def range(self, request, done):
         self._run(lambda: self.machine.range(request), done)
@@ -378,7 +378,7 @@ class FakeServer(Server):
         return then
 
     def add(self, peer_urls, is_learner, then, auto_promote):
-        self.asked.append(("add", peer_urls, is_learner))
+        self.cluster_requests.append(("add", peer_urls, is_learner))
         if self.outcome is not None:
             then(None, self.outcome)
         else:
@@ -386,30 +386,30 @@ class FakeServer(Server):
             then(self.cluster.members[8], None)
 
     def remove(self, member_id, then):
-        self.asked.append(("remove", member_id))
+        self.cluster_requests.append(("remove", member_id))
         then(self.outcome)
 
     def update(self, member_id, peer_urls, then):
-        self.asked.append(("update", member_id, peer_urls))
+        self.cluster_requests.append(("update", member_id, peer_urls))
         then(self.outcome)
 
     def promote(self, member_id, then, token=b""):
-        self.asked.append(("promote", member_id))
+        self.cluster_requests.append(("promote", member_id))
         then(self.outcome)
 
     def move(self, target_id, then):
-        self.asked.append(("move", target_id))
+        self.cluster_requests.append(("move", target_id))
         then(self.outcome)
 
     def downgrade(self, action, version, then):
-        self.asked.append(("downgrade", action, version))
+        self.cluster_requests.append(("downgrade", action, version))
         then(self.outcome)
 
     def header(self, revision):
         return self.headers.header(revision)
 
     def has_capacity(self, cost):
-        return cost == 0 or self.room
+        return cost == 0 or self.has_space
 
     def refuse_no_space(self, done):
         done.fail(errors.NO_SPACE)
@@ -420,7 +420,7 @@ class FakeServer(Server):
 
 
 class Bench:
-    """A server, all services over it, and calls."""
+    """A fake server with all gRPC services, and helpers to call them."""
 
     def __init__(self, config: ServerConfig | None = None, watch_progress_ns: int = 1_000_000_000) -> None:
         self.server = FakeServer(config)
@@ -438,7 +438,7 @@ class Bench:
         return call
 
     def stream(self, path: str, *requests, metadata: dict[bytes, bytes] | None = None) -> FakeCall:
-        """Open a stream and send requests on it; where the method takes one only, that is the end of them."""
+        """Open a stream and send requests. A server-streaming call is half-closed afterwards."""
         call = FakeCall(metadata, path.encode())
         method = self.router.methods[path.encode()]
         assert method.stream is not None
@@ -479,7 +479,7 @@ class Bench:
         return found.kvs[0] if found.kvs else None
 
     def turns(self, count: int = 20) -> None:
-        """Let the loop make the calls that are due now; timers do not fire."""
+        """Run up to `count` event-loop iterations without firing timers."""
         for _ in range(count):
             if not self.server.loop.calls:
                 return
@@ -487,7 +487,7 @@ class Bench:
 
 
 def text_of(error: RpcError) -> tuple[int, str]:
-    """Return what `Bench.error` returns for it."""
+    """Return an error's code and text, for comparison with the result of `Bench.error`."""
     return error.code, error.text
 
 

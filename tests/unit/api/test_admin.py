@@ -1,4 +1,4 @@
-"""Cluster, Maintenance, Auth and Health."""
+"""The Cluster, Maintenance, Auth and Health gRPC services."""
 
 import hashlib
 
@@ -23,7 +23,7 @@ def bench():
 # Cluster
 
 
-def test_member_list(bench):
+def test_member_list_returns_members_and_needs_quorum_only_if_linearizable(bench):
     response = bench.answer(CLUSTER + "MemberList", pb.MemberListRequest(linearizable=True), pb.MemberListResponse)
     assert (response.header.cluster_id, response.header.member_id, response.header.revision) == (99, 7, 0)
     (member,) = response.members
@@ -34,10 +34,10 @@ def test_member_list(bench):
     assert bench.call(CLUSTER + "MemberList", pb.MemberListRequest()).error is None
 
 
-def test_member_add(bench):
+def test_member_add_sorts_peer_urls_and_returns_the_new_member(bench):
     request = pb.MemberAddRequest(peerURLs=["http://b:1", "http://a:1"], isLearner=True)
     response = bench.answer(CLUSTER + "MemberAdd", request, pb.MemberAddResponse)
-    assert bench.server.asked == [("add", ["http://a:1", "http://b:1"], True)]
+    assert bench.server.cluster_requests == [("add", ["http://a:1", "http://b:1"], True)]
     assert (response.member.ID, list(response.member.peerURLs)) == (8, ["http://a:1", "http://b:1"])
     assert response.member.isLearner
     assert [member.ID for member in response.members] == [7, 8]
@@ -45,19 +45,19 @@ def test_member_add(bench):
     assert bench.error(CLUSTER + "MemberAdd", request) == text_of(errors.TOO_MANY_LEARNERS)
 
 
-LONG = "http://a:1?" + 10_000 * "x"
+LONG_URL = "http://a:1?" + 10_000 * "x"
 
 
-@pytest.mark.parametrize("urls", [[], [""], ["http://a:1/x"], ["a:1"], ["http://a"], 1000 * ["http://a:1"], [LONG]])
-def test_bad_urls(bench, urls):
+@pytest.mark.parametrize("urls", [[], [""], ["http://a:1/x"], ["a:1"], ["http://a"], 1000 * ["http://a:1"], [LONG_URL]])
+def test_member_add_and_update_reject_invalid_peer_urls(bench, urls):
     assert bench.error(CLUSTER + "MemberAdd", pb.MemberAddRequest(peerURLs=urls)) == text_of(errors.MEMBER_BAD_URLS)
     update = pb.MemberUpdateRequest(ID=7, peerURLs=urls)
     assert bench.error(CLUSTER + "MemberUpdate", update) == text_of(errors.MEMBER_BAD_URLS)
-    assert bench.server.asked == []
+    assert bench.server.cluster_requests == []
 
 
 @pytest.mark.parametrize(
-    ("name", "request_", "asked"),
+    ("name", "request_", "expected"),
     [
         ("MemberRemove", pb.MemberRemoveRequest(ID=7), ("remove", 7)),
         (
@@ -68,10 +68,10 @@ def test_bad_urls(bench, urls):
         ("MemberPromote", pb.MemberPromoteRequest(ID=7), ("promote", 7)),
     ],
 )
-def test_other_changes(bench, name, request_, asked):
+def test_member_remove_update_and_promote_return_member_list_or_error(bench, name, request_, expected):
     response = bench.answer(CLUSTER + name, request_, pb.MemberListResponse)
     assert [member.ID for member in response.members] == [7]
-    assert bench.server.asked == [asked]
+    assert bench.server.cluster_requests == [expected]
     bench.server.outcome = errors.MEMBER_NOT_FOUND
     assert bench.error(CLUSTER + name, request_) == text_of(errors.MEMBER_NOT_FOUND)
 
@@ -79,7 +79,7 @@ def test_other_changes(bench, name, request_, asked):
 # Maintenance
 
 
-def test_status(bench):
+def test_status_reports_versions_raft_indexes_and_database_sizes(bench):
     bench.server.backend.put(b"meta", b"storageVersion", b"3.6.0")
     response = bench.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse)
     assert (response.version, response.storageVersion, response.leader) == ("3.7.4", "3.6.0", 7)
@@ -90,13 +90,13 @@ def test_status(bench):
     assert (response.header.revision, list(response.errors)) == (1, [])
 
 
-def test_status_of_a_file_that_does_not_name_its_version(bench):
+def test_status_infers_storage_version_if_database_does_not_record_it(bench):
     assert bench.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse).storageVersion == ""
     bench.server.backend.put(b"meta", b"term", bytes(7) + b"\2")
     assert bench.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse).storageVersion == "3.5.0"
 
 
-def test_status_of_a_member_in_trouble(bench):
+def test_status_reports_missing_leader_alarms_and_downgrade(bench):
     bench.server.lead = 0
     bench.server.alarms.activate(2, 77)
     bench.server.alarms.activate(1, 0)
@@ -106,7 +106,7 @@ def test_status_of_a_member_in_trouble(bench):
     assert (response.downgradeInfo.enabled, response.downgradeInfo.targetVersion) == (True, "3.5.0")
 
 
-def test_alarms(bench):
+def test_alarm_is_activated_and_invalid_alarm_requests_are_rejected(bench):
     activate = pb.AlarmRequest(action=1, memberID=77, alarm=1)
     response = bench.answer(MAINTENANCE + "Alarm", activate, pb.AlarmResponse)
     assert [(alarm.memberID, alarm.alarm) for alarm in response.alarms] == [(77, 1)]
@@ -115,7 +115,7 @@ def test_alarms(bench):
     assert len(bench.server.logged) == 1
 
 
-def test_hashes(bench):
+def test_hash_and_hashkv_return_hash_and_revision(bench):
     call = bench.call(MAINTENANCE + "Hash", pb.HashRequest())
     bench.turns()
     (response,) = call.take(pb.HashResponse)
@@ -129,7 +129,7 @@ def test_hashes(bench):
     assert bench.error(MAINTENANCE + "HashKV", pb.HashKVRequest(revision=9)) == text_of(errors.FUTURE_REV)
 
 
-def test_defragment(bench):
+def test_defragment_responds_when_finished_and_reports_disk_errors(bench):
     call = bench.call(MAINTENANCE + "Defragment", pb.DefragmentRequest())
     assert not call.ended
     bench.turns()
@@ -140,7 +140,7 @@ def test_defragment(bench):
     assert (call.error.code, call.error.text) == (errors.UNKNOWN, "no space left on device")
 
 
-def test_move_leader(bench):
+def test_move_leader_fails_on_follower_or_with_invalid_target(bench):
     request = pb.MoveLeaderRequest(targetID=8)
     bench.server.outcome = errors.BAD_LEADER_TRANSFEREE
     assert bench.error(MAINTENANCE + "MoveLeader", request) == text_of(errors.BAD_LEADER_TRANSFEREE)
@@ -150,11 +150,11 @@ def test_move_leader(bench):
     assert bench.error(MAINTENANCE + "MoveLeader", request) == text_of(errors.NOT_LEADER)
 
 
-def test_downgrade(bench):
+def test_downgrade_normalizes_version_and_rejects_invalid_requests(bench):
     for version in ("3.5", "3.5.0", "3.5.7"):
         request = pb.DowngradeRequest(action=0, version=version)
         assert bench.answer(MAINTENANCE + "Downgrade", request, pb.DowngradeResponse).version == "3.6"
-    assert bench.server.asked == [("downgrade", 0, "3.5.0")] * 3
+    assert bench.server.cluster_requests == [("downgrade", 0, "3.5.0")] * 3
     assert bench.answer(MAINTENANCE + "Downgrade", pb.DowngradeRequest(action=2), pb.DowngradeResponse).version == "3.6"
     wrong = text_of(errors.WRONG_DOWNGRADE_VERSION_FORMAT)
     assert bench.error(MAINTENANCE + "Downgrade", pb.DowngradeRequest(action=1, version="x")) == wrong
@@ -172,7 +172,7 @@ def snapshots(bench):
 
 
 @pytest.mark.parametrize("size", [1, BLOB_BYTES, 8 * BLOB_BYTES, 20 * BLOB_BYTES + 4096])
-def test_snapshot(snapshots, size):
+def test_snapshot_streams_database_in_chunks_followed_by_sha256(snapshots, size):
     backend = snapshots.server.backend
     backend.file = bytes(range(256)) * (size // 256) + b"x" * (size % 256)
     call = snapshots.stream(MAINTENANCE + "Snapshot", pb.SnapshotRequest())
@@ -195,19 +195,19 @@ def test_snapshot_waits_for_a_slow_client(snapshots):
     backend.file = b"x" * (100 * BLOB_BYTES)
     call = snapshots.stream(MAINTENANCE + "Snapshot", pb.SnapshotRequest())
     call.slow = True
-    most = 0
+    peak = 0
     for _ in range(1000):
         snapshots.turns(50)
-        most = max(most, call.waiting)
+        peak = max(peak, call.waiting)
         if call.ended:
             break
         call.drain()
     assert call.finished
-    assert most < 30 * BLOB_BYTES
+    assert peak < 30 * BLOB_BYTES
     assert len(call.messages) == 101
 
 
-def test_snapshots_that_nobody_reads_keep_what_their_connection_may_leave_unread(snapshots):
+def test_unread_snapshot_streams_stay_within_connection_buffer_limit(snapshots):
     snapshots.server.backend.file = b"x" * (20 * BLOB_BYTES)
     calls = [snapshots.stream(MAINTENANCE + "Snapshot", pb.SnapshotRequest()) for _ in range(40)]
     for call in calls:
@@ -222,7 +222,7 @@ def test_snapshots_that_nobody_reads_keep_what_their_connection_may_leave_unread
     assert {(call.finished, len(call.messages)) for call in calls} == {(True, 21)}
 
 
-def test_snapshot_of_a_client_that_was_stopped_and_forgotten_ends(snapshots):
+def test_snapshot_times_out_if_client_stops_reading(snapshots):
     backend = snapshots.server.backend
     backend.file = b"x" * (100 * BLOB_BYTES)
     call = snapshots.stream(MAINTENANCE + "Snapshot", pb.SnapshotRequest())
@@ -230,14 +230,14 @@ def test_snapshot_of_a_client_that_was_stopped_and_forgotten_ends(snapshots):
     snapshots.turns(200)
     assert not backend.views[0].closed
     began_ns = snapshots.server.loop.monotonic_ns()
-    snapshots.server.loop.turn()  # to the next timer
+    snapshots.server.loop.turn()  # Advance the clock to the next timer.
     assert backend.views[0].closed
     assert call.error.code == errors.DEADLINE_EXCEEDED
     assert snapshots.server.loop.monotonic_ns() - began_ns >= MAX_WAIT_NS
 
 
 @pytest.mark.parametrize("turns", [0, 1, 2, 3])
-def test_snapshot_of_a_client_that_goes_away(snapshots, turns):
+def test_snapshot_releases_database_view_when_client_disconnects(snapshots, turns):
     backend = snapshots.server.backend
     backend.file = b"x" * (100 * BLOB_BYTES)
     call = snapshots.stream(MAINTENANCE + "Snapshot", pb.SnapshotRequest())
@@ -247,7 +247,7 @@ def test_snapshot_of_a_client_that_goes_away(snapshots, turns):
     assert backend.views[0].closed
 
 
-def test_snapshot_of_a_file_that_cannot_be_read(snapshots):
+def test_snapshot_fails_if_database_file_cannot_be_read(snapshots):
     snapshots.server.backend.file = b"x" * BLOB_BYTES
     call = snapshots.stream(MAINTENANCE + "Snapshot", pb.SnapshotRequest())
     snapshots.server.loop.turn()
@@ -256,7 +256,7 @@ def test_snapshot_of_a_file_that_cannot_be_read(snapshots):
     assert call.error.code == errors.UNKNOWN
 
 
-def test_auth_is_off(bench):
+def test_auth_service_responds_while_authentication_is_disabled(bench):
     response = bench.answer(AUTH + "AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)
     assert (response.enabled, response.authRevision, response.header.revision) == (False, 1, 1)
     request = pb.AuthenticateRequest(name="root", password="x")
@@ -267,7 +267,7 @@ def test_auth_is_off(bench):
         assert bench.error(AUTH + name, b"") == text_of(errors.TIMEOUT)
 
 
-def test_every_method_of_etcd_is_there(bench):
+def test_all_etcd_and_quorate_rpcs_are_registered(bench):
     services = {
         "etcdserverpb.KV": ["Range", "RangeStream", "Put", "DeleteRange", "Txn", "Compact"],
         "etcdserverpb.Watch": ["Watch"],
@@ -296,7 +296,7 @@ def test_every_method_of_etcd_is_there(bench):
 # Health
 
 
-def test_health(bench):
+def test_health_service_reports_serving_and_rejects_unknown_service(bench):
     serving = health_pb2.HealthCheckResponse
     assert bench.answer(HEALTH + "Check", b"", serving).status == 1
     request = health_pb2.HealthCheckRequest(service="x")

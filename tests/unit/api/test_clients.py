@@ -35,7 +35,7 @@ class Call(ServerCall):
         return "client:1"
 
 
-class Bench:
+class SlowCallRecorder:
     def __init__(self) -> None:
         self.server = FakeServer()
         self.fsyncs = self.server.fsyncs = Periods()
@@ -49,48 +49,48 @@ class Bench:
         return [getattr(last, f"{name}_nanos") // MS for name in ("queue", "consensus", "fsync", "apply", "send")]
 
 
-def test_a_writes_wait_is_divided_by_what_the_member_did() -> None:
-    bench, call = Bench(), Call()
-    bench.fsyncs.add(START - 50 * MS, START + 30 * MS)
-    bench.fsyncs.add(START + 40 * MS, START + 140 * MS)
-    bench.fsyncs.begun_ns = START + 200 * MS  # of later entries
-    bench.backlogs.add(START + 150 * MS, START + 210 * MS)
+def test_slow_write_latency_is_split_into_queue_consensus_fsync_apply_and_send() -> None:
+    recorder, call = SlowCallRecorder(), Call()
+    recorder.fsyncs.add(START - 50 * MS, START + 30 * MS)
+    recorder.fsyncs.add(START + 40 * MS, START + 140 * MS)
+    recorder.fsyncs.begun_ns = START + 200 * MS  # This fsync is for later entries and must not be counted.
+    recorder.backlogs.add(START + 150 * MS, START + 210 * MS)
     call.waits(START + 10 * MS)
     call.runs(START + 210 * MS)
     call.sends(START + 215 * MS)
-    assert bench.end(call, 217 * MS) == [10 + 60, 20, 20 + 100, 5, 2]
+    assert recorder.end(call, 217 * MS) == [10 + 60, 20, 20 + 100, 5, 2]
 
 
-def test_calls_that_never_ran() -> None:
-    bench, stuck, queued = Bench(), Call(), Call()
-    bench.fsyncs.begun_ns = START + 100 * MS
+def test_latency_of_timed_out_call_is_attributed_to_where_it_waited() -> None:
+    recorder, stuck, queued = SlowCallRecorder(), Call(), Call()
+    recorder.fsyncs.begun_ns = START + 100 * MS
     stuck.waits(START)
-    assert bench.end(stuck, 5 * SECOND, code=DEADLINE_EXCEEDED) == [0, 100, 4900, 0, 0]
+    assert recorder.end(stuck, 5 * SECOND, code=DEADLINE_EXCEEDED) == [0, 100, 4900, 0, 0]
     queued.queue_ns = NEVER_NS
-    assert bench.end(queued, SECOND, code=DEADLINE_EXCEEDED) == [1000, 0, 0, 0, 0]
+    assert recorder.end(queued, SECOND, code=DEADLINE_EXCEEDED) == [1000, 0, 0, 0, 0]
 
 
-def test_reading_and_sending_alternate() -> None:
+def test_range_stream_latency_sums_alternating_read_and_send_phases() -> None:
     call = Call()
     for mark, at_ms in ((call.runs, 0), (call.sends, 10), (call.sends, 50), (call.runs, 110), (call.sends, 130)):
         mark(START + at_ms * MS)
-    assert Bench().end(call, 200 * MS, "KV/RangeStream") == [0, 0, 0, 30, 170]
+    assert SlowCallRecorder().end(call, 200 * MS, "KV/RangeStream") == [0, 0, 0, 30, 170]
 
 
-def test_unmarked_calls_count_as_local_work_or_as_consensus() -> None:
-    assert Bench().end(Call(), SECOND, "Maintenance/Defragment") == [0, 0, 0, 1000, 0]
-    assert Bench().end(Call(), SECOND, "Cluster/MemberAdd") == [0, 1000, 0, 0, 0]
+def test_latency_without_phase_timestamps_is_attributed_by_rpc_type() -> None:
+    assert SlowCallRecorder().end(Call(), SECOND, "Maintenance/Defragment") == [0, 0, 0, 1000, 0]
+    assert SlowCallRecorder().end(Call(), SECOND, "Cluster/MemberAdd") == [0, 1000, 0, 0, 0]
 
 
-def test_overload_is_sampled_but_an_outlier_is_kept() -> None:
-    bench = Bench()
+def test_slow_calls_are_sampled_under_overload_but_outliers_are_kept() -> None:
+    recorder = SlowCallRecorder()
     for _ in range(1000):
-        bench.end(Call(), 200 * MS)
-    assert (len(bench.slow.kept), bench.slow.total) == (KEPT_PER_SECOND, 1000)
-    assert bench.end(Call(), 900 * MS) == [0, 0, 0, 900, 0]
+        recorder.end(Call(), 200 * MS)
+    assert (len(recorder.slow.kept), recorder.slow.total) == (KEPT_PER_SECOND, 1000)
+    assert recorder.end(Call(), 900 * MS) == [0, 0, 0, 900, 0]
     for second in range(2, 2 * KEPT):
-        bench.end(Call(START + second * SECOND), 200 * MS)
-    assert len(bench.slow.kept) == KEPT
+        recorder.end(Call(START + second * SECOND), 200 * MS)
+    assert len(recorder.slow.kept) == KEPT
 
 
 def test_traces_are_sampled_before_they_are_built(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -100,10 +100,10 @@ def test_traces_are_sampled_before_they_are_built(monkeypatch: pytest.MonkeyPatc
     for second in (0, 1):
         for _ in range(1000):
             slow.write(PUT, pb.PutRequest(key=b"k"), b"", second * SECOND, second * SECOND, (second + 1) * SECOND)
-    assert len(drawn) == 2 * TRACES_PER_SECOND  # each trace draws its number
+    assert len(drawn) == 2 * TRACES_PER_SECOND  # Building a trace draws one random trace ID.
 
 
-def test_periods_match_a_plain_sum_after_the_ring_has_wrapped() -> None:
+def test_time_interval_totals_stay_correct_after_ring_buffer_wraps() -> None:
     ring, spans = Periods(), [(10 * number, 10 * number + number % 7) for number in range(periods.KEPT + 100)]
     for span in spans:
         ring.add(*span)
@@ -130,7 +130,7 @@ def test_rates_cover_only_recent_requests() -> None:
     assert (rates[3], rates[45], rates[60]) == (7, 7, 0)
 
 
-def test_pages_count_as_one_list_and_lists_are_bounded_and_expire() -> None:
+def test_paginated_list_counts_once_and_list_statistics_are_bounded_and_expire() -> None:
     traffic = Traffic()
     for key in (b"/a/", b"/a/5", b"/a/9") * 2:
         traffic.note_list(key, b"/a0", MB, START)
@@ -142,12 +142,12 @@ def test_pages_count_as_one_list_and_lists_are_bounded_and_expire() -> None:
     assert (b"/a0" in traffic.lists, len(traffic.lists)) == (False, RANGES_MAX - 1)
 
 
-def test_browsing_key_names_is_not_listing() -> None:
+def test_keys_only_range_with_limit_is_not_counted_as_a_list_request() -> None:
     call, method = Call(), Method(b"/etcdserverpb.KV/Range", "unary", None, None)
     call.traffic, call.sent_bytes = Traffic(), MB
     for end, keys_only, limit in ((b"names", True, 500), (b"all names", True, 0), (b"page", False, 500)):
         request = pb.RangeRequest(key=b"a", range_end=end, keys_only=keys_only, limit=limit)
-        Bench().slow.notable(call, method, 0, request.SerializeToString(), MS)
+        SlowCallRecorder().slow.notable(call, method, 0, request.SerializeToString(), MS)
     assert list(call.traffic.lists) == [b"all names", b"page"]
 
 
@@ -184,12 +184,12 @@ def listing(address: str, key: bytes, count: int, size: int) -> ClientActivity:
     return ClientActivity(address=address, common_name="api\nserver", lists=[listed])
 
 
-def test_an_api_server_that_starts_is_no_heavy_lister() -> None:
+def test_doctor_does_not_flag_list_requests_of_a_starting_kube_apiserver() -> None:
     startup = [listing(f"10.0.0.1:{port}", b"/registry/%d/" % port, 2, 400 * MB) for port in range(80)]
     assert listers(ClientLoad(listing=[*startup, listing("10.0.0.1:99", b"/small/", 60, 6 * MB)])) == []
 
 
-def test_lists_are_added_up_over_members_and_a_bundle_has_no_names() -> None:
+def test_list_requests_are_summed_across_members_and_can_be_anonymized() -> None:
     loads = [ClientLoad(listing=[listing(f"10.0.0.1:{port}", b"/pods/", 4, 20 * MB)]) for port in range(3)]
     assert listers(*loads) == [
         'client 10.0.0.1 (user api\\nserver) listed prefix "/pods/" 12 times in the last minute (60 MB in total)'
@@ -204,5 +204,7 @@ def test_lists_are_added_up_over_members_and_a_bundle_has_no_names() -> None:
     [(20, 200, 0, True), (20, 50, 0, False), (100_000, 200, 0, False), (2, 200, 6000, False)],
     ids=["repeated lists", "one paged list", "small reads", "a snapshot or watches"],
 )
-def test_upstreams_totals(ranges: int, sent_mb: int, others: int, heavy: bool) -> None:
+def test_doctor_detects_heavy_list_load_from_upstream_etcd_metrics(
+    ranges: int, sent_mb: int, others: int, heavy: bool
+) -> None:
     assert bool(listers(ClientLoad(seconds=3, ranges=ranges, sent_bytes=sent_mb * MB, other_messages=others))) == heavy

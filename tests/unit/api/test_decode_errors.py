@@ -30,7 +30,7 @@ PUT = [
 
 
 @pytest.mark.parametrize(("data", "text"), PUT)
-def test_put_requests(data, text):
+def test_malformed_put_gives_etcd_error_text(data, text):
     assert decode_error(pb.PutRequest, data) == text
 
 
@@ -52,11 +52,11 @@ def test_put_requests(data, text):
         (pb.StatusRequest, b"\x7b\x7f\x7c", "proto: illegal wireType 7"),
     ],
 )
-def test_other_requests(message, data, text):
+def test_malformed_nested_and_repeated_fields_give_etcd_error_text(message, data, text):
     assert decode_error(message, data) == text
 
 
-def test_errors():
+def test_decode_errors_have_grpc_internal_code_and_prefix():
     error = unary_error(pb.PutRequest, b"\xff")
     assert (error.code, error.text) == (13, "grpc: error unmarshalling request: unexpected EOF")
     error = stream_error(pb.WatchRequest, b"\xff")
@@ -65,15 +65,15 @@ def test_errors():
     assert error.text.endswith("proto: cannot parse invalid wire-format data")
 
 
-def test_deep_nesting_ends():
+def test_deeply_nested_message_is_rejected():
     data = b""
     for _ in range(300):
         data = _nest(data)
     assert decode_error(pb.TxnRequest, data) == "proto: message nested too deep"
 
 
-def test_a_long_message_is_not_looked_at_to_its_end():
-    """Everybody waits meanwhile."""
+def test_search_for_decode_error_stops_early_in_a_huge_message():
+    """Scanning the whole message would block the event loop."""
     for begin, flood, end in (
         (b"", b"\x78\x00", b""),
         (b"", b"\x18\x01", b""),
@@ -99,7 +99,7 @@ def _varint(value):
 
 
 @given(st.binary(max_size=40))
-def test_any_bytes_get_an_answer(data):
+def test_arbitrary_bytes_decode_or_give_internal_error(data):
     assert decode_error(pb.TxnRequest, data) is None or unary_error(pb.TxnRequest, data).code == 13
 
 
@@ -112,5 +112,5 @@ def test_any_bytes_get_an_answer(data):
         prev_kv=st.booleans(),
     )
 )
-def test_what_we_serialize_is_never_refused(request):
+def test_valid_put_never_gives_a_decode_error(request):
     assert decode_error(pb.PutRequest, request.SerializeToString()) is None

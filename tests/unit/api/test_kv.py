@@ -37,14 +37,14 @@ def put_op(key=b"k", **fields):
         (COMPACT, pb.CompactionRequest(revision=9), errors.FUTURE_REV),
     ],
 )
-def test_errors(path, request_, error):
+def test_invalid_kv_requests_fail_with_etcd_errors(path, request_, error):
     bench = Bench()
     assert bench.error(path, request_) == text_of(error)
 
 
-def test_no_room_comes_first():
+def test_nospace_is_checked_before_validation_and_only_for_puts():
     bench = Bench()
-    bench.server.room = False
+    bench.server.has_space = False
     full = text_of(errors.NO_SPACE)
     assert bench.error(PUT, pb.PutRequest()) == full
     assert bench.error(TXN, pb.TxnRequest(success=[put_op(b"")])) == full
@@ -53,7 +53,7 @@ def test_no_room_comes_first():
     assert bench.call(RANGE, pb.RangeRequest(key=b"k")).error is None
 
 
-def test_a_put_is_answered_by_the_call_itself():
+def test_put_responds_only_after_it_is_applied():
     bench = Bench()
     bench.server.hold = True
     call = bench.call(PUT, pb.PutRequest(key=b"k", value=b"v", prev_kv=True))
@@ -63,7 +63,7 @@ def test_a_put_is_answered_by_the_call_itself():
     assert (response.header.revision, response.header.raft_term, response.HasField("prev_kv")) == (2, 2, False)
 
 
-def test_requests_come_through():
+def test_put_delete_range_compact_and_txn_succeed():
     bench = Bench()
     assert [bench.put(b"a"), bench.put(b"b"), bench.put(b"c")] == [2, 3, 4]
     assert bench.delete(b"b") == 5
@@ -75,8 +75,8 @@ def test_requests_come_through():
     assert response.responses[0].response_put.header.revision == 6
 
 
-def test_an_empty_range_end_is_none():
-    """3.5.1 reads from the key on."""
+def test_explicitly_empty_range_end_selects_a_single_key():
+    """etcd 3.5.1 differs: it treats an explicitly empty range_end as "all keys from this key on"."""
     bench = Bench()
     for key in (b"a", b"b", b"c"):
         bench.put(key)
@@ -86,7 +86,7 @@ def test_an_empty_range_end_is_none():
     assert pb.DeleteRangeResponse.FromString(bench.call(DELETE, b"\x0a\x01b\x12\x00").messages[0]).deleted == 1
 
 
-def test_the_service_applies_its_limits_to_scanned_requests():
+def test_max_txn_ops_and_quota_apply_to_fast_path_transactions():
     def guarded(then):
         compare = pb.Compare(key=b"k", target=pb.Compare.MOD, mod_revision=0)
         get = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
@@ -94,7 +94,7 @@ def test_the_service_applies_its_limits_to_scanned_requests():
 
     assert Bench(ServerConfig(max_txn_ops=0)).call(TXN, guarded(put_op())).error is errors.TOO_MANY_OPS
     bench = Bench()
-    bench.server.room = False
+    bench.server.has_space = False
     assert bench.call(TXN, guarded(put_op())).error is errors.NO_SPACE
     delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k"))
     assert bench.call(TXN, guarded(delete)).error is None

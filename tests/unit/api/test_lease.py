@@ -9,7 +9,7 @@ from quorate.server.shared.lease_lists import key_fields
 from tests.unit.api.fakes import Bench, text_of
 
 PREFIX = "/etcdserverpb.Lease/"
-ALIVE = PREFIX + "LeaseKeepAlive"
+KEEP_ALIVE = PREFIX + "LeaseKeepAlive"
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def grant(bench, lease_id=5, ttl=60):
     return bench.answer(PREFIX + "LeaseGrant", request, pb.LeaseGrantResponse)
 
 
-def keep(lease_id):
+def keep_alive(lease_id):
     return pb.LeaseKeepAliveRequest(ID=lease_id)
 
 
@@ -30,7 +30,7 @@ def take(call):
     return [(response.ID, response.TTL) for response in call.take(pb.LeaseKeepAliveResponse)]
 
 
-def test_grant(bench):
+def test_grant_enforces_ttl_limits_unique_id_and_quota(bench):
     response = grant(bench, 5, 1)
     assert (response.ID, response.TTL, response.header.revision) == (5, 2, 1)
     assert grant(bench, 0).ID != 0
@@ -38,7 +38,7 @@ def test_grant(bench):
     assert bench.error(PREFIX + "LeaseGrant", request) == text_of(errors.LEASE_EXIST)
     request = pb.LeaseGrantRequest(TTL=9_000_000_001)
     assert bench.error(PREFIX + "LeaseGrant", request) == text_of(errors.LEASE_TTL_TOO_LARGE)
-    bench.server.room = False
+    bench.server.has_space = False
     assert bench.error(PREFIX + "LeaseGrant", pb.LeaseGrantRequest(TTL=5)) == text_of(errors.NO_SPACE)
 
 
@@ -51,7 +51,7 @@ def test_revoke_deletes_keys(bench):
     assert bench.error(PREFIX + "LeaseRevoke", request) == text_of(errors.LEASE_NOT_FOUND)
 
 
-def test_time_to_live(bench):
+def test_time_to_live_returns_remaining_ttl_and_sorted_keys(bench):
     grant(bench)
     bench.put(b"b", lease=5)
     bench.put(b"a", lease=5)
@@ -71,14 +71,14 @@ def test_time_to_live(bench):
     assert bench.error(PREFIX + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=5)) == text_of(errors.LEADER_CHANGED)
 
 
-def test_leases(bench):
+def test_leases_are_listed_in_order_of_expiry(bench):
     grant(bench, 5, 60)
     grant(bench, 6, 30)
     response = bench.answer(PREFIX + "LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
     assert [status.ID for status in response.leases] == [6, 5]
 
 
-def test_many_leases_are_listed_in_slices(bench):
+def test_listing_many_leases_spans_several_loop_iterations(bench):
     for lease_id in range(1, 10_001):
         bench.server.lessor.grant(lease_id, 20_000 - lease_id, 0)
     call = bench.call(PREFIX + "LeaseLeases", pb.LeaseLeasesRequest())
@@ -111,16 +111,16 @@ def test_long_keys_of_a_lease_are_listed_a_few_at_a_time():
 
 def test_keep_alive_answers_each_request(bench):
     grant(bench)
-    call = bench.stream(ALIVE, keep(5), keep(6), keep(5))
+    call = bench.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6), keep_alive(5))
     assert take(call) == [(5, 60), (6, 0), (5, 60)]
     call.half_close()
     assert call.finished
 
 
-def test_keep_alive_answers_in_order_and_with_the_header_of_before(bench):
+def test_keep_alive_responses_are_ordered_and_carry_the_revision_before_renewal(bench):
     grant(bench)
     bench.server.hold = True
-    call = bench.stream(ALIVE, keep(5), keep(6))
+    call = bench.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6))
     call.half_close()
     bench.server.hold = False
     bench.put(b"k")
@@ -130,18 +130,18 @@ def test_keep_alive_answers_in_order_and_with_the_header_of_before(bench):
     assert call.finished
 
 
-def test_keep_alive_ends_at_an_error(bench):
+def test_keep_alive_stream_fails_on_timeout_but_not_on_unknown_lease(bench):
     bench.server.outcome = errors.TIMEOUT
-    call = bench.stream(ALIVE, keep(5), keep(6))
+    call = bench.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6))
     assert call.error is errors.TIMEOUT
     bench.server.outcome = errors.LEASE_NOT_FOUND
-    call = bench.stream(ALIVE, keep(5))
+    call = bench.stream(KEEP_ALIVE, keep_alive(5))
     assert take(call) == [(5, 0)]
 
 
-def test_keep_alive_of_a_client_that_has_gone(bench):
+def test_keep_alive_sends_nothing_after_client_disconnects(bench):
     bench.server.hold = True
-    call = bench.stream(ALIVE, keep(5), keep(6))
+    call = bench.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6))
     call.reset()
     bench.server.release()
     assert call.messages == []
@@ -149,32 +149,32 @@ def test_keep_alive_of_a_client_that_has_gone(bench):
 
 def test_keep_alive_waits_for_a_slow_client(bench):
     grant(bench)
-    call = bench.stream(ALIVE)
+    call = bench.stream(KEEP_ALIVE)
     call.waiting = 2 << 20
     for _ in range(10):
-        call.receive(keep(5))
+        call.receive(keep_alive(5))
     assert take(call) == []
     call.drain()
     assert len(take(call)) == 10
     call.waiting = 2 << 20
     for _ in range(100_000):
-        call.receive(keep(5))
+        call.receive(keep_alive(5))
     assert call.error.code == errors.RESOURCE_EXHAUSTED
 
 
-def test_many_keep_alives_at_once_do_not_nest(bench):
+def test_burst_of_keep_alives_is_processed_in_batches_without_recursion(bench):
     grant(bench)
     bench.server.hold = True
-    call = bench.stream(ALIVE, *[keep(5) for _ in range(5000)])
+    call = bench.stream(KEEP_ALIVE, *[keep_alive(5) for _ in range(5000)])
     bench.server.hold = False
     bench.server.release()
     answers = take(call)
-    assert 0 < len(answers) < 500, "others have their turn in between"
+    assert 0 < len(answers) < 500, "the stream must yield to other work between batches"
     bench.server.loop.run()
     assert len(answers + take(call)) == 5000
 
 
-def test_keep_alives_that_take_long_do_so_in_turns(bench):
+def test_slow_keep_alives_yield_to_the_event_loop(bench):
     grant(bench)
     renew = bench.server.renew
 
@@ -184,7 +184,7 @@ def test_keep_alives_that_take_long_do_so_in_turns(bench):
 
     bench.server.renew = slowly
     bench.server.hold = True
-    call = bench.stream(ALIVE, *[keep(5) for _ in range(5)])
+    call = bench.stream(KEEP_ALIVE, *[keep_alive(5) for _ in range(5)])
     bench.server.hold = False
     bench.server.release()
     for answered in (2, 1, 1, 1):

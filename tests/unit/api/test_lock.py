@@ -49,7 +49,7 @@ def unlock(bench, key):
     return bench.answer(UNLOCK, UnlockRequest(key=key), UnlockResponse)
 
 
-def got(call):
+def acquired(call):
     assert call.error is None
     (response,) = call.take(LockResponse)
     return response
@@ -60,7 +60,7 @@ def keys(bench, prefix=b"name/"):
     return [kv.key for kv in bench.answer("/etcdserverpb.KV/Range", request, pb.RangeResponse).kvs]
 
 
-def test_prefix_end():
+def test_prefix_end_increments_the_last_byte_below_0xff():
     assert prefix_end(b"a/") == b"a0"
     assert prefix_end(b"a\xff\xff") == b"b"
     assert prefix_end(b"\xff") == b"\0"
@@ -69,37 +69,37 @@ def test_prefix_end():
 # Lock
 
 
-def test_a_free_lock(bench):
-    response = got(lock(bench, 255))
+def test_free_lock_is_acquired_immediately_and_is_reentrant(bench):
+    response = acquired(lock(bench, 255))
     assert (response.key, response.header.revision) == (b"name/ff", 2)
     assert bench.get(b"name/ff").lease == 255
-    assert got(lock(bench, 255)).key == b"name/ff", "it is held by the same lease"
+    assert acquired(lock(bench, 255)).key == b"name/ff", "the same lease can acquire the lock again"
     assert unlock(bench, b"name/ff").header.revision == 4
     assert unlock(bench, b"name/ff").header.revision == 4
 
 
-def test_a_lock_without_a_lease_gets_one(bench):
-    key = got(lock(bench, 0)).key
+def test_lock_without_a_lease_is_granted_a_60_second_lease(bench):
+    key = acquired(lock(bench, 0)).key
     lease = bench.get(key).lease
     assert key == b"name/%x" % lease
     assert bench.server.lessor.lookup(lease).ttl_s == 60
 
 
-def test_waiters_go_in_order(bench):
-    first, second, third = got(lock(bench, 1)), lock(bench, 2), lock(bench, 3)
+def test_waiters_acquire_the_lock_in_order(bench):
+    first, second, third = acquired(lock(bench, 1)), lock(bench, 2), lock(bench, 3)
     assert not second.ended
     unlock(bench, first.key)
     bench.turns()
-    assert got(second).key == b"name/2"
+    assert acquired(second).key == b"name/2"
     assert not third.ended
     unlock(bench, b"name/2")
     bench.turns()
-    assert got(third).header.revision == 6
+    assert acquired(third).header.revision == 6
     assert (bench.server.watch_hub.watchers(), len(bench.server.watch_hub.streams)) == (0, 0)
 
 
-def test_a_waiter_in_the_middle_goes_away(bench):
-    got(lock(bench, 1))
+def test_canceled_waiter_leaves_the_queue_without_unblocking_the_next(bench):
+    acquired(lock(bench, 1))
     second, third = lock(bench, 2), lock(bench, 3)
     second.reset()
     bench.turns()
@@ -107,12 +107,12 @@ def test_a_waiter_in_the_middle_goes_away(bench):
     assert not third.ended
     unlock(bench, b"name/1")
     bench.turns()
-    assert got(third).key == b"name/3"
+    assert acquired(third).key == b"name/3"
     assert len(bench.server.watch_hub.streams) == 0
 
 
-def test_a_waiter_whose_lease_ends(bench):
-    got(lock(bench, 1))
+def test_waiter_with_revoked_lease_fails_with_session_expired(bench):
+    acquired(lock(bench, 1))
     second = lock(bench, 2)
     bench.call("/etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=2))
     bench.turns()
@@ -122,7 +122,7 @@ def test_a_waiter_whose_lease_ends(bench):
     assert (second.error.code, second.error.text) == (errors.UNKNOWN, "mutex: session is expired")
 
 
-def test_a_caller_that_goes_away_before_the_answer_leaves_nothing(bench):
+def test_lock_call_canceled_before_response_leaves_no_key(bench):
     bench.server.hold = True
     call = lock(bench, 1)
     call.reset()
@@ -131,8 +131,8 @@ def test_a_caller_that_goes_away_before_the_answer_leaves_nothing(bench):
     assert keys(bench) == []
 
 
-def test_a_caller_that_goes_away_does_not_release_what_its_lease_held_before(bench):
-    got(lock(bench, 1))
+def test_canceled_lock_call_does_not_release_lock_already_held_by_its_lease(bench):
+    acquired(lock(bench, 1))
     bench.server.hold = True
     lock(bench, 1).reset()
     bench.server.hold = False
@@ -140,32 +140,32 @@ def test_a_caller_that_goes_away_does_not_release_what_its_lease_held_before(ben
     assert keys(bench) == [b"name/1"]
 
 
-def test_lock_errors(bench):
+def test_lock_service_reports_unknown_lease_empty_key_and_nospace(bench):
     call = lock(bench, 12345)
     assert (call.error.code, call.error.text) == (errors.UNKNOWN, "etcdserver: requested lease not found")
     text = "etcdserver: key is not provided"
     assert bench.error(UNLOCK, UnlockRequest()) == (errors.UNKNOWN, text)
-    bench.server.room = False
+    bench.server.has_space = False
     assert lock(bench, 0).error.text == "etcdserver: mvcc: database space exceeded"
     assert lock(bench, 1).error.text == "etcdserver: mvcc: database space exceeded"
 
 
-def test_waiting_survives_compaction(bench):
-    got(lock(bench, 1))
+def test_lock_waiter_survives_compaction(bench):
+    acquired(lock(bench, 1))
     second = lock(bench, 2)
     for _ in range(3):
         bench.put(b"else")
     bench.call("/etcdserverpb.KV/Compact", pb.CompactionRequest(revision=6))
     unlock(bench, b"name/1")
     bench.turns()
-    assert got(second).key == b"name/2"
+    assert acquired(second).key == b"name/2"
 
 
-# A call that is given up, and others with the same lease
+# Canceled calls that share a lease with other calls
 
 
-class Others:
-    """Another member of the same cluster: what is under way here is not known there."""
+class OtherMember:
+    """Another member of the same cluster, which does not know this member's in-flight calls."""
 
     def __init__(self, bench):
         self.server = bench.server
@@ -175,9 +175,9 @@ class Others:
     call = Bench.call
 
 
-def handed_over(bench):
-    """Return a call that waits for its last look at the queue while it gets the lock, and that is given up then."""
-    got(lock(bench, 1))
+def cancel_while_acquiring(bench):
+    """Cancel a waiting Lock call just as it acquires the lock, before its final read completes. Return the call."""
+    acquired(lock(bench, 1))
     waiting = lock(bench, 2)
     unlock(bench, b"name/1")
     bench.server.hold = True
@@ -193,25 +193,25 @@ def resume(bench):
     bench.server.hold = False
 
 
-@pytest.mark.parametrize("elsewhere", [False, True])
-def test_who_asks_again_keeps_what_he_is_told_to_have(bench, elsewhere):
-    handed_over(bench)
-    again = lock(Others(bench) if elsewhere else bench, 2)
+@pytest.mark.parametrize("on_other_member", [False, True])
+def test_cleanup_of_canceled_lock_call_does_not_release_lock_acquired_by_retry(bench, on_other_member):
+    cancel_while_acquiring(bench)
+    again = lock(OtherMember(bench) if on_other_member else bench, 2)
     resume(bench)
-    assert got(again).key == b"name/2"
+    assert acquired(again).key == b"name/2"
     assert keys(bench) == [b"name/2"]
 
 
-def test_who_gives_up_again_leaves_nothing(bench):
-    handed_over(bench)
+def test_canceling_a_lock_call_and_all_its_retries_leaves_no_key(bench):
+    cancel_while_acquiring(bench)
     for _ in range(3):
         lock(bench, 2).reset()
     resume(bench)
     assert keys(bench) == []
 
 
-def test_who_gives_up_again_before_the_first_call_has_its_turn_leaves_nothing(bench):
-    got(lock(bench, 1))
+def test_canceling_waiter_and_retry_right_after_unlock_leaves_no_key(bench):
+    acquired(lock(bench, 1))
     waiting = lock(bench, 2)
     unlock(bench, b"name/1")
     bench.server.hold = True
@@ -221,55 +221,55 @@ def test_who_gives_up_again_before_the_first_call_has_its_turn_leaves_nothing(be
     assert keys(bench) == []
 
 
-def test_of_two_calls_with_a_lease_one_gives_up(bench):
-    got(lock(bench, 1))
+def test_canceling_one_of_two_calls_with_the_same_lease_keeps_the_lock(bench):
+    acquired(lock(bench, 1))
     first, second = lock(bench, 2), lock(bench, 2)
     unlock(bench, b"name/1")
     bench.server.hold = True
     bench.turns()
     second.reset()
     resume(bench)
-    assert got(first).key == b"name/2"
+    assert acquired(first).key == b"name/2"
     assert keys(bench) == [b"name/2"]
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_one_has_the_lock_or_leads_whoever_gives_up_when(bench, seed):
-    """Sessions ask, give up, ask again anywhere and unlock at random; each step of the cluster's comes at any time."""
+def test_lock_and_election_stay_exclusive_under_random_cancellations(bench, seed):
+    """Sessions lock, cancel, retry on any member and unlock at random, interleaved with the server's work."""
     rng = random.Random(seed)
-    ask = lock if seed % 2 else campaign
-    members = [bench, Others(bench)][: rng.choice([1, 2])]
+    send = lock if seed % 2 else campaign
+    members = [bench, OtherMember(bench)][: rng.choice([1, 2])]
     calls = {1: [], 2: [], 3: []}
-    told = set()
+    notified = set()
     bench.server.hold = True
     for _ in range(400):
         lease = rng.choice([1, 2, 3])
         live = [call for call in calls[lease] if not call.ended]
-        match rng.choice(["ask", "give up", "unlock", "log", "log", "log", "turn"]):
-            case "ask" if len(live) < 2:
-                calls[lease].append(ask(rng.choice(members), lease))
-            case "give up" if live:
+        match rng.choice(["lock", "cancel", "unlock", "apply", "apply", "apply", "run loop"]):
+            case "lock" if len(live) < 2:
+                calls[lease].append(send(rng.choice(members), lease))
+            case "cancel" if live:
                 rng.choice(live).reset()
-            case "unlock" if lease in told and not live:
-                told.remove(lease)
+            case "unlock" if lease in notified and not live:
+                notified.remove(lease)
                 calls[lease].clear()
                 bench.server.machine.delete_range(pb.DeleteRangeRequest(key=b"name/%d" % lease))
-            case "log" if bench.server.held:
+            case "apply" if bench.server.held:
                 bench.server.held.pop(0)()
-            case "turn":
+            case "run loop":
                 bench.turns(1)
-        told |= {lease for lease in calls if any(call.finished for call in calls[lease])}
-        assert len(told) <= 1
-        assert all(bench.server.store.index.current(b"name/%d" % lease)[0] for lease in told)
-    for call in [call for mine in calls.values() for call in mine]:
+        notified |= {lease for lease in calls if any(call.finished for call in calls[lease])}
+        assert len(notified) <= 1
+        assert all(bench.server.store.index.current(b"name/%d" % lease)[0] for lease in notified)
+    for call in [call for lease_calls in calls.values() for call in lease_calls]:
         call.reset()
     resume(bench)
     if len(members) == 1:
-        assert set(keys(bench)) == {b"name/%d" % lease for lease in told}
+        assert set(keys(bench)) == {b"name/%d" % lease for lease in notified}
 
 
-def test_a_lease_that_was_made_for_a_call_ends_with_it(bench):
-    got(lock(bench, 1))
+def test_automatically_granted_lease_is_revoked_if_the_lock_call_fails(bench):
+    acquired(lock(bench, 1))
     lock(bench, 0).reset()
     bench.turns()
     bench.server.submit = lambda kind, request, raw, done: done.fail(errors.TIMEOUT)
@@ -279,11 +279,11 @@ def test_a_lease_that_was_made_for_a_call_ends_with_it(bench):
 
 @pytest.mark.parametrize("lease", [0, 255])
 @pytest.mark.parametrize("outcome", [None, errors.STOPPED])
-def test_what_many_leave_who_give_up_together_is_cleaned_up_by_few_requests_at_a_time(bench, lease, outcome):
-    """What comes meanwhile does not wait for all of them, also where they fail at once."""
+def test_cleanup_after_mass_cancellation_has_bounded_concurrency(bench, lease, outcome):
+    """Other requests must not wait for the whole cleanup, even if each cleanup request fails immediately."""
     names = [b"%d" % number for number in range(200)]
     for name in names:
-        got(lock(bench, 1, name))
+        acquired(lock(bench, 1, name))
     waiting = [lock(bench, lease, name) for name in names]
     bench.server.hold = True
     for call in waiting:
@@ -321,7 +321,7 @@ def leader(bench):
     return bench.answer(ELECTION + "Leader", LeaderRequest(name=b"name"), LeaderResponse).kv.value
 
 
-def test_campaign_and_succession(bench):
+def test_next_candidate_becomes_leader_when_the_leader_resigns(bench):
     assert bench.error(ELECTION + "Leader", LeaderRequest(name=b"name")) == (errors.UNKNOWN, "election: no leader")
     first = leader_of(campaign(bench, 1, b"a"))
     assert first.leader == LeaderKey(name=b"name", key=b"name/1", rev=2, lease=1)
@@ -337,19 +337,19 @@ def test_campaign_and_succession(bench):
     assert bench.call(ELECTION + "Resign", ResignRequest(leader=first.leader)).error is None
 
 
-def test_campaign_again_with_another_value(bench):
+def test_repeated_campaign_updates_the_leader_value(bench):
     leader_of(campaign(bench, 1, b"a"))
     response = leader_of(campaign(bench, 1, b"b"))
     assert response.leader.rev == 2
     assert leader(bench) == b"b"
 
 
-def test_campaign_without_a_lease_gets_one(bench):
+def test_campaign_without_a_lease_is_granted_a_60_second_lease(bench):
     lease = leader_of(campaign(bench, 0)).leader.lease
     assert bench.server.lessor.lookup(lease).ttl_s == 60
 
 
-def test_a_candidate_that_goes_away_resigns(bench):
+def test_canceled_campaign_removes_its_key(bench):
     leader_of(campaign(bench, 1))
     campaign(bench, 2).reset()
     bench.turns()
@@ -361,7 +361,7 @@ def test_a_candidate_that_goes_away_resigns(bench):
     assert keys(bench) == [b"name/1"]
 
 
-def test_proclaim(bench):
+def test_only_the_election_leader_can_proclaim(bench):
     won = leader_of(campaign(bench, 1, b"a")).leader
     response = bench.answer(ELECTION + "Proclaim", ProclaimRequest(leader=won, value=b"b"), ProclaimResponse)
     assert response.header.revision == 3
@@ -372,7 +372,7 @@ def test_proclaim(bench):
 
 
 @pytest.mark.parametrize("name", ["Proclaim", "Resign"])
-def test_requests_without_a_leader(bench, name):
+def test_proclaim_and_resign_require_a_leader_key(bench, name):
     assert bench.error(ELECTION + name, b"") == (errors.UNKNOWN, '"leader" field must be provided')
     code, text = bench.error(ELECTION + name, ResignRequest(leader=LeaderKey(lease=1)))
     assert (code, text) == (errors.UNKNOWN, "etcdserver: key is not provided")
@@ -387,7 +387,7 @@ def seen(bench, call):
     return [(response.header.revision, response.kv.value) for response in call.take(LeaderResponse)]
 
 
-def test_observe_follows_the_leaders(bench):
+def test_observe_reports_every_leader_and_value_change(bench):
     call = observe(bench)
     assert seen(bench, call) == []
     first = leader_of(campaign(bench, 1, b"a")).leader
@@ -407,7 +407,7 @@ def test_observe_follows_the_leaders(bench):
     assert (len(bench.server.watch_hub.streams), bench.server.watch_hub.watchers()) == (0, 0)
 
 
-def test_observe_of_a_slow_client(bench):
+def test_slow_observe_client_receives_every_value(bench):
     won = leader_of(campaign(bench, 1, b"0")).leader
     call = observe(bench)
     bench.turns()
@@ -422,7 +422,7 @@ def test_observe_of_a_slow_client(bench):
     assert [value for _, value in seen(bench, call)] == [b"%d" % number for number in range(300)]
 
 
-def test_observers_who_do_not_read_are_sent_what_their_connection_may_leave_unread(bench):
+def test_unread_observe_streams_stay_within_connection_buffer_limit(bench):
     value = b"v" * 100_000
     calls = [observe(bench) for _ in range(60)]
     for call in calls:
@@ -432,7 +432,7 @@ def test_observers_who_do_not_read_are_sent_what_their_connection_may_leave_unre
     campaign(bench, 1, value)
     bench.turns(100)
     assert CONNECTION_BYTES < sum(call.waiting for call in calls) < CONNECTION_BYTES + 2 * len(value)
-    for _ in range(60):  # others come when there is a leader already
+    for _ in range(60):  # These observers start after a leader has been elected.
         calls.append(observe(bench))
         calls[-1].connection = calls
         calls[-1].slow = True
@@ -446,15 +446,15 @@ def test_observers_who_do_not_read_are_sent_what_their_connection_may_leave_unre
     assert {response.kv.value for call in calls for response in call.take(LeaderResponse)} == {value}
 
 
-def test_observers_take_turns(bench):
+def test_many_observers_are_notified_over_several_loop_iterations(bench):
     calls = [observe(bench) for _ in range(60)]
     bench.turns()
     campaign(bench, 1)
-    told = [0]
-    while told[-1] < len(calls):
+    notified = [0]
+    while notified[-1] < len(calls):
         bench.server.loop.turn()
-        told.append(sum(len(call.messages) for call in calls))
-    assert max(after - before for before, after in pairwise(told)) <= UNTIMED_STEPS
+        notified.append(sum(len(call.messages) for call in calls))
+    assert max(after - before for before, after in pairwise(notified)) <= UNTIMED_STEPS
 
 
 @pytest.mark.parametrize(
@@ -465,12 +465,12 @@ def test_observers_take_turns(bench):
         (LOCK, LockRequest(name=b"n" * 9000, lease=2)),
     ],
 )
-def test_long_names_that_are_waited_for_take_bounded_memory(bench, path, request_):
+def test_waiters_with_long_lock_names_use_bounded_memory(bench, path, request_):
     memory = bench.server.budgets.long_keys
-    memory.limit = 4 * 30_000  # a client may use a quarter
+    memory.limit = 4 * 30_000  # One client may use a quarter of the budget.
     lock(bench, 1, b"n" * 9000)
-    ask = bench.stream if path.endswith("Observe") else bench.call
-    calls = [ask(path, request_) for _ in range(4)]
+    send = bench.stream if path.endswith("Observe") else bench.call
+    calls = [send(path, request_) for _ in range(4)]
     bench.turns()
     assert [call.error for call in calls[:3]] == [None] * 3
     assert 'memory budget "long_keys"' in calls[3].error.text
@@ -481,7 +481,7 @@ def test_long_names_that_are_waited_for_take_bounded_memory(bench, path, request
     assert memory.used == 0
 
 
-def test_observe_ends_quietly_when_it_cannot_read(bench):
+def test_observe_ends_without_error_if_its_read_fails(bench):
     bench.server.range = lambda request, done: done.fail(errors.TIMEOUT)
     call = observe(bench)
     bench.turns()
@@ -493,7 +493,7 @@ def test_observe_ends_quietly_when_it_cannot_read(bench):
 
 
 def frames_held():
-    """Return how many frames the error constants hold on to."""
+    """Return the number of traceback frames that the shared error constants keep alive."""
     modules = [module for name, module in sys.modules.items() if name.startswith("quorate.")]
     held = 0
     for error in {value for module in modules for value in vars(module).values() if isinstance(value, RpcError)}:
@@ -514,7 +514,7 @@ def frames_held():
         (ELECTION + "Proclaim", ProclaimRequest(leader=LeaderKey(key=b"name/1", rev=9, lease=1))),
     ],
 )
-def test_calls_that_fail_leave_nothing_behind(bench, path, request_):
+def test_failed_calls_do_not_leak_traceback_frames(bench, path, request_):
     bench.error(path, request_)
     held = frames_held()
     for _ in range(3):

@@ -35,7 +35,7 @@ def check_txn(request, max_ops):
 
 
 def overlaps(ops):
-    """Both branches are looked at alike."""
+    """Return whether the operations have a duplicate key, and check that both txn branches give the same result."""
     first = VALIDATOR.examine_txn(pb.TxnRequest(success=ops)).duplicate
     assert first == VALIDATOR.examine_txn(pb.TxnRequest(failure=ops)).duplicate
     return first
@@ -52,7 +52,7 @@ def overlaps(ops):
         (pb.RangeRequest(key=b"k", sort_order=2, sort_target=4), None),
     ],
 )
-def test_range(request_, error):
+def test_range_rejects_empty_key_and_invalid_sort_options(request_, error):
     assert VALIDATOR.check_range(request_) is error
 
 
@@ -66,11 +66,11 @@ def test_range(request_, error):
         (pb.PutRequest(key=b"k", ignore_lease=True, ignore_value=True), None),
     ],
 )
-def test_put(request_, error):
+def test_put_rejects_empty_key_and_conflicting_ignore_flags(request_, error):
     assert VALIDATOR.check_put(request_) is error
 
 
-def test_txn_looks_depth_first_and_in_order():
+def test_txn_is_validated_depth_first_and_in_order():
     bad_compare = pb.Compare()
     assert check_txn(pb.TxnRequest(compare=[bad_compare], success=[get(sort_order=7)]), 128) is errors.EMPTY_KEY
     request = pb.TxnRequest(success=[txn([get(sort_order=7)])], failure=[put(b"")])
@@ -80,7 +80,7 @@ def test_txn_looks_depth_first_and_in_order():
     assert check_txn(pb.TxnRequest(), 128) is None
 
 
-def test_nested_txns_share_the_limit():
+def test_nested_txns_share_the_max_txn_ops_limit():
     def nested(inner):
         return pb.TxnRequest(success=[get()] * 99 + [txn([get()] * inner)])
 
@@ -90,7 +90,7 @@ def test_nested_txns_share_the_limit():
     assert check_txn(pb.TxnRequest(compare=[pb.Compare(key=b"k")] * 129), 128) is errors.TOO_MANY_OPS
 
 
-def test_too_many_operations_are_seen_before_they_are_parsed():
+def test_too_many_operations_are_detected_before_parsing():
     def error(request):
         return VALIDATOR.check_txn_bytes(request if isinstance(request, bytes) else request.SerializeToString())
 
@@ -107,12 +107,12 @@ def test_too_many_operations_are_seen_before_they_are_parsed():
     ):
         assert error(request) is errors.TOO_MANY_OPS
         assert VALIDATOR.examine_txn(request).error is errors.TOO_MANY_OPS
-    assert error(b"\x12\x02\x20\x01" + b"\x10\x01" + b"\x0a\x00" * 40_000) is errors.TOO_MANY_OPS  # of wrong types
+    assert error(b"\x12\x02\x20\x01" + b"\x10\x01" + b"\x0a\x00" * 40_000) is errors.TOO_MANY_OPS  # wrong wire types
     assert error(b"\x0a\x00" * 40_000 + b"\xff") is errors.TOO_MANY_OPS
     assert error(b"\xff") is None
 
 
-def test_what_nests_deeper_than_every_member_reads_is_refused():
+def test_txn_nested_beyond_the_protobuf_depth_limit_is_rejected():
     request = pb.TxnRequest(success=[put()])
     for _ in range(MAX_TXN_LEVELS - 1):
         request = pb.TxnRequest(failure=[pb.RequestOp(request_txn=request)])
@@ -124,13 +124,13 @@ def test_what_nests_deeper_than_every_member_reads_is_refused():
 
 K, Z = b"k", b"\0"
 
-# Each was answered by etcd 3.5.1.
+# The expected results were recorded from etcd 3.5.1.
 OVERLAPS = {
     "same put twice": ([put(), put()], True),
     "put and delete": ([put(), delete()], True),
     "put inside a deleted range": ([put(), delete(b"a", b"l")], True),
     "put at the end of a deleted range": ([put(), delete(b"a", b"k")], False),
-    "put behind a deleted key": ([put(b"k\0"), delete()], False),
+    "put after a deleted key": ([put(b"k\0"), delete()], False),
     "delete from the key on": ([put(), delete(K, Z)], False),
     "delete from a lower key on": ([put(), delete(b"a", Z)], False),
     "several deletes without an end": ([put(), delete(b"a", Z), delete(K, Z), delete(b"z", Z)], False),
@@ -151,7 +151,7 @@ OVERLAPS = {
 
 
 @pytest.mark.parametrize("name", OVERLAPS)
-def test_overlaps(name):
+def test_duplicate_key_detection_matches_etcd(name):
     ops, expected = OVERLAPS[name]
     assert overlaps(ops) is expected
 
@@ -161,7 +161,7 @@ RANGES = st.lists(st.tuples(KEYS, st.one_of(st.just(b""), KEYS)), max_size=6)
 
 
 @given(RANGES, KEYS)
-def test_deletes_are_looked_up_like_one_by_one(ranges, key):
+def test_put_and_delete_overlap_check_matches_brute_force(ranges, key):
     naive = any(key == start if not end else start <= key < end for start, end in ranges)
     assert overlaps([put(key), *(delete(start, end) for start, end in ranges)]) is naive
     nested = [txn([delete(start, end)]) for start, end in ranges]

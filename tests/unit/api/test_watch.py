@@ -39,7 +39,7 @@ def take(call):
     return call.take(pb.WatchResponse)
 
 
-def test_create_events_cancel(bench):
+def test_watch_delivers_events_from_create_until_cancel(bench):
     call = bench.stream(PATH, create(prev_kv=True), create(b"other"))
     first, second = take(call)
     assert (first.watch_id, first.created, first.header.revision) == (0, True, 1)
@@ -62,7 +62,7 @@ def test_create_events_cancel(bench):
     assert take(call) == []
 
 
-def test_half_close_changes_nothing(bench):
+def test_watch_continues_after_client_half_closes(bench):
     call = bench.stream(PATH, create())
     call.half_close()
     bench.put(b"k")
@@ -70,12 +70,12 @@ def test_half_close_changes_nothing(bench):
     assert not call.ended
 
 
-def test_requests_that_mean_nothing_are_ignored(bench):
+def test_empty_and_unknown_watch_requests_are_ignored(bench):
     call = bench.stream(PATH, pb.WatchRequest(), b"\xd2\x7f\x01a")
     assert (take(call), call.ended) == ([], False)
 
 
-def test_watch_ids(bench):
+def test_watch_ids_are_assigned_and_duplicates_are_rejected(bench):
     call = bench.stream(PATH, create(watch_id=1), create(), create(), create(watch_id=-5), create(watch_id=1))
     responses = take(call)
     assert [response.watch_id for response in responses] == [1, 0, 2, -5, -1]
@@ -96,7 +96,7 @@ def test_watch_ids(bench):
         ({"range_end": b"a"}, "mvcc: watcher range is empty"),
     ],
 )
-def test_watches_that_cannot_be(bench, fields, reason):
+def test_watch_with_negative_revision_or_empty_range_is_canceled(bench, fields, reason):
     call = bench.stream(PATH, create(watch_id=7, **fields))
     (response,) = take(call)
     assert (response.watch_id, response.created, response.canceled, response.cancel_reason) == (-1, True, True, reason)
@@ -104,7 +104,7 @@ def test_watches_that_cannot_be(bench, fields, reason):
     assert not call.ended
 
 
-def test_from_key_and_empty_key(bench):
+def test_watch_supports_open_ended_ranges_and_the_empty_key(bench):
     call = bench.stream(PATH, create(b"m", range_end=b"\0"), create(b"", range_end=b"\0"), create(b""))
     take(call)
     bench.put(b"a")
@@ -112,14 +112,14 @@ def test_from_key_and_empty_key(bench):
     assert sorted((response.watch_id, response.header.revision) for response in take(call)) == [(0, 3), (1, 2), (1, 3)]
 
 
-def test_of_many_filters_the_first_are_looked_at(bench):
+def test_only_the_first_16_watch_filters_are_applied(bench):
     call = bench.stream(PATH, create(filters=[5] * 15 + [0]), create(filters=[5] * 16 + [0]))
     take(call)
     bench.put(b"k", b"1")
     assert [response.watch_id for response in take(call)] == [1]
 
 
-def test_filters(bench):
+def test_noput_and_nodelete_filters_drop_matching_events(bench):
     call = bench.stream(PATH, create(filters=[0]), create(filters=[1]), create(filters=[9]))
     take(call)
     bench.put(b"k")
@@ -128,7 +128,7 @@ def test_filters(bench):
     assert sorted(response.watch_id for response in take(call)) == [0, 2]
 
 
-def test_the_past_comes_after_created(bench):
+def test_historical_events_follow_the_created_response(bench):
     for _ in range(3):
         bench.put(b"k")
     call = bench.stream(PATH, create(start_revision=2))
@@ -139,7 +139,7 @@ def test_the_past_comes_after_created(bench):
     assert past.header.revision == 4
 
 
-def test_the_compacted_past(bench):
+def test_watch_from_compacted_revision_is_canceled(bench):
     for _ in range(4):
         bench.put(b"k")
     bench.call("/etcdserverpb.KV/Compact", pb.CompactionRequest(revision=4))
@@ -154,21 +154,21 @@ def test_the_compacted_past(bench):
     assert (ended.header.revision, ended.header.member_id) == (0, 7)
     assert [event.kv.mod_revision for event in by_id[2][1].events] == [4, 5]
     call.receive(PROGRESS)
-    assert take(call) == [], "the one that is over keeps its id, and suppresses announcements"
+    assert take(call) == [], "the compacted watcher keeps its ID and suppresses progress notifications"
     call.receive(cancel(0))
     assert [response.canceled for response in take(call)] == [True]
     call.receive(PROGRESS)
     assert [(response.watch_id, response.header.revision) for response in take(call)] == [(-1, 5)]
 
 
-def test_progress_on_request(bench):
+def test_progress_request_is_answered_only_when_all_watchers_are_synced(bench):
     call = bench.stream(PATH, PROGRESS)
-    assert take(call) == [], "without watchers there is nothing to announce"
+    assert take(call) == [], "a stream without watchers gets no progress notification"
     bench.put(b"k")
     call.receive(create())
     call.receive(create(start_revision=1))
     call.receive(PROGRESS)
-    assert [response.watch_id for response in take(call)] == [0, 1], "one of them has not caught up"
+    assert [response.watch_id for response in take(call)] == [0, 1], "no progress while a watcher is unsynced"
     bench.turns()
     call.receive(PROGRESS)
     responses = take(call)
@@ -176,7 +176,9 @@ def test_progress_on_request(bench):
     assert (responses[1].header.revision, len(responses[1].events)) == (2, 0)
     call.receive(create(start_revision=100))
     call.receive(PROGRESS)
-    assert [response.created for response in take(call)] == [True], "a revision to come has not been reached"
+    assert [response.created for response in take(call)] == [True], (
+        "no progress while a start revision is in the future"
+    )
 
 
 def tick(bench):
@@ -186,12 +188,12 @@ def tick(bench):
     loop.turn()
 
 
-def test_progress_notifications(bench):
+def test_periodic_progress_notifications_go_only_to_idle_watchers(bench):
     call = bench.stream(PATH, create(progress_notify=True), create(b"quiet", progress_notify=True), create(b"none"))
     take(call)
     started = bench.server.loop.now_ns
     tick(bench)
-    assert bench.server.loop.now_ns - started == SECOND + SECOND // 20, "the interval and up to a tenth"
+    assert bench.server.loop.now_ns - started == SECOND + SECOND // 20, "the interval plus up to 10% of jitter"
     assert [(response.watch_id, response.header.revision) for response in take(call)] == [(0, 1), (1, 1)]
     bench.put(b"k")
     take(call)
@@ -206,7 +208,7 @@ def test_progress_notifications(bench):
     assert (take(call), [timer for timer in bench.server.loop.timers if timer.call]) == ([], [])
 
 
-def test_progress_ticks_have_the_streams_phase(bench):
+def test_progress_interval_counts_from_stream_creation(bench):
     call = bench.stream(PATH)
     started = bench.server.loop.now_ns
     bench.server.loop.now_ns += SECOND // 2
@@ -217,11 +219,11 @@ def test_progress_ticks_have_the_streams_phase(bench):
     assert [timer for timer in bench.server.loop.timers if timer.call] == []
 
 
-def test_the_interval_has_a_minimum():
+def test_progress_interval_is_at_least_100_ms():
     assert Bench(watch_progress_ns=1).services.watch.progress_ns == SECOND // 10
 
 
-def test_fragments():
+def test_large_watch_response_is_fragmented_only_on_request():
     bench = Bench(ServerConfig(max_request_bytes=1000 - 512 * 1024))
     request = pb.TxnRequest(
         success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k%d" % n, value=b"v" * 290)) for n in range(7)]
@@ -243,7 +245,7 @@ def test_fragments():
     assert {(response.watch_id, response.header.revision) for response in fragments} == {(0, 2)}
 
 
-def test_an_event_larger_than_the_limit_travels_alone():
+def test_oversized_event_is_sent_in_its_own_fragment():
     bench = Bench(ServerConfig(max_request_bytes=1000 - 512 * 1024))
     call = bench.stream(PATH, create(range_end=b"l", fragment=True))
     take(call)
@@ -270,7 +272,7 @@ def test_the_events_of_a_large_revision_are_sent_in_parts():
         assert max(len(piece.data) for piece in call.pieces) < 1000
 
 
-def test_an_event_is_framed_once_for_all(bench):
+def test_watchers_of_the_same_key_receive_identical_bytes(bench):
     calls = [bench.stream(PATH, create()) for _ in range(3)]
     for call in calls:
         take(call)
@@ -280,7 +282,7 @@ def test_an_event_is_framed_once_for_all(bench):
 
 def test_long_keys_that_are_watched_take_bounded_memory(bench):
     memory = bench.server.budgets.long_keys
-    memory.limit = 4 * 1_000_000  # a client may use a quarter
+    memory.limit = 4 * 1_000_000  # One client may use a quarter of the budget.
     long = create(b"k" * 300_000, range_end=b"l")
     call = bench.stream(PATH, long, create(b"z" * 9000, range_end=b"a"), long, long, long, create())
     reasons = [response.cancel_reason for response in take(call)]
@@ -294,7 +296,7 @@ def test_long_keys_that_are_watched_take_bounded_memory(bench):
     assert memory.used == 0
 
 
-def test_a_slow_client_misses_nothing(bench):
+def test_slow_watch_client_misses_no_events(bench):
     call = bench.stream(PATH, create(b"k"))
     call.slow = True
     take(call)
@@ -311,7 +313,7 @@ def test_a_slow_client_misses_nothing(bench):
 
 
 def watch_and_do_not_read(bench, stats, request):
-    """Return a new connection whose client lets nothing come."""
+    """Open a watch on a new connection whose HTTP/2 flow-control window is zero, and return the connection."""
     block = encode_fields([(name.encode(), value.encode()) for name, value in request_fields(PATH)])
     conn = ServerConnection(bench.router, Limits(), Clock(), "10.0.0.1:5", stats)
     conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
@@ -320,8 +322,8 @@ def watch_and_do_not_read(bench, stats, request):
     return conn
 
 
-def test_what_many_watch_and_do_not_read_is_kept_once(bench):
-    """Half of them want the previous values, too."""
+def test_unread_events_are_buffered_once_for_all_watchers(bench):
+    """Half of the watchers also request prev_kv."""
     stats = TransportStats()
     conns = [watch_and_do_not_read(bench, stats, create(prev_kv=number % 2 == 0)) for number in range(20)]
     for _ in range(2):
@@ -339,7 +341,7 @@ def write_a_large_revision(bench):
     bench.server.loop.run()
 
 
-def test_a_large_revision_is_held_once_for_all_clients_of_a_range():
+def test_large_revision_is_buffered_once_for_all_watchers_of_a_range():
     bench = Bench(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
     budgets = bench.server.budgets
     stats = TransportStats(budgets)
@@ -361,7 +363,7 @@ def test_a_large_revision_is_held_once_for_all_clients_of_a_range():
     assert (budgets.unsent.used, budgets.watch_revisions.used) == (0, 0)
 
 
-def test_large_revisions_wait_for_their_budget_and_nothing_else_does():
+def test_exhausted_watch_memory_budget_delays_only_large_revisions():
     bench = Bench(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
     budget = bench.server.budgets.watch_revisions
     budget.limit = 3_000_000
@@ -384,7 +386,7 @@ def test_large_revisions_wait_for_their_budget_and_nothing_else_does():
     assert [(response.watch_id, len(response.events)) for response in take(call)] == [(0, 120)]
 
 
-def test_requests_are_served_behind_a_backlog_of_events(bench):
+def test_watch_requests_are_served_despite_a_backlog_of_events(bench):
     call = bench.stream(PATH, create(watch_id=1))
     take(call)
     call.slow, call.waiting = True, 100 << 20
@@ -394,7 +396,7 @@ def test_requests_are_served_behind_a_backlog_of_events(bench):
 
 
 def unread_replies(call, size):
-    """Make each message to a client count as so many unread bytes."""
+    """Make each response to the client count as `size` unread bytes."""
     send = call.send
 
     def counted(message):
@@ -404,7 +406,7 @@ def unread_replies(call, size):
     call.send = counted
 
 
-def test_a_client_that_asks_and_does_not_read_is_heard_when_it_has_read(bench):
+def test_watch_requests_are_paused_until_client_reads_its_responses(bench):
     call = bench.stream(PATH)
     unread_replies(call, 64 << 10)
     for number in range(12_000):
@@ -417,10 +419,10 @@ def test_a_client_that_asks_and_does_not_read_is_heard_when_it_has_read(bench):
     assert [response.watch_id for response in take(call)] == list(range(1, 12_001))
 
 
-def test_a_client_that_asks_and_cannot_be_made_to_wait_is_ended(bench):
+def test_stream_fails_if_client_does_not_read_and_cannot_be_paused(bench):
     call = bench.stream(PATH)
     unread_replies(call, 64 << 10)
-    call.patient = False
+    call.pausable = False
     streams = len(bench.server.watch_hub.streams)
     for number in range(10_000_000):
         call.receive(create(watch_id=number + 1))
@@ -442,7 +444,7 @@ def test_requests_that_waited_are_answered_in_order(bench):
     assert [response.watch_id for response in take(call)] == [3, 4]
 
 
-def test_the_end_of_a_call_ends_its_watchers(bench):
+def test_closing_a_stream_removes_its_watchers(bench):
     call = bench.stream(PATH, create(), create(b"x", start_revision=1))
     assert bench.server.watch_hub.watchers() == 2
     call.reset()
@@ -452,7 +454,7 @@ def test_the_end_of_a_call_ends_its_watchers(bench):
     bench.turns()
 
 
-def test_a_client_with_very_many_watchers_leaves_in_parts_and_hears_no_more(bench):
+def test_closed_stream_with_many_watchers_is_cleaned_up_in_batches_and_gets_no_events(bench):
     count = 4000
     call = bench.stream(PATH, *(create(b"k%04d" % number, range_end=b"\0") for number in range(count)))
     take(call)

@@ -1,4 +1,4 @@
-"""The sentence with which `quorate blame` answers."""
+"""The summary line that `quorate blame` prints."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ def first_line(deletion, gaps=()):
 
 
 @pytest.mark.parametrize(("gap", "certain"), [(5, True), (15, False), (25, False)])
-def test_range_deletion_is_blamed_only_if_nothing_is_missing_since_the_put(gap, certain):
+def test_range_delete_is_blamed_only_if_audit_log_has_no_gap_since_the_put(gap, certain):
     deletion = AuditRecord(revision=20, user="bob", op="delete", key=b"/a/", range_end=b"/a0", deleted=1, outcome="ok")
     line = first_line(deletion, [AuditGap(first_revision=gap, last_revision=gap)])
     assert line.startswith("/a/k was deleted by bob" if certain else "REVISION")
 
 
-def test_end_of_a_lease_without_a_user_names_the_lease():
+def test_key_deleted_by_lease_expiry_is_blamed_on_the_lease():
     ended = AuditRecord(revision=20, method="LeaseEnd", lease="7", op="delete", key=b"/a/k", deleted=1, outcome="ok")
     assert first_line(ended).startswith("/a/k was deleted when lease 7 expired or was revoked")

@@ -112,7 +112,7 @@ def test_deleted_file_is_created_again(files: AuditFiles) -> None:
     assert content(files.path) == [(2,)]
 
 
-def test_other_files_are_left_alone(files: AuditFiles, tmp_path: Path) -> None:
+def test_audit_log_refuses_to_open_locked_or_unrelated_files(files: AuditFiles, tmp_path: Path) -> None:
     (tmp_path / "db").write_bytes(b"\0" * 16 + b"precious")
     (tmp_path / "text").write_bytes(b"precious")
     for path, text in ((files.path, "another member"), (tmp_path, "regular file")):
@@ -124,7 +124,9 @@ def test_other_files_are_left_alone(files: AuditFiles, tmp_path: Path) -> None:
         assert (tmp_path / name).read_bytes().endswith(b"precious")
 
 
-def test_full_disk_leaves_no_torn_line_and_one_gap(files: AuditFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_is_recorded_as_one_gap_without_partial_lines(
+    files: AuditFiles, monkeypatch: pytest.MonkeyPatch
+) -> None:
     full, write = threading.Event(), os.write
 
     def write_unless_full(fd: int, data: bytes) -> int:
@@ -150,13 +152,15 @@ def test_full_disk_leaves_no_torn_line_and_one_gap(files: AuditFiles, monkeypatc
     until(lambda: answers)
     assert (3, 4) in [(gap.first_revision, gap.last_revision) for gap in answers[0].gaps]
     full.clear()
-    until(lambda: log.info.called and not sink.metrics()["quorate_audit_failing"])  # without a further record
+    until(lambda: log.info.called and not sink.metrics()["quorate_audit_failing"])  # Recovery needs no new record.
     sink.close()
     assert content(files.path) == [(2,), (3, 4, 2)]
     assert [call.kwargs["error"] for call in log.warn.mock_calls] == ["no space left on device"]
 
 
-def test_stuck_file_bounds_the_queue_and_delays_one_commit(files: AuditFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_blocked_audit_file_keeps_queue_bounded_and_delays_only_one_commit(
+    files: AuditFiles, monkeypatch: pytest.MonkeyPatch
+) -> None:
     released, append = threading.Event(), files.append
     monkeypatch.setattr(files, "append", lambda data: released.wait(60) and append(data))
     monkeypatch.setattr(sink_module, "QUEUE_BYTES", 500)

@@ -1,4 +1,4 @@
-"""Which lines a member makes."""
+"""The audit records that a member writes."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def node(tmp_path: Path) -> Audited:
     return Audited(tmp_path / "audit.log", config=ServerConfig(write_part_keys=3))
 
 
-def test_put_has_its_origin_and_no_value(node: Audited) -> None:
+def test_put_record_identifies_the_client_and_omits_the_value(node: Audited) -> None:
     node.grant(255, 60)
     node.ask(kinds.PUT, pb.PutRequest(key=b"k", value=b"secret", lease=255), Call("[::1]:5", "app"))
     line = node.lines()[-1]
@@ -58,7 +58,7 @@ def test_reused_address_gets_the_new_certificate_name(node: Audited) -> None:
     assert node.table("cert") == [("one",), ("two",), (None,)]
 
 
-def test_odd_keys_and_names_round_trip_and_stay_on_their_line(node: Audited) -> None:
+def test_special_characters_round_trip_and_cannot_inject_log_lines(node: Audited) -> None:
     name = 'x"}\n\x1b\x7fé'
     before = len(node.lines())
     for key in ODD:
@@ -99,7 +99,9 @@ def test_expiry_and_revocation_record_each_key(node: Audited) -> None:
 
 
 @pytest.mark.parametrize(("user", "recorded"), [("root", None), ("alice", "alice")])
-def test_lease_end_without_an_origin_is_not_attributed_to_root(node: Audited, user: str, recorded: str | None) -> None:
+def test_lease_revocation_without_client_info_is_not_attributed_to_root(
+    node: Audited, user: str, recorded: str | None
+) -> None:
     node.grant(1, 600)
     node.put(b"k", b"", lease=1)
     entry = InternalRaftRequest(header=RequestHeader(ID=1, username=user), lease_revoke=pb.LeaseRevokeRequest(ID=1))
@@ -113,7 +115,7 @@ def test_failed_write_is_recorded_with_a_bounded_key(node: Audited) -> None:
     assert node.table("outcome", "error", "truncated", "key") == [("failed", LEASE_NOT_FOUND.text, True, "k" * 1024)]
 
 
-def test_origin_does_not_count_toward_the_request_limit(tmp_path: Path) -> None:
+def test_audit_metadata_does_not_count_toward_max_request_bytes(tmp_path: Path) -> None:
     def largest(node: Node) -> int:
         for size in range(300):
             request, call = pb.PutRequest(key=b"k", value=b"v" * size), Call(cert="a-long-name" * 5)
@@ -126,7 +128,7 @@ def test_origin_does_not_count_toward_the_request_limit(tmp_path: Path) -> None:
     assert largest(Audited(tmp_path / "log", config=ServerConfig(max_request_bytes=200))) == plain > 100
 
 
-def test_origin_inside_a_request_is_not_the_entrys_origin() -> None:
+def test_client_cannot_forge_audit_metadata_inside_a_request() -> None:
     raw = pb.PutRequest(key=b"k").SerializeToString() + Origin(1, "forged:1", "root", False).header
     header = kinds.parse_entry(kinds.entry_data(kinds.PUT, raw, kinds.RequestIds(1, 0).next_suffix()), 1).header
     assert header is not None
@@ -134,7 +136,7 @@ def test_origin_inside_a_request_is_not_the_entrys_origin() -> None:
 
 
 @pytest.mark.parametrize("kept", [0, 1, 3, 4, 5])
-def test_replay_adds_exactly_the_missing_lines(node: Audited, kept: int) -> None:
+def test_wal_replay_adds_exactly_the_missing_audit_records(node: Audited, kept: int) -> None:
     node.loop.advance(SECOND)
     before = len(node.lines())
     node.server.backend.suspend()
@@ -151,14 +153,14 @@ def test_replay_adds_exactly_the_missing_lines(node: Audited, kept: int) -> None
     assert [line["event"] for line in again.lines() if "event" in line] == ["start", "start"]
 
 
-def test_lines_are_passed_on_before_the_database_commits(node: Audited) -> None:
+def test_audit_records_are_written_before_the_database_commits(node: Audited) -> None:
     node.put(b"k", b"")
     assert b'"key":"k"' not in node.path.read_bytes()
     node.server.applier.before_commit()
     assert b'"key":"k"' in node.path.read_bytes()
 
 
-def test_run_without_the_flag_leaves_a_gap(node: Audited) -> None:
+def test_running_without_audit_logging_is_reported_as_a_gap(node: Audited) -> None:
     node.put(b"a", b"")
     node.stop()
     node.files.close()
@@ -172,7 +174,7 @@ def test_run_without_the_flag_leaves_a_gap(node: Audited) -> None:
     assert (gap.first_revision, gap.last_revision) == (3, 4)
 
 
-def test_new_data_directory_starts_a_new_history(node: Audited) -> None:
+def test_search_distinguishes_records_from_before_a_data_directory_reset(node: Audited) -> None:
     for _ in range(5):
         node.put(b"k", b"")
     node.stop()
@@ -188,7 +190,7 @@ def test_new_data_directory_starts_a_new_history(node: Audited) -> None:
     assert [(each.history, each.revision) for each in found] == [(0, 3), (0, 2), *[(1, r) for r in range(6, 1, -1)]]
 
 
-def test_rules_select_lines(tmp_path: Path) -> None:
+def test_record_and_skip_rules_filter_the_audit_log(tmp_path: Path) -> None:
     node = Audited(tmp_path / "log", rules="record user=admin; skip prefix=/e/\n skip method=DeleteRange")
     for cert in ("admin", "app"):
         node.ask(kinds.PUT, pb.PutRequest(key=b"/e/1"), Call(cert=cert))
@@ -212,7 +214,9 @@ def test_rules_select_lines(tmp_path: Path) -> None:
         ("skip prefix='/a b;#c'\r\n", b"/a b;#c/1", b"", False),
     ],
 )
-def test_range_is_skipped_only_if_all_of_it_is(rules: str, key: bytes, end: bytes, recorded: bool) -> None:
+def test_range_delete_is_skipped_only_if_skip_rules_cover_the_whole_range(
+    rules: str, key: bytes, end: bytes, recorded: bool
+) -> None:
     assert is_selected(parse_rules(rules), "DeleteRange", "", None, key, end) is recorded
 
 
@@ -228,20 +232,20 @@ def test_range_is_skipped_only_if_all_of_it_is(rules: str, key: bytes, end: byte
         ("skip prefix='/a", "quote is not closed"),
     ],
 )
-def test_bad_rule_is_named(rules: str, text: str) -> None:
+def test_invalid_rule_gives_a_specific_error(rules: str, text: str) -> None:
     with pytest.raises(ValueError, match=text):
         parse_rules(rules)
 
 
 @given(st.lists(st.integers(0, 3000) | st.integers(0, 1 << 63)))
-def test_counter_encodes_any_sequence(numbers: list[int]) -> None:
+def test_cached_number_encoder_handles_any_sequence(numbers: list[int]) -> None:
     counter = Counter(b"n", b"s")
     for number in numbers:
         tail = counter.tail(number)
         assert counter.head + tail == b"n%ds" % number
 
 
-def test_clock_encodes_times_in_any_order() -> None:
+def test_timestamp_encoder_handles_out_of_order_times() -> None:
     clock = Clock()
     for unix_ms, text in ((1_000_000_000_999, "40.999"), (1_000_000_001_000, "41.000"), (1_000_000_000_007, "40.007")):
         assert json.loads(clock.stamp(unix_ms) + b"}")["time"] == f"2001-09-09T01:46:{text}Z"

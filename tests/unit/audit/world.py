@@ -73,10 +73,10 @@ class Audited(Node):
 
     def ask(self, kind: int, request: Message, call: Call | None = None) -> bytes | RpcError | None:
         """Submit a request as a client."""
-        asking = call or Call()
-        self.server.proposer.submit(kind, request, request.SerializeToString(), asking)
-        self.loop.run_until(lambda: asking.answer is not None)
-        return asking.answer
+        client_call = call or Call()
+        self.server.proposer.submit(kind, request, request.SerializeToString(), client_call)
+        self.loop.run_until(lambda: client_call.answer is not None)
+        return client_call.answer
 
     def lines(self) -> list[dict[str, Any]]:
         self.audit.flush()

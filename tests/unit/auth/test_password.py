@@ -21,8 +21,8 @@ class Caller(FakeCall):
         return self.address
 
 
-class Desk:
-    """Passwords whose computations end when the test says so; `done` is whose did, `refused` who was turned away."""
+class HashQueue:
+    """A password hashing queue that the test advances. `done` and `refused` list the client addresses."""
 
     def __init__(self) -> None:
         self.loop = WorkLoop()
@@ -32,7 +32,7 @@ class Desk:
         self.done: list[str] = []
         self.refused: list[str] = []
 
-    def ask(self, address: str) -> Caller:
+    def submit(self, address: str) -> Caller:
         call = Caller(address)
 
         def then(right: bool, error: errors.RpcError | None) -> None:
@@ -49,76 +49,78 @@ class Desk:
             done(job(), None)
 
 
-def test_connections_take_turns() -> None:
-    desk = Desk()
+def test_password_checks_are_round_robin_across_connections() -> None:
+    queue = HashQueue()
     for _ in range(500):
-        desk.ask("a")
-    desk.ask("b")
-    desk.ask("c")
-    desk.ask("b")
-    desk.work(7)
-    assert desk.done == ["a", "a", "b", "c", "a", "b", "a"]
+        queue.submit("a")
+    queue.submit("b")
+    queue.submit("c")
+    queue.submit("b")
+    queue.work(7)
+    assert queue.done == ["a", "a", "b", "c", "a", "b", "a"]
 
 
-def test_calls_that_have_ended_are_not_computed() -> None:
-    desk = Desk()
-    calls = [desk.ask("a") for _ in range(500)]
-    desk.ask("a")
+def test_passwords_of_canceled_calls_are_not_hashed() -> None:
+    queue = HashQueue()
+    calls = [queue.submit("a") for _ in range(500)]
+    queue.submit("a")
     for call in calls:
         call.reset()
-    desk.work(2)
-    assert desk.done == ["a", "a"]
-    assert not desk.jobs
+    queue.work(2)
+    assert queue.done == ["a", "a"]
+    assert not queue.jobs
 
 
-def test_who_has_the_most_is_refused() -> None:
-    desk = Desk()
+def test_full_queue_rejects_the_client_with_most_pending_logins() -> None:
+    queue = HashQueue()
     for _ in range(JOBS_MAX + 11):
-        desk.ask("a")
-    assert desk.refused == ["a"] * 10
-    desk.ask("b")
-    desk.ask("b")
-    assert desk.refused == ["a"] * 12
-    desk.work(4)
-    assert desk.done == ["a", "a", "b", "a"]
+        queue.submit("a")
+    assert queue.refused == ["a"] * 10
+    queue.submit("b")
+    queue.submit("b")
+    assert queue.refused == ["a"] * 12
+    queue.work(4)
+    assert queue.done == ["a", "a", "b", "a"]
     for number in range(2 * JOBS_MAX):
-        desk.ask(f"c{number}")
-    assert len(desk.refused) < 12 + 2 * JOBS_MAX
-    desk.work(JOBS_MAX + 1)
-    assert not desk.jobs
+        queue.submit(f"c{number}")
+    assert len(queue.refused) < 12 + 2 * JOBS_MAX
+    queue.work(JOBS_MAX + 1)
+    assert not queue.jobs
 
 
-def test_an_unknown_user_costs_what_a_known_one_does() -> None:
-    world = World()
-    world.add_user("root", "root")
-    world.enable()
+def test_login_of_unknown_user_also_runs_bcrypt() -> None:
+    member = World()
+    member.add_user("root", "root")
+    member.enable()
     jobs: list[object] = []
-    inner = world.loop.work
+    inner = member.loop.work
 
     def compute(job: object, done: object) -> None:
         jobs.append(job)
         inner(job, done)  # type: ignore[arg-type]
 
-    world.loop.compute = compute  # type: ignore[method-assign, assignment]
+    member.loop.compute = compute  # type: ignore[method-assign, assignment]
     for name in ("root", "nobody"):
-        assert world.error(AUTH + "Authenticate", pb.AuthenticateRequest(name=name, password="x")) is errors.AUTH_FAILED
+        assert (
+            member.error(AUTH + "Authenticate", pb.AuthenticateRequest(name=name, password="x")) is errors.AUTH_FAILED
+        )
     assert len(jobs) == 2
-    assert not bcrypt.checkpw(b"x", world.server.passwords.dummy_hash)  # which raises ValueError for what is no hash
+    assert not bcrypt.checkpw(b"x", member.server.passwords.dummy_hash)  # Raises ValueError if the hash is malformed.
 
 
 @interpreted_only
-def test_no_more_is_kept_of_a_password_than_counts() -> None:
-    world = World()
-    world.add_user("root", "root", password="r" * MAX_BYTES)
-    world.enable()
+def test_long_password_is_truncated_to_bcrypt_limit_before_queueing() -> None:
+    member = World()
+    member.add_user("root", "root", password="r" * MAX_BYTES)
+    member.enable()
     kept: list[str] = []
-    check = world.server.passwords.check
+    check = member.server.passwords.check
 
     def note(password: str, *rest: Any) -> None:
         kept.append(password)
         check(password, *rest)
 
-    world.server.passwords.check = note  # type: ignore[method-assign]
+    member.server.passwords.check = note  # type: ignore[method-assign]
     long = pb.AuthenticateRequest(name="root", password="r" * 100_000)
-    assert world.error(AUTH + "Authenticate", long) is None
+    assert member.error(AUTH + "Authenticate", long) is None
     assert kept == ["r" * MAX_BYTES]

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from quorate.auth.ranges import RangeSet, valid_grant
 
-# All keys of up to two letters of a small alphabet, and what lies directly behind each of them.
+# All keys of up to two letters from a small alphabet, plus keys that sort directly after each of them.
 LETTERS = (b"\0", b"a", b"b", b"\xff")
 SHORT = [*LETTERS, *(x + y for x in LETTERS for y in LETTERS)]
 KEYS = sorted({*SHORT, *(key + b"\0" for key in SHORT), *(key + b"m" for key in SHORT)})
@@ -24,7 +24,7 @@ def inside(key: bytes, start: bytes, end: bytes) -> bool:
 
 
 def model(granted: list[tuple[bytes, bytes]], start: bytes, end: bytes) -> bool:
-    """Every key that is asked for is in some grant; to "from a key on" belongs a grant that is so too."""
+    """Return whether grants cover every requested key. An open-ended range also needs an open-ended grant."""
     useful = [(a, b) for a, b in granted if a]
     asked = [key for key in KEYS if inside(key, start, end)] or [start]
     if not all(any(inside(key, a, b) for a, b in useful) for key in asked):
@@ -33,16 +33,18 @@ def model(granted: list[tuple[bytes, bytes]], start: bytes, end: bytes) -> bool:
 
 
 @given(grants, st.sampled_from(SHORT), st.sampled_from(ENDS))
-def test_against_the_model(granted: list[tuple[bytes, bytes]], start: bytes, end: bytes) -> None:
+def test_range_permission_check_matches_brute_force_model(
+    granted: list[tuple[bytes, bytes]], start: bytes, end: bytes
+) -> None:
     covered = RangeSet(granted).covers(start, end)
-    if end and end != b"\0" and end <= start:  # has no keys: etcd may refuse it although the start is granted
+    if end and end != b"\0" and end <= start:  # etcd may deny an empty range even if its start key is granted.
         assert not covered or model(granted, start, end)
     else:
         assert covered == model(granted, start, end)
 
 
 @given(grants, st.lists(st.sampled_from(SHORT)))
-def test_keys_one_by_one(granted: list[tuple[bytes, bytes]], keys: list[bytes]) -> None:
+def test_find_denied_agrees_with_checking_each_key(granted: list[tuple[bytes, bytes]], keys: list[bytes]) -> None:
     covered = RangeSet(granted)
     denied = [key for key in keys if not covered.covers(key, b"")]
     assert covered.find_denied(keys) in (denied or [b""])
@@ -67,11 +69,13 @@ def test_keys_one_by_one(granted: list[tuple[bytes, bytes]], keys: list[bytes]) 
         ([], b"k", b"", False),
     ],
 )
-def test_examples(granted: list[tuple[bytes, bytes]], start: bytes, end: bytes, covered: bool) -> None:
+def test_adjacent_open_ended_and_single_key_grants_cover_expected_ranges(
+    granted: list[tuple[bytes, bytes]], start: bytes, end: bytes, covered: bool
+) -> None:
     assert RangeSet(granted).covers(start, end) is covered
 
 
-def test_what_may_be_granted() -> None:
+def test_grant_needs_a_key_and_a_non_empty_range() -> None:
     assert all(valid_grant(*grant) for grant in [(b"a", b""), (b"a", b"b"), (b"a", b"\0"), (b"\0", b"\0")])
     assert not any(valid_grant(*grant) for grant in [(b"", b""), (b"", b"\0"), (b"", b"b"), (b"b", b"b"), (b"b", b"a")])
 
@@ -203,8 +207,9 @@ def test_what_may_be_granted() -> None:
         ),
     ],
 )
-def test_a_range_without_keys_is_answered_as_by_etcd(
+def test_permission_for_inverted_range_matches_etcd(
     granted: list[tuple[bytes, bytes]], start: bytes, end: bytes, covered: bool
 ) -> None:
-    # What real etcd's interval tree says: it decides whether the rest of a transaction is executed.
+    # The results are those of upstream etcd's interval tree. They must match, because they decide whether a transaction
+    # is applied.
     assert RangeSet(granted).covers(start, end) is covered

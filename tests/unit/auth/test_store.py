@@ -22,8 +22,8 @@ from tests.unit.server.world import FakeLoop, new_disk
 HASH = b"$2a$04$......................w74bL5gU7LSJClZClCa.Pkz14aTv/XO"
 
 
-class Bench:
-    """A store over a backend on a simulated disk."""
+class AuthHarness:
+    """An auth store with a backend on a simulated disk."""
 
     def __init__(self, backend: Backend | None = None) -> None:
         self.loop = FakeLoop()
@@ -49,17 +49,17 @@ class Bench:
 
 
 @pytest.fixture
-def bench() -> Bench:
-    return Bench()
+def harness() -> AuthHarness:
+    return AuthHarness()
 
 
-def test_a_name_that_older_members_took_and_that_is_no_text(bench: Bench) -> None:
-    bench.backend.put(AUTH_USERS, b"\xffm", User(name=b"\xffm", password=HASH).SerializeToString())
-    bench.store.recover()
-    assert bench.store.users() == ["\\xffm"]
-    bench.store.user_delete("\\xffm")
-    bench.store.recover()
-    assert bench.store.users() == []
+def test_non_utf8_user_name_from_older_etcd_can_be_listed_and_deleted(harness: AuthHarness) -> None:
+    harness.backend.put(AUTH_USERS, b"\xffm", User(name=b"\xffm", password=HASH).SerializeToString())
+    harness.store.recover()
+    assert harness.store.users() == ["\\xffm"]
+    harness.store.user_delete("\\xffm")
+    harness.store.recover()
+    assert harness.store.users() == []
 
 
 def error_of(call: Callable[[], object]) -> RpcError:
@@ -68,75 +68,74 @@ def error_of(call: Callable[[], object]) -> RpcError:
     return caught.value
 
 
-def test_a_name_that_the_database_cannot_hold_is_refused(bench: Bench) -> None:
+def test_a_name_that_the_database_cannot_hold_is_refused(harness: AuthHarness) -> None:
     name = "é" * 16384
-    bench.user(name)
-    bench.store.role_add(name)
+    harness.user(name)
+    harness.store.role_add(name)
     with pytest.raises(RpcError, match="name is longer than 32768 bytes"):
-        bench.user(name + "a")
+        harness.user(name + "a")
     with pytest.raises(RpcError, match="name is longer than 32768 bytes"):
-        bench.store.role_add(name + "a")
-    bench.backend.commit_blocking()
+        harness.store.role_add(name + "a")
+    harness.backend.commit_blocking()
 
 
-def test_what_is_stored(bench: Bench) -> None:
-    """As the format's description has it."""
-    store = bench.store
-    assert bench.backend.get(b"auth", b"authRevision") == (1).to_bytes(8, "big")
-    bench.user("alice")
+def test_users_and_roles_are_stored_in_etcd_format(harness: AuthHarness) -> None:
+    store = harness.store
+    assert harness.backend.get(b"auth", b"authRevision") == (1).to_bytes(8, "big")
+    harness.user("alice")
     store.role_add("dev")
     store.user_grant_role("alice", "dev")
-    bench.grant("dev", Permission.READWRITE, b"a", b"b")
-    stored = bench.backend.get(b"authUsers", b"alice")
+    harness.grant("dev", Permission.READWRITE, b"a", b"b")
+    stored = harness.backend.get(b"authUsers", b"alice")
     assert stored == b"\x0a\x05alice\x12" + bytes([len(HASH)]) + HASH + b"\x1a\x03dev\x22\x00"
-    assert bench.backend.get(b"authRoles", b"dev") == b"\x0a\x03dev\x12\x08\x08\x02\x12\x01a\x1a\x01b"
-    assert bench.backend.get(b"auth", b"authRevision") == (5).to_bytes(8, "big")
-    assert bench.backend.get(b"auth", b"authEnabled") is None
-    bench.enable()
-    assert bench.backend.get(b"auth", b"authEnabled") == b"\1"
-    assert store.revision == 7  # enabling counts for nothing
+    assert harness.backend.get(b"authRoles", b"dev") == b"\x0a\x03dev\x12\x08\x08\x02\x12\x01a\x1a\x01b"
+    assert harness.backend.get(b"auth", b"authRevision") == (5).to_bytes(8, "big")
+    assert harness.backend.get(b"auth", b"authEnabled") is None
+    harness.enable()
+    assert harness.backend.get(b"auth", b"authEnabled") == b"\1"
+    assert store.revision == 7  # Enabling authentication does not increment the auth revision.
     store.disable()
     store.disable()
-    assert bench.backend.get(b"auth", b"authEnabled") == b"\0"
+    assert harness.backend.get(b"auth", b"authEnabled") == b"\0"
     assert store.revision == 8
 
 
-def test_a_restart_knows_everything(bench: Bench) -> None:
-    bench.enable()
-    bench.store.role_add("dev")
-    bench.grant("dev", Permission.READ, b"a", b"b")
-    bench.user("alice", "dev")
-    again = Bench(bench.backend).store
-    assert (again.enabled, again.revision) == (True, bench.store.revision)
+def test_users_roles_and_permissions_survive_a_restart(harness: AuthHarness) -> None:
+    harness.enable()
+    harness.store.role_add("dev")
+    harness.grant("dev", Permission.READ, b"a", b"b")
+    harness.user("alice", "dev")
+    again = AuthHarness(harness.backend).store
+    assert (again.enabled, again.revision) == (True, harness.store.revision)
     assert again.users() == ["alice", "root"]
     assert again.roles() == ["dev"]
     assert again.read_error(again.info("alice"), b"a", b"") is None
     assert again.write_error(again.info("alice"), b"a", b"") is errors.PERMISSION_DENIED_ERROR
 
 
-def test_unreadable_records_stop_the_member(bench: Bench) -> None:
+def test_unreadable_records_stop_the_member(harness: AuthHarness) -> None:
     for bucket, key, value in (
         (b"authUsers", b"x", b"\xff"),
         (b"authRoles", b"x", b"\xff"),
         (b"auth", b"authRevision", b"1"),
     ):
-        other = Bench()
+        other = AuthHarness()
         other.backend.put(bucket, key, value)
         with pytest.raises(CorruptError, match="auth"):
             other.store.recover()
 
 
-def test_users(bench: Bench) -> None:
-    store = bench.store
+def test_user_add_grant_revoke_and_delete_return_etcd_errors(harness: AuthHarness) -> None:
+    store = harness.store
     add = pb.AuthUserAddRequest
     assert error_of(lambda: store.user_add(add())) is errors.USER_EMPTY
-    bench.user("u")
+    harness.user("u")
     assert error_of(lambda: store.user_add(add(name="u"))) is errors.USER_ALREADY_EXIST
     assert error_of(lambda: store.user_add(add(name="v", hashedPassword="!"))) is NO_PASSWORD_USER
     assert store.users() == ["u"]
     assert error_of(lambda: store.user_grant_role("v", "r")) is errors.USER_NOT_FOUND
     assert error_of(lambda: store.user_grant_role("u", "r")) is errors.ROLE_NOT_FOUND
-    store.user_grant_role("u", "root")  # needs no object
+    store.user_grant_role("u", "root")  # The root role can be granted without being created.
     store.role_add("a")
     store.user_grant_role("u", "a")
     before = store.revision
@@ -150,19 +149,19 @@ def test_users(bench: Bench) -> None:
     assert error_of(lambda: store.user_delete("v")) is errors.USER_NOT_FOUND
     store.user_delete("u")
     assert error_of(lambda: store.user_roles("u")) is errors.USER_NOT_FOUND
-    assert bench.backend.get(b"authUsers", b"u") is None
+    assert harness.backend.get(b"authUsers", b"u") is None
 
 
-def test_passwords(bench: Bench) -> None:
-    store = bench.store
+def test_passwords_are_stored_hashed_and_no_password_users_cannot_log_in(harness: AuthHarness) -> None:
+    store = harness.store
     change = pb.AuthUserChangePasswordRequest
-    bench.enable()
+    harness.enable()
     assert error_of(lambda: store.user_change_password(change(name="u"))) is errors.USER_NOT_FOUND
-    # An entry of etcd before 3.5 holds the password itself.
+    # Before etcd 3.5, Raft entries contained the plaintext password.
     store.user_add(pb.AuthUserAddRequest(name="old", password="secret"))
     assert matches(b"secret", store.password_of("old"))
     assert not matches(b"Secret", store.password_of("old"))
-    bench.user("u")
+    harness.user("u")
     assert store.password_of("u") == HASH
     store.user_change_password(change(name="u", hashedPassword=base64.b64encode(b"other").decode()))
     assert store.password_of("u") == b"other"
@@ -173,7 +172,7 @@ def test_passwords(bench: Bench) -> None:
     none = pb.AuthUserAddRequest(name="cn", password="ignored")
     none.options.no_password = True
     store.user_add(none)
-    assert User.FromString(bench.backend.get(b"authUsers", b"cn") or b"").password == b""
+    assert User.FromString(harness.backend.get(b"authUsers", b"cn") or b"").password == b""
     assert error_of(lambda: store.password_of("cn")) is NO_PASSWORD_USER
     assert store.password_of("ghost") == b""
     assert error_of(lambda: store.authenticate("cn", "p", 1)) is errors.AUTH_FAILED
@@ -183,42 +182,42 @@ def test_passwords(bench: Bench) -> None:
     assert error_of(lambda: store.authenticate("u", "p", 1)) is errors.AUTH_NOT_ENABLED
 
 
-def test_hashes_are_go_s() -> None:
+def test_password_hashes_use_the_format_of_go_bcrypt() -> None:
     hashed = hash_password(b"secret", 4, bytes(range(16)))
     assert hashed.startswith(b"$2a$04$..CA.uOD/eaGAOmJB.yMBu")
     assert matches(b"secret", hashed)
     assert matches(b"x" * 100, hash_password(b"x" * 72, 4, bytes(16)))
 
 
-def test_roles(bench: Bench) -> None:
-    store = bench.store
+def test_role_add_grant_revoke_and_delete_return_etcd_errors(harness: AuthHarness) -> None:
+    store = harness.store
     assert error_of(lambda: store.role_add("")) is errors.ROLE_EMPTY
     store.role_add("r")
     assert error_of(lambda: store.role_add("r")) is errors.ROLE_ALREADY_EXIST
     assert (
         error_of(lambda: store.role_grant(pb.AuthRoleGrantPermissionRequest(name="r"))) is errors.PERMISSION_NOT_GIVEN
     )
-    assert error_of(lambda: bench.grant("x", 0, b"k")) is errors.ROLE_NOT_FOUND
-    bench.grant("r", Permission.READ, b"b")
-    bench.grant("r", Permission.READ, b"a", b"c")
-    bench.grant("r", Permission.WRITE, b"b")
+    assert error_of(lambda: harness.grant("x", 0, b"k")) is errors.ROLE_NOT_FOUND
+    harness.grant("r", Permission.READ, b"b")
+    harness.grant("r", Permission.READ, b"a", b"c")
+    harness.grant("r", Permission.WRITE, b"b")
     assert [(p.permType, p.key, p.range_end) for p in store.role_permissions("r")] == [(0, b"a", b"c"), (1, b"b", b"")]
     revoke = pb.AuthRoleRevokePermissionRequest
     assert error_of(lambda: store.role_revoke(revoke(role="x", key=b"a"))) is errors.ROLE_NOT_FOUND
     assert error_of(lambda: store.role_revoke(revoke(role="r", key=b"a"))) is errors.PERMISSION_NOT_GRANTED
     store.role_revoke(revoke(role="r", key=b"a", range_end=b"c"))
     assert len(store.role_permissions("r")) == 1
-    bench.user("u", "r", "root")
+    harness.user("u", "r", "root")
     store.role_delete("r")
     assert store.user_roles("u") == ["root"]
     assert error_of(lambda: store.role_delete("r")) is errors.ROLE_NOT_FOUND
     assert error_of(lambda: store.role_permissions("r")) is errors.ROLE_NOT_FOUND
 
 
-def test_root_is_protected_while_it_counts(bench: Bench) -> None:
-    store = bench.store
+def test_root_cannot_be_deleted_while_authentication_is_enabled(harness: AuthHarness) -> None:
+    store = harness.store
     assert error_of(store.enable) is errors.ROOT_USER_NOT_EXIST
-    bench.user("root")
+    harness.user("root")
     assert error_of(store.enable) is errors.ROOT_ROLE_NOT_EXIST
     assert not store.enabled
     store.user_grant_role("root", "root")
@@ -237,12 +236,12 @@ def test_root_is_protected_while_it_counts(bench: Bench) -> None:
     store.user_delete("root")
 
 
-def test_checks_in_order(bench: Bench) -> None:
-    bench.enable()
-    store = bench.store
+def test_permission_check_verifies_user_then_auth_revision_then_range(harness: AuthHarness) -> None:
+    harness.enable()
+    store = harness.store
     store.role_add("r")
-    bench.grant("r", Permission.READ, b"a", b"b")
-    bench.user("u", "r")
+    harness.grant("r", Permission.READ, b"a", b"b")
+    harness.user("u", "r")
     now = store.revision
     assert store.read_error(NOBODY, b"a", b"") is errors.USER_EMPTY
     assert store.read_error(AuthInfo("u", now - 1), b"a", b"") is errors.AUTH_OLD_REVISION
@@ -257,25 +256,25 @@ def test_checks_in_order(bench: Bench) -> None:
     assert store.admin_error(AuthInfo("root", 1)) is None
 
 
-def test_a_change_is_seen_by_the_next_check(bench: Bench) -> None:
-    bench.enable()
-    store = bench.store
+def test_permission_change_takes_effect_immediately(harness: AuthHarness) -> None:
+    harness.enable()
+    store = harness.store
     store.role_add("r")
-    bench.user("u", "r")
+    harness.user("u", "r")
     assert store.write_error(store.info("u"), b"k", b"") is not None
-    bench.grant("r", Permission.WRITE, b"k")
+    harness.grant("r", Permission.WRITE, b"k")
     assert store.write_error(store.info("u"), b"k", b"") is None
     assert store.read_error(store.info("u"), b"k", b"") is not None
-    bench.grant("r", Permission.READWRITE, b"k")
+    harness.grant("r", Permission.READWRITE, b"k")
     assert store.read_error(store.info("u"), b"k", b"") is None
     store.user_revoke_role("u", "r")
     assert store.read_error(store.info("u"), b"k", b"") is not None
 
 
-def test_tokens_end_with_the_password_the_user_and_authentication(bench: Bench) -> None:
-    bench.enable()
-    bench.user("u")
-    store, tokens = bench.store, bench.tokens
+def test_password_change_user_deletion_and_auth_disable_invalidate_tokens(harness: AuthHarness) -> None:
+    harness.enable()
+    harness.user("u")
+    store, tokens = harness.store, harness.tokens
 
     def log_in() -> bytes:
         return store.authenticate("u", "p", 6).encode()
@@ -286,7 +285,7 @@ def test_tokens_end_with_the_password_the_user_and_authentication(bench: Bench) 
     assert claim.username == "u"
     store.role_add("r")
     store.user_grant_role("u", "r")
-    assert tokens.claim(b"p.5") is not None  # roles come and go
+    assert tokens.claim(b"p.5") is not None  # Role changes do not invalidate the token.
     for end in (
         lambda: store.user_change_password(pb.AuthUserChangePasswordRequest(name="u")),
         store.disable,
@@ -299,23 +298,23 @@ def test_tokens_end_with_the_password_the_user_and_authentication(bench: Bench) 
     assert len(tokens) == 0
 
 
-def test_tokens_outlive_a_snapshot_that_changes_nothing_for_their_users(bench: Bench) -> None:
-    """The leader's backend takes the place of ours."""
-    bench.enable()
+def test_tokens_outlive_a_snapshot_that_changes_nothing_for_their_users(harness: AuthHarness) -> None:
+    """Simulates installing a snapshot, which replaces the local database with the leader's."""
+    harness.enable()
     for name in ("kept", "changed", "gone"):
-        bench.user(name)
-        bench.store.authenticate(name, name, 5)
-    leader = Bench(bench.backend).store
+        harness.user(name)
+        harness.store.authenticate(name, name, 5)
+    leader = AuthHarness(harness.backend).store
     leader.user_change_password(pb.AuthUserChangePasswordRequest(name="changed"))
     leader.user_delete("gone")
-    bench.store.recover()
-    known = [name for name in ("kept", "changed", "gone") if bench.tokens.claim(name.encode() + b".5") is not None]
+    harness.store.recover()
+    known = [name for name in ("kept", "changed", "gone") if harness.tokens.claim(name.encode() + b".5") is not None]
     assert known == ["kept"]
     leader.disable()
-    bench.store.recover()
-    assert len(bench.tokens) == 0
+    harness.store.recover()
+    assert len(harness.tokens) == 0
 
 
-def test_the_header_of_an_entry() -> None:
+def test_raft_entry_header_encodes_user_name_and_auth_revision() -> None:
     assert AuthInfo("alice", 300).header == b"\xa2\x06\x0a\x12\x05alice\x18\xac\x02"
     assert NOBODY.header == b""

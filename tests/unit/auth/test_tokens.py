@@ -64,15 +64,15 @@ def keys_of(method: str) -> tuple[bytes, bytes]:
 # Simple tokens
 
 
-def test_the_life_of_a_simple_token() -> None:
+def test_simple_token_expires_unless_used_within_its_ttl() -> None:
     loop = Loop()
     tokens = SimpleTokens(loop, 10)
     prefix = tokens.new_prefix()
     assert prefix == "PQRSTUVWXYZabcde"
     token = tokens.assign("u", prefix, 7).encode()
-    assert token == b"PQRSTUVWXYZabcde.6"  # as of etcd from 3.5.4 on
-    assert tokens.claim(b"PQRSTUVWXYZabcde.7") is not None  # up to then
-    for _ in range(3):  # each use is a new start
+    assert token == b"PQRSTUVWXYZabcde.6"  # etcd 3.5.4 and later append the Raft index minus one.
+    assert tokens.claim(b"PQRSTUVWXYZabcde.7") is not None  # Older versions append the Raft index itself.
+    for _ in range(3):  # Each use resets the token's TTL.
         loop.now_ns += 10
         assert tokens.claim(token) is not None
     loop.now_ns += 11
@@ -93,7 +93,7 @@ def test_unused_tokens_are_forgotten() -> None:
     assert tokens.claim(b"p1.1") is None
 
 
-def test_the_index_to_wait_for() -> None:
+def test_unknown_simple_token_yields_the_raft_index_to_wait_for() -> None:
     tokens = SimpleTokens(Loop(), 10)
     tokens.assign("u", "p", 9)
     for token, index in (
@@ -103,7 +103,7 @@ def test_the_index_to_wait_for() -> None:
         assert tokens.index_of(token) == index, token
 
 
-def test_no_tokens() -> None:
+def test_disabled_token_provider_neither_issues_nor_accepts_tokens() -> None:
     tokens = Tokens()
     assert tokens.claim(b"x") is None
     with pytest.raises(RpcError, match=AUTH_FAILED.text):
@@ -114,7 +114,7 @@ def test_no_tokens() -> None:
 
 
 @pytest.mark.parametrize("method", METHODS)
-def test_what_is_signed_is_believed(method: str) -> None:
+def test_jwt_is_accepted_unless_modified_or_expired(method: str) -> None:
     loop = Loop()
     private, public = keys_of(method)
     token = JwtTokens(loop, method, private, public, 60 * SECOND).sign("alice", 7).encode()
@@ -138,19 +138,19 @@ def test_what_is_signed_is_believed(method: str) -> None:
 
 
 def signed(claims: object, **header: object) -> bytes:
-    """Return a token of HS256 with any content."""
+    """Return an HS256-signed JWT with arbitrary claims and header fields."""
     parts = [json.dumps(part).encode() for part in ({"alg": "HS256", **header}, claims)]
     text = b".".join(base64.urlsafe_b64encode(part).rstrip(b"=") for part in parts)
     signature = hmac.digest(b"secret", text, "sha256")
     return text + b"." + base64.urlsafe_b64encode(signature).rstrip(b"=")
 
 
-def test_what_is_not_believed() -> None:
+def test_malformed_jwt_or_invalid_claims_are_rejected() -> None:
     tokens = JwtTokens(Loop(), "HS256", b"secret", b"", 0)
     good = {"username": "u", "revision": 3}
-    believed = tokens.claim(signed({**good, "revision": 3.9, "other": 1}))
-    assert believed is not None
-    assert believed.revision == 3
+    accepted = tokens.claim(signed({**good, "revision": 3.9, "other": 1}))
+    assert accepted is not None
+    assert accepted.revision == 3
     now = 1_700_000_000
     for claims in (
         [], None, {}, {"username": "u"}, {"username": 1, "revision": 1}, {"username": "u", "revision": "1"},
@@ -168,7 +168,7 @@ def test_what_is_not_believed() -> None:
 
 
 @pytest.mark.parametrize("revision", [1e25, 2**64 + 5, 2**64 - 1, -1, 0.5])
-def test_any_revision_that_is_signed_fits_into_the_log(revision: float) -> None:
+def test_any_jwt_revision_claim_fits_into_a_raft_entry(revision: float) -> None:
     tokens = JwtTokens(Loop(), "HS256", b"secret", b"", 0)
     claim = tokens.claim(signed({"username": "alice", "revision": revision, "exp": 1e299}))
     assert claim is not None
@@ -178,13 +178,13 @@ def test_any_revision_that_is_signed_fits_into_the_log(revision: float) -> None:
     assert (parsed.kind, parsed.username, parsed.auth_revision) == (PUT, "alice", claim.revision)
 
 
-def test_a_name_that_is_no_text_is_nobodys() -> None:
+def test_jwt_with_invalid_unicode_user_name_is_rejected() -> None:
     tokens = JwtTokens(Loop(), "HS256", b"secret", b"", 0)
     assert tokens.claim(signed({"username": "\ud800", "revision": 9})) is None
     assert tokens.claim(signed({"username": "\U0001f600", "revision": 9})) is not None
 
 
-def test_keys_that_do_not_fit() -> None:
+def test_missing_or_mismatched_jwt_keys_are_rejected() -> None:
     private, _ = keys_of("RS256")
     other_private, other_public = keys_of("ES256")
     for method, texts in {
@@ -212,7 +212,7 @@ def make(option: str) -> Tokens:
     return make_tokens(option, 300, Loop(), OsDisk(), NullLog())
 
 
-def test_options(tmp_path: Path) -> None:
+def test_auth_token_flag_selects_provider_and_rejects_invalid_options(tmp_path: Path) -> None:
     private, public = keys_of("RS256")
     (tmp_path / "key").write_bytes(private)
     (tmp_path / "pub").write_bytes(public)

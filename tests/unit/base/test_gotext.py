@@ -14,7 +14,7 @@ from quorate.base.gotext import encode, format_duration, parse_duration, quote, 
     [("0", 0), ("1h", 3600 * 10**9), ("1.5h30m", 7200 * 10**9), ("100ms", 10**8), ("-1s", -(10**9)), (".5s", 5 * 10**8),
      ("1us", 1000), ("1µs", 1000), ("+2ns", 2)],
 )  # fmt: skip
-def test_durations(text: str, value: int) -> None:
+def test_durations_are_parsed_as_in_go(text: str, value: int) -> None:
     assert parse_duration(text) == value
 
 
@@ -30,7 +30,7 @@ def test_durations(text: str, value: int) -> None:
         ("+", 'time: invalid duration "+"'),
     ],
 )
-def test_bad_durations(text: str, why: str) -> None:
+def test_invalid_durations_give_go_error_texts(text: str, why: str) -> None:
     with pytest.raises(ValueError) as caught:
         parse_duration(text)
     assert str(caught.value) == why
@@ -46,11 +46,11 @@ def test_durations_are_printed_as_go_prints_them(value: int, text: str) -> None:
 
 
 @given(st.integers(-(1 << 62), 1 << 62))
-def test_a_printed_duration_reads_back(value: int) -> None:
+def test_duration_round_trips_through_format_and_parse(value: int) -> None:
     assert parse_duration(format_duration(value)) == value
 
 
-def test_quoting() -> None:
+def test_strings_are_quoted_as_in_go() -> None:
     assert quote('a"b\\\n\x01é\u2028') == '"a\\"b\\\\\\n\\x01é\\u2028"'
     assert (
         quote('http://a"\\é\u200b\u00ad\u3000\u0085\udcff:x') == '"http://a\\"\\\\é\\u200b\\u00ad\\u3000\\u0085\\xff:x"'
@@ -59,10 +59,10 @@ def test_quoting() -> None:
 
 
 @given(st.binary(max_size=40))
-def test_what_is_quoted_reads_back(data: bytes) -> None:
+def test_quoted_bytes_round_trip(data: bytes) -> None:
     assert scan_quoted(quote(data) + " rest") == (data, " rest")
     assert encode(data.decode("utf-8", "surrogateescape")) == data
 
 
-def test_json() -> None:
+def test_json_is_escaped_as_in_go() -> None:
     assert to_json({"endpoint": "1\b\f\x7f<\u2028\udcff"}) == '{"endpoint":"1\\b\\f\x7f\\u003c\\u2028\\ufffd"}'

@@ -9,7 +9,7 @@ from quorate.base.protowire import FieldScanner
 from quorate.proto import kv_pb2
 
 
-def test_the_example_of_the_module():
+def test_module_docstring_example_encodes_as_documented():
     data = protowire.bytes_field(1, b"k") + protowire.varint_field(2, 300)
     assert data.hex() == "0a016b10ac02"
 
@@ -27,7 +27,7 @@ INT64 = st.integers(-(2**63), 2**63 - 1)
 
 
 @given(st.binary(max_size=300), INT64, INT64, INT64, st.binary(max_size=40), INT64)
-def test_a_key_value_by_hand_is_what_protobuf_makes_of_it(key, create, mod, version, value, lease):
+def test_key_value_encoding_matches_the_protobuf_library(key, create, mod, version, value, lease):
     message = kv_pb2.KeyValue(
         key=key, create_revision=create, mod_revision=mod, version=version, value=value, lease=lease
     )
@@ -48,7 +48,7 @@ def test_a_key_value_by_hand_is_what_protobuf_makes_of_it(key, create, mod, vers
 
 
 @given(INT64)
-def test_a_varint_is_read_as_it_was_written(value):
+def test_varint_round_trips(value):
     encoded = protowire.varint(value)
     assert protowire.read_varint(b"x" + encoded + b"\x01", 1) == (value & ((1 << 64) - 1), 1 + len(encoded))
     assert protowire.varint_size(value & ((1 << 64) - 1)) == len(encoded)
@@ -64,7 +64,7 @@ def test_any_bytes_scan_or_raise_value_error(data):
 
 
 @given(st.binary(max_size=60))
-def test_what_protobuf_accepts_we_accept(data):
+def test_scanner_accepts_everything_the_protobuf_library_accepts(data):
     try:
         kv_pb2.KeyValue.FromString(data)
     except Exception:
@@ -72,7 +72,7 @@ def test_what_protobuf_accepts_we_accept(data):
     scan(data)
 
 
-def test_a_group_is_one_field_however_deep_others_nest_in_it():
+def test_deeply_nested_protobuf_group_is_scanned_as_one_field():
     inside = b"\x08\x05" + b"\x12\x01\x0c" + b"\x0d1234" + b"\x0912345678"
     group = b"\x0b" * 1000 + inside + b"\x0c" * 1000
     assert scan(group + b"\x10\x07") == [(1, protowire.GROUP, group[1:], group), (2, protowire.VARINT, 7, b"\x10\x07")]
@@ -95,7 +95,7 @@ def test_a_group_is_one_field_however_deep_others_nest_in_it():
         "0900",
     ],
 )
-def test_malformed(data):
+def test_malformed_protobuf_raises_value_error(data):
     with pytest.raises(ValueError):
         scan(bytes.fromhex(data))
 

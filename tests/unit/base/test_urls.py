@@ -1,4 +1,4 @@
-"""URLs, and this machine's address."""
+"""URL parsing, and detection of the default host address."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from quorate.runtime.hosts import default_host, default_interface
         ("HTTP://a:1", "http", "a:1"),
     ],
 )
-def test_good(text: str, scheme: str, host: str) -> None:
+def test_valid_url_is_split_into_scheme_and_host(text: str, scheme: str, host: str) -> None:
     url = parse_url(text)
     assert (url.scheme, url.host) == (scheme, host)
 
@@ -50,14 +50,14 @@ def test_good(text: str, scheme: str, host: str) -> None:
         ("http://a\x01:1", 'parse "http://a\\x01:1": net/url: invalid control character in URL'),
     ],
 )
-def test_bad(text: str, why: str) -> None:
+def test_invalid_url_gives_etcd_error_text(text: str, why: str) -> None:
     with pytest.raises(UrlError) as caught:
         parse_url(text)
     assert str(caught.value) == why
 
 
 @given(st.text(alphabet="htps:/[].@%#?a1 \x00é", max_size=20))
-def test_any_text_is_a_url_or_an_error(text: str) -> None:
+def test_arbitrary_text_parses_or_raises_url_error(text: str) -> None:
     try:
         url = parse_url(text)
     except UrlError:
@@ -65,13 +65,13 @@ def test_any_text_is_a_url_or_an_error(text: str) -> None:
     assert parse_url(url.text).host == url.host
 
 
-def test_lists_are_sorted_and_may_be_made_distinct() -> None:
+def test_url_lists_are_sorted_and_optionally_deduplicated() -> None:
     texts = ["http://b:1", "http://a:1", "http://b:1"]
     assert [url.text for url in parse_urls(texts)] == ["http://a:1", "http://b:1", "http://b:1"]
     assert [url.text for url in unique_urls(texts)] == ["http://a:1", "http://b:1"]
 
 
-def test_where_names_are_not_allowed() -> None:
+def test_listen_urls_need_an_ip_and_advertised_urls_need_a_host() -> None:
     check_bind(parse_urls(["http://localhost:1", "http://0.0.0.0:1", "http://[fe80::1]:1", "unix://name:1"]))
     with pytest.raises(UrlError, match=r"expected IP in URL for binding \(http://foo:1\)"):
         check_bind(parse_urls(["http://foo:1"]))
@@ -80,7 +80,7 @@ def test_where_names_are_not_allowed() -> None:
         check_advertised(parse_urls(["http://:1"]))
 
 
-def test_the_interface_of_the_default_route() -> None:
+def test_default_interface_is_the_default_route_with_lowest_metric() -> None:
     routes = (
         "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\tWindow\tIRTT\n"
         "eth0\t0002A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n"

@@ -18,7 +18,7 @@ DEADLINE = RpcError(errors.DEADLINE_EXCEEDED, "context deadline exceeded")
 LEARNER = errors.NOT_SUPPORTED_FOR_LEARNER
 
 
-def test_endpoints_are_tried_in_a_ring() -> None:
+def test_endpoints_are_tried_round_robin() -> None:
     picker = Picker(["a", "b", "c"], 1)
     assert picker.in_order() == ["b", "c", "a"]
     picker.advance()
@@ -65,7 +65,9 @@ def test_backoff_doubles_up_to_one_second() -> None:
         (errors.COMPACTED, 5, FAIL, FAIL),
     ],
 )
-def test_decisions_without_a_user(error: RpcError, left_s: float, read_step: str, write_step: str) -> None:
+def test_retry_decision_for_each_error_without_credentials(
+    error: RpcError, left_s: float, read_step: str, write_step: str
+) -> None:
     picker = Picker(["a", "b"])
     assert Retry(picker, read=True).decide(error, "a", left_s) == (error, read_step)
     assert Retry(picker, read=False).decide(error, "a", left_s) == (error, write_step)
@@ -75,7 +77,7 @@ def test_an_unprocessed_write_is_retried() -> None:
     assert Retry(Picker(["a"]), read=False).decide(Unprocessed(UNAVAILABLE), "a") == (UNAVAILABLE, FAIL_OVER)
 
 
-def test_a_learner_is_left_only_if_there_is_another_endpoint() -> None:
+def test_client_fails_over_from_a_learner_only_if_another_endpoint_exists() -> None:
     assert not Picker(["a"]).learner_refused(LEARNER, "a")
     assert Picker(["b"]).learner_refused(LEARNER, "a")
 
@@ -88,7 +90,7 @@ def test_logins_are_limited_and_do_not_add_backoff(error: RpcError) -> None:
     assert retry.decide(error, "a")[1] == FAIL
 
 
-def test_silence_counts_from_the_first_call_after_the_last_response() -> None:
+def test_unresponsive_time_counts_from_the_first_unanswered_call() -> None:
     silence = Silence()
     assert not silence.since(False, 100)
     silence.sent(False, 10)
@@ -101,7 +103,7 @@ def test_silence_counts_from_the_first_call_after_the_last_response() -> None:
 
 
 @pytest.mark.parametrize("local", [True, False])
-def test_only_a_response_that_needed_quorum_ends_both_silences(local: bool) -> None:
+def test_local_response_does_not_reset_unresponsive_timer_of_quorum_calls(local: bool) -> None:
     silence = Silence()
     silence.sent(True, 10)
     silence.sent(False, 10)
@@ -110,7 +112,7 @@ def test_only_a_response_that_needed_quorum_ends_both_silences(local: bool) -> N
     assert silence.since(False, 10) == local
 
 
-def test_the_rules_import_nothing_that_slows_etcdctl() -> None:
+def test_retry_policy_imports_no_module_that_slows_etcdctl_startup() -> None:
     code = "import sys, quorate.client.policy; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-S", "-B", "-c", code], cwd=ROOT / "src", text=True).split()
     assert not {"asyncio", "typing", "dataclasses", "enum", "random"} & set(loaded)

@@ -12,11 +12,11 @@ from quorate.http.health import HealthStats
 from quorate.http.mux import Mux, Request, Response
 from quorate.interfaces import NullLog
 from quorate.wire.rpc import Router
-from tests.unit.server.world import MS, Node
+from tests.unit.server.endpoint import MS, Node
 
 
-class World:
-    """A member, its metrics, and who asks for them."""
+class MetricsEndpoint:
+    """A member with its /metrics handler, and the responses to scrapes."""
 
     def __init__(self) -> None:
         self.node = Node().start()
@@ -30,15 +30,15 @@ class World:
         )
         self.mux = Mux(NullLog())
         metrics.register(self.mux)
-        self.answers: list[Response] = []
+        self.responses: list[Response] = []
 
-    def ask(self, peer: int = 0) -> None:
-        self.mux.answer(Request("GET", "/metrics", {}, b"", f"somebody:{peer}"), self.answers.append)
+    def scrape(self, peer: int = 0) -> None:
+        self.mux.answer(Request("GET", "/metrics", {}, b"", f"somebody:{peer}"), self.responses.append)
 
 
 @pytest.fixture
 def pages(monkeypatch: pytest.MonkeyPatch) -> list[collect.Exposition]:
-    """Return what fills up with the pages that are made."""
+    """Return a list that collects every metrics page as it is built."""
     made: list[collect.Exposition] = []
 
     class Page(collect.Exposition):
@@ -50,47 +50,47 @@ def pages(monkeypatch: pytest.MonkeyPatch) -> list[collect.Exposition]:
     return made
 
 
-def test_those_who_ask_together_get_one_page(pages: list[collect.Exposition]) -> None:
-    world = World()
+def test_concurrent_scrapes_share_one_metrics_page(pages: list[collect.Exposition]) -> None:
+    endpoint = MetricsEndpoint()
     for peer in range(50):
-        world.ask(peer)
-    assert not world.answers
-    world.node.loop.settle()
-    assert [answer.status for answer in world.answers] == [200] * 50
+        endpoint.scrape(peer)
+    assert not endpoint.responses
+    endpoint.node.loop.settle()
+    assert [answer.status for answer in endpoint.responses] == [200] * 50
     assert len(pages) == 1
-    assert b"etcd_mvcc_put_total 0\n" in world.answers[0].body
-    assert b"\nos_fd_used 3\n" in world.answers[0].body
+    assert b"etcd_mvcc_put_total 0\n" in endpoint.responses[0].body
+    assert b"\nos_fd_used 3\n" in endpoint.responses[0].body
 
 
-def test_a_page_is_made_in_steps_and_is_no_older_than_the_question(
+def test_scrape_never_gets_a_page_started_before_its_request(
     monkeypatch: pytest.MonkeyPatch, pages: list[collect.Exposition]
 ) -> None:
-    world = World()
-    loop, store = world.node.loop, world.node.server.store
+    endpoint = MetricsEndpoint()
+    loop, store = endpoint.node.loop, endpoint.node.server.store
 
     def tick() -> int:
         loop.now_ns += 2 * MS
         return loop.now_ns
 
     monkeypatch.setattr(loop.scheduler, "_clock", tick)
-    world.ask(1)
+    endpoint.scrape(1)
     while not pages:
         assert loop.step()
-    assert not world.answers
+    assert not endpoint.responses
     store.counts.puts += 1
-    world.ask(2)
+    endpoint.scrape(2)
     loop.settle()
-    assert [b"etcd_mvcc_put_total 1\n" in answer.body for answer in world.answers] == [False, True]
+    assert [b"etcd_mvcc_put_total 1\n" in answer.body for answer in endpoint.responses] == [False, True]
 
 
-def test_numbers_that_cannot_be_had_are_an_error_for_each_who_asked() -> None:
-    world = World()
-    world.process = {"no_such_family": 1}
-    world.ask(1)
-    world.ask(2)
-    world.node.loop.settle()
-    assert [answer.status for answer in world.answers] == [500, 500]
-    world.process = {}
-    world.ask()
-    world.node.loop.settle()
-    assert world.answers[-1].status == 200
+def test_collection_failure_returns_500_to_every_waiting_scrape() -> None:
+    endpoint = MetricsEndpoint()
+    endpoint.process = {"no_such_family": 1}
+    endpoint.scrape(1)
+    endpoint.scrape(2)
+    endpoint.node.loop.settle()
+    assert [answer.status for answer in endpoint.responses] == [500, 500]
+    endpoint.process = {}
+    endpoint.scrape()
+    endpoint.node.loop.settle()
+    assert endpoint.responses[-1].status == 200

@@ -23,7 +23,7 @@ def test_numbers_are_written_as_go_writes_them(value: float, text: str) -> None:
     assert float(text.replace("Inf", "inf")) == value
 
 
-def test_exposition() -> None:
+def test_gauge_and_histogram_are_rendered_in_prometheus_text_format() -> None:
     out = Exposition()
     out.add("etcd_server_version", 1, [("server_version", 'a"b\\c\nd')])
     histogram = Histogram((0.1, 0.2))

@@ -47,7 +47,7 @@ def raises(error: RpcError, call: object, *args: object) -> None:
     assert caught.value is error
 
 
-def test_grant_rules() -> None:
+def test_grant_enforces_ttl_limits_and_unique_id_and_persists_the_lease() -> None:
     lessor, backend = make()
     assert lessor.grant(1, 60, 0).ttl_s == 60
     assert lessor.grant(2, 0, 0).ttl_s == 2
@@ -61,7 +61,7 @@ def test_grant_rules() -> None:
     assert lessor.granted_total == 4
 
 
-def test_revoked_leases_leave_nothing_behind() -> None:
+def test_revoked_leases_do_not_accumulate_in_the_expiry_queue() -> None:
     lessor, _ = make()
     lessor.promote(0, 0)
     lessor.grant(1, 60, 0)
@@ -73,7 +73,7 @@ def test_revoked_leases_leave_nothing_behind() -> None:
     assert lessor.expired(60 * SECOND, 9) == [1]
 
 
-def test_recover_finds_what_was_stored() -> None:
+def test_recover_loads_stored_leases_and_detects_corrupt_records() -> None:
     lessor, backend = make()
     lessor.grant(7, 30, 0)
     lessor.grant(-7, 31, 0)
@@ -89,7 +89,7 @@ def test_recover_finds_what_was_stored() -> None:
         again.recover()
 
 
-def test_keys_move_between_leases_and_go_with_them() -> None:
+def test_keys_move_between_leases_and_are_detached_on_revoke() -> None:
     lessor, backend = make()
     lessor.grant(1, 60, 0)
     lessor.grant(2, 60, 0)
@@ -107,21 +107,21 @@ def test_keys_move_between_leases_and_go_with_them() -> None:
     assert set(backend.data) == {(b"lease", schema.lease_key(2))}
 
 
-def test_only_the_primary_expires() -> None:
+def test_leases_expire_only_on_the_primary_lessor() -> None:
     lessor, _ = make()
     lessor.grant(1, 5, 0)
     assert lessor.expired(10**18, 500) == []
     promote(lessor, 1 * SECOND, 100 * SECOND)
     assert lessor.expired(106 * SECOND - 1, 500) == []
     assert lessor.expired(106 * SECOND, 500) == [1]
-    # Reported again when it was not revoked within the retry time.
+    # An expired lease is reported again if it was not revoked within the retry interval.
     assert lessor.expired(107 * SECOND, 500) == []
     assert lessor.expired(113 * SECOND, 500) == [1]
     lessor.demote()
     assert lessor.expired(10**18, 500) == []
 
 
-def test_renewal_moves_the_expiry_and_nothing_else() -> None:
+def test_renewal_extends_expiry_without_reordering_the_expiry_queue() -> None:
     lessor, _ = make()
     lessor.promote(0, 0)
     lessor.grant(1, 5, 0)
@@ -137,7 +137,7 @@ def test_renewal_moves_the_expiry_and_nothing_else() -> None:
     raises(LEASE_NOT_FOUND, lessor.renew, 2, 0)
 
 
-def test_expired_is_limited_and_ordered() -> None:
+def test_expired_leases_are_returned_oldest_first_up_to_the_limit() -> None:
     lessor, _ = make()
     lessor.promote(0, 0)
     for lease_id in range(1, 11):
@@ -147,7 +147,7 @@ def test_expired_is_limited_and_ordered() -> None:
     assert lessor.expired(100 * SECOND, 4) == [2, 1]
 
 
-def test_a_pile_up_is_spread_at_promotion() -> None:
+def test_new_leader_spreads_out_simultaneous_lease_expiries() -> None:
     lessor, _ = make()
     for lease_id in range(1, 5_001):
         lessor.grant(lease_id, 10, 0)
@@ -166,14 +166,14 @@ def test_a_pile_up_is_spread_at_promotion() -> None:
     assert {lease.expiry_ns for lease in few.leases()} == {11 * SECOND}
 
 
-def test_leases_get_their_times_after_a_promotion_little_by_little() -> None:
+def test_new_leader_assigns_lease_expiry_times_incrementally() -> None:
     lessor, _ = make()
     for lease_id in range(1, 101):
         lessor.grant(lease_id, 10, 0)
     lessor.promote(0, 0)
     assert lessor.settle(40)
-    assert len(lessor.expired(20 * SECOND, 500)) == 40, "the others do not end yet"
-    # Whoever is asked for has its time at once.
+    assert len(lessor.expired(20 * SECOND, 500)) == 40, "leases without an expiry time must not expire yet"
+    # A lease that is looked up or renewed gets its expiry time immediately.
     assert lessor.lookup(1).expiry_ns == 10 * SECOND  # type: ignore[union-attr]
     assert lessor.renew(2, 5 * SECOND) == 10
     lessor.revoke(3)
@@ -182,7 +182,7 @@ def test_leases_get_their_times_after_a_promotion_little_by_little() -> None:
         pass
     assert len(lessor.expired(20 * SECOND, 500)) == 60 - 1
     assert len(lessor.expiries) == 100
-    # Another reign, which begins before the last one had come to all of them.
+    # Leadership changes again before all leases have been given an expiry time.
     lessor.promote(0, 100 * SECOND)
     lessor.settle(40)
     lessor.demote()
@@ -191,13 +191,13 @@ def test_leases_get_their_times_after_a_promotion_little_by_little() -> None:
     assert len(lessor.expired(210 * SECOND, 500)) == 99
 
 
-def test_no_step_looks_at_all_leases() -> None:
+def test_expiry_and_checkpoint_scans_work_in_bounded_batches() -> None:
     lessor, _ = make(checkpoints=True)
     lessor.promote(0, 0)
     for lease_id in range(1, 10_001):
         lessor.grant(lease_id, 1000, 0)
         lessor.renew(lease_id, 900 * SECOND)
-    # The time has come at which all would have ended, had they not been renewed.
+    # At 1001 s all leases would have expired if they had not been renewed.
     rounds = 0
     while lessor.behind(1001 * SECOND):
         assert lessor.expired(1001 * SECOND, 500) == []
@@ -206,7 +206,7 @@ def test_no_step_looks_at_all_leases() -> None:
     assert len(lessor.due_checkpoints(1001 * SECOND, 1000)) == 1000
 
 
-def test_checkpoints() -> None:
+def test_checkpoints_preserve_remaining_ttl_across_leader_change_and_restart() -> None:
     lessor, backend = make(checkpoints=True, persist=True)
     lessor.promote(0, 0)
     lessor.grant(1, 1000, 0)
@@ -217,7 +217,7 @@ def test_checkpoints() -> None:
     lessor.checkpoint(3, 5)
     assert backend.data[b"lease", schema.lease_key(1)] == schema.encode_lease(1, 1000, 700)
     assert lessor.due_checkpoints(2 * CHECKPOINT_INTERVAL_NS, 1000) == [(1, 400)]
-    # Another leader starts from the checkpoint.
+    # A new leader counts down from the checkpointed TTL.
     lessor.demote()
     lessor.promote(10 * SECOND, 0)
     assert lessor.lookup(1).expiry_ns == 710 * SECOND  # type: ignore[union-attr]
@@ -228,7 +228,7 @@ def test_checkpoints() -> None:
     assert lessor.lookup(1).expiry_ns == 1000 * SECOND  # type: ignore[union-attr]
 
 
-def test_checkpoints_go_on_whatever_becomes_of_one() -> None:
+def test_checkpoints_continue_after_a_dropped_proposal_or_a_renewal() -> None:
     lessor, _ = make(checkpoints=True)
     lessor.promote(0, 0)
     lessor.grant(1, 1000, 0)
@@ -237,28 +237,28 @@ def test_checkpoints_go_on_whatever_becomes_of_one() -> None:
     for now_s in range(5 * interval_s):
         for _, remaining_ttl_s in lessor.due_checkpoints(now_s * SECOND, 10):
             seen.append((now_s, remaining_ttl_s))
-            if now_s != 2 * interval_s:  # the log does not take the second one
+            if now_s != 2 * interval_s:  # The second checkpoint proposal is dropped.
                 lessor.checkpoint(1, remaining_ttl_s)
-        if now_s == 950:  # a renewal, with less than an interval left
+        if now_s == 950:  # Renew the lease with less than one checkpoint interval left.
             lessor.checkpoint(1, 0)
             lessor.renew(1, now_s * SECOND)
     assert seen == [(300, 700), (600, 400), (900, 100), (1200, 750)]
 
 
-def test_what_is_stored_of_a_checkpoint() -> None:
+def test_checkpoint_is_stored_only_if_persistence_is_enabled() -> None:
     lessor, backend = make()
     lessor.grant(1, 1000, 0)
     lessor.checkpoint(1, 700)
     assert backend.data[b"lease", schema.lease_key(1)] == schema.encode_lease(1, 1000, 0)
     lessor.checkpoint(1, 600, persist=True)
     assert backend.data[b"lease", schema.lease_key(1)] == schema.encode_lease(1, 1000, 600)
-    lessor.checkpoint(1, 0)  # one that is cleared never comes back
+    lessor.checkpoint(1, 0)  # Clearing a checkpoint always removes it from the database too.
     assert backend.data[b"lease", schema.lease_key(1)] == schema.encode_lease(1, 1000, 0)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_against_a_table_of_expiries(seed: int) -> None:
-    """Random grants, renewals, revocations and scans; the twin is a plain table."""
+def test_lease_expiry_matches_reference_model(seed: int) -> None:
+    """Compare random grants, renewals, revocations and expiry scans with a dictionary of expiry times."""
     rng = random.Random(seed)
     lessor, _ = make()
     lessor.promote(0, 0)

@@ -46,7 +46,7 @@ def started(count):
 
 
 def change(cluster, change_type, member_id, context=b""):
-    """Validate and, when that is fine, apply, as the apply of an entry does."""
+    """Validate a membership change and apply it if it is valid, as the server does for a Raft entry."""
     error = cluster.validate(change_type, member_id, context)
     if error is None:
         cluster.apply(change_type, member_id, context)
@@ -73,7 +73,7 @@ def test_two_members_with_the_same_urls_are_refused():
         Cluster.from_initial(NullLog(), {"a": ["http://x:1"], "b": ["http://x:1"]}, "t")
 
 
-def test_two_members_with_the_same_name():
+def test_lookup_by_duplicate_member_name_fails():
     cluster = initial()
     for member in cluster.member_list():
         member.name = "same"
@@ -81,7 +81,7 @@ def test_two_members_with_the_same_name():
         cluster.member_by_name("same")
 
 
-def test_add_and_its_refusals():
+def test_add_rejects_duplicate_id_duplicate_url_and_removed_id():
     cluster = initial()
     assert add(cluster, 7, "http://new:1") is None
     assert cluster.member(7) == Member(7, ["http://new:1"])
@@ -102,7 +102,7 @@ def test_learners_are_limited():
     assert add(cluster, 8, "http://l2:1", learner=True) is None
 
 
-def test_promote_and_its_refusals():
+def test_only_an_existing_learner_can_be_promoted():
     cluster = initial()
     voter = cluster.member_list()[0].id
     assert change(cluster, ADD_NODE, 7, promote_json(7)) is errors.MEMBER_NOT_FOUND
@@ -114,7 +114,7 @@ def test_promote_and_its_refusals():
     assert not cluster.is_local_learner()
 
 
-def test_update_and_its_refusals():
+def test_update_rejects_unknown_member_and_duplicate_peer_url():
     cluster = initial()
     first, second = cluster.member_list()[:2]
     taken = member_json(Member(first.id, second.peer_urls))
@@ -126,12 +126,12 @@ def test_update_and_its_refusals():
     assert cluster.member(first.id).name == first.name
 
 
-def test_remove_unknown():
+def test_removing_an_unknown_member_fails():
     cluster = initial()
     assert change(cluster, REMOVE_NODE, 7) is errors.MEMBER_NOT_FOUND
 
 
-def test_the_last_voter_stays():
+def test_last_voter_cannot_be_removed():
     cluster = started(2)
     first, last = cluster.members
     assert change(cluster, REMOVE_NODE, first) is None
@@ -144,12 +144,12 @@ def test_the_last_voter_stays():
     ("change_type", "context"),
     [(ADD_NODE, b"{"), (UPDATE_NODE, b"7"), (9, b'{"id":7}'), (ADD_NODE, b'{"id":8,"peerURLs":["http://x:1"]}')],
 )
-def test_changes_that_make_no_sense_stop_the_member(change_type, context):
+def test_malformed_membership_change_is_fatal(change_type, context):
     with pytest.raises(CorruptError):
         initial().validate(change_type, 7, context)
 
 
-def test_attributes_of_strangers_and_of_the_removed():
+def test_attribute_update_is_ignored_for_removed_member_and_fatal_for_unknown_member():
     cluster = initial()
     add(cluster, 7, "http://new:1")
     cluster.apply(REMOVE_NODE, 7, b"")
@@ -159,7 +159,7 @@ def test_attributes_of_strangers_and_of_the_removed():
         cluster.update_attributes(8, "who", [])
 
 
-def test_quorum_rules_before_members_have_started():
+def test_strict_reconfig_check_in_a_one_member_cluster():
     one = started(1)
     assert one.ready_to_add_voter()
     assert not one.ready_to_remove_voter(one.member_list()[0].id)
@@ -172,7 +172,7 @@ def test_quorum_rules_before_members_have_started():
     assert not fresh.ready_to_add_voter()
 
 
-def test_quorum_rules_of_three():
+def test_strict_reconfig_check_counts_only_started_members():
     three = started(3)
     ids = [member.id for member in three.member_list()]
     assert three.ready_to_add_voter()
@@ -183,7 +183,7 @@ def test_quorum_rules_of_three():
     assert three.ready_to_remove_voter(ids[1]) is False
 
 
-def test_everything_survives_in_the_backend():
+def test_membership_version_and_downgrade_are_persisted():
     backend = Buckets()
     cluster = initial()
     cluster.save_all(backend)
@@ -208,7 +208,7 @@ def test_everything_survives_in_the_backend():
     assert (again.downgrade.enabled, again.downgrade.target_version) == (True, "3.5.0")
 
 
-def test_save_all_replaces_what_was_there():
+def test_save_all_replaces_the_stored_membership():
     backend = Buckets()
     backend.put(b"members", b"99", b"{}")
     backend.put(b"members_removed", b"98", b"removed")
@@ -232,7 +232,7 @@ def test_save_all_replaces_what_was_there():
         (b"cluster", b"downgrade", b'{"target-version":7}'),
     ],
 )
-def test_bad_buckets_stop_the_member(bucket, key, value):
+def test_corrupt_membership_buckets_are_fatal(bucket, key, value):
     backend = Buckets()
     backend.put(bucket, key, value)
     with pytest.raises(CorruptError, match=bucket.decode()):
@@ -244,7 +244,7 @@ def test_a_newer_cluster_version_stops_the_member():
         initial().set_version(Version(3, 8))
 
 
-def test_snapshot_data_and_a_cluster_that_stores_nothing():
+def test_membership_from_snapshot_data_is_an_independent_copy():
     cluster = initial()
     add(cluster, 7, "http://l:1", learner=True)
     cluster.apply(REMOVE_NODE, cluster.member_list()[1].id, b"")
@@ -256,8 +256,8 @@ def test_snapshot_data_and_a_cluster_that_stores_nothing():
     assert cluster.member(7) is not None
 
 
-def test_an_older_snapshot_completes_the_backend():
-    """etcd 3.5.1 leaves names out of the backend, 3.4 the version, 3.5 a promotion."""
+def test_membership_missing_from_an_old_database_is_filled_in_from_the_snapshot():
+    """Old databases lack member names (etcd 3.5.1), the cluster version (3.4) or learner promotions (3.5)."""
     backend = Buckets()
     cluster = initial()
     cluster.save_all(backend)

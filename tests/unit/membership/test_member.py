@@ -20,24 +20,24 @@ from quorate.membership.member import (
     raft_attributes_json,
 )
 
-# Seen in data directories that real etcd wrote.
+# These URLs and IDs come from data directories written by upstream etcd.
 ONE = "http://127.0.0.1:24701"
 THREE = [("http://127.0.0.1:24721", "be70458209cb78ed"), ("http://127.0.0.1:24722", "c983158db3523388")]
 THREE.append(("http://127.0.0.1:24723", "ab17e40639356bac"))
 
 
-def test_ids_of_one_member():
+def test_ids_of_a_one_member_cluster_match_etcd():
     assert hex_id(compute_member_id([ONE], "tok1")) == "97e6743b0e6fffb3"
     assert hex_id(compute_cluster_id([0x97E6743B0E6FFFB3])) == "858f3e332583e1fd"
 
 
-def test_ids_of_three_members():
+def test_ids_of_a_three_member_cluster_match_etcd():
     ids = [compute_member_id([url], "t3") for url, _ in THREE]
     assert [hex_id(one) for one in ids] == [expected for _, expected in THREE]
     assert hex_id(compute_cluster_id(ids)) == "23be64a615dcdc1a"
 
 
-def test_the_time_makes_a_new_id():
+def test_member_id_depends_on_the_creation_time():
     assert compute_member_id([ONE], "", 1700000000) != compute_member_id([ONE], "", 1700000001)
 
 
@@ -46,12 +46,12 @@ def test_url_order_does_not_matter_for_the_id():
 
 
 @pytest.mark.parametrize("text", ["", "g", "0x1", "1" * 17, "-1", " 1"])
-def test_bad_hex_ids(text):
+def test_invalid_hex_ids_are_rejected(text):
     with pytest.raises(ValueError):
         parse_hex_id(text)
 
 
-def test_json_as_it_stands_in_the_log():
+def test_member_json_matches_etcd_raft_entries():
     member = Member(10945563741364682675, [ONE], "m1")
     assert member_json(member) == b'{"id":10945563741364682675,"peerURLs":["http://127.0.0.1:24701"],"name":"m1"}'
     learner = Member(7, [ONE], is_learner=True)
@@ -59,7 +59,7 @@ def test_json_as_it_stands_in_the_log():
     assert promote_json(7) == b'{"id":7,"peerURLs":null,"isPromote":true}'
 
 
-def test_json_of_attributes():
+def test_attributes_json_matches_etcd():
     member = Member(7, [ONE], "m1", ["http://127.0.0.1:24702"])
     assert raft_attributes_json(member) == '{"peerURLs":["http://127.0.0.1:24701"]}'
     assert attributes_json(member) == '{"name":"m1","clientURLs":["http://127.0.0.1:24702"]}'
@@ -79,7 +79,7 @@ def test_json_round_trip(member_id, peer_urls, name, client_urls, learner):
     assert parse_member_json(member_json(member)) == (member, False)
 
 
-def test_promotion_context():
+def test_promotion_json_round_trips():
     member, promote = parse_member_json(promote_json(9))
     assert (member.id, promote) == (9, True)
 
@@ -104,7 +104,7 @@ def test_malformed_members_are_refused(text):
         (["unix://localhost:123", "unixs:///tmp/x"], ["unix://localhost:123", "unixs:///tmp/x"]),
     ],
 )
-def test_good_urls(texts, expected):
+def test_valid_urls_are_normalized_and_sorted(texts, expected):
     assert parse_urls(texts) == expected
 
 
@@ -126,12 +126,12 @@ def test_good_urls(texts, expected):
         (["http://a%zz:1"], 'invalid URL escape "%zz"'),
     ],
 )
-def test_bad_urls(texts, reason):
+def test_invalid_urls_are_rejected_with_a_reason(texts, reason):
     with pytest.raises(ValueError, match=reason.replace("(", "\\(")):
         parse_urls(texts)
 
 
-def test_initial_cluster():
+def test_initial_cluster_flag_is_parsed_and_formatted():
     urls = parse_initial_cluster("m1=http://a:1,m2=http://b:1,m1=http://a:2,")
     assert urls == {"m1": ["http://a:1", "http://a:2"], "m2": ["http://b:1"]}
     assert format_initial_cluster(urls) == "m1=http://a:1,m1=http://a:2,m2=http://b:1"
@@ -140,7 +140,7 @@ def test_initial_cluster():
         parse_initial_cluster("m1")
 
 
-def test_clone_shares_nothing():
+def test_member_clone_is_a_deep_copy():
     member = Member(1, [ONE], "m", ["http://c:1"], True)
     copy = member.clone()
     copy.peer_urls.append("x")

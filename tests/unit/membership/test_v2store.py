@@ -11,7 +11,7 @@ from quorate.membership.v2store import Membership, decode_v2store, encode_v2stor
 from quorate.membership.version import Version
 
 # A snapshot of a single member, written by etcd 3.5.1 (the nulls at the end of Events left out).
-REAL = r"""
+UPSTREAM_SNAPSHOT = r"""
 {"Root":{"Path":"/","CreatedIndex":0,"ModifiedIndex":0,"ExpireTime":"0001-01-01T00:00:00Z","Value":"","Children":{
  "0":{"Path":"/0","CreatedIndex":0,"ModifiedIndex":0,"ExpireTime":"0001-01-01T00:00:00Z","Value":"","Children":{
   "members":{"Path":"/0/members","CreatedIndex":1,"ModifiedIndex":1,"ExpireTime":"0001-01-01T00:00:00Z","Value":"",
@@ -48,7 +48,7 @@ MINIMAL = (
 
 
 def test_writes_what_etcd_writes():
-    expected = json.loads(REAL)
+    expected = json.loads(UPSTREAM_SNAPSHOT)
     events = expected["WatcherHub"]["EventHistory"]["Queue"]["Events"]
     events += [None] * (1000 - len(events))
     text = json.dumps(expected, separators=(",", ":")).encode()
@@ -56,12 +56,12 @@ def test_writes_what_etcd_writes():
 
 
 def test_reads_what_etcd_wrote():
-    found = decode_v2store(REAL.encode())
+    found = decode_v2store(UPSTREAM_SNAPSHOT.encode())
     assert found.members == {MEMBER.id: MEMBER}
     assert (found.removed, found.version, found.has_user_data) == (set(), Version(3, 5), False)
 
 
-def test_reads_the_least_there_can_be():
+def test_minimal_v2_store_json_is_decoded():
     found = decode_v2store(MINIMAL.encode())
     assert found.members == {0xAB: Member(0xAB, ["http://a:1"])}
     assert (found.removed, found.version) == (set(), None)
@@ -83,7 +83,7 @@ MEMBERS = st.builds(
     st.sets(st.integers(1, 2**64 - 1), max_size=5),
     st.sampled_from([None, Version(3, 6)]),
 )
-def test_round_trip(members, removed, version):
+def test_membership_round_trips_through_v2_store_json(members, removed, version):
     by_id = {member.id: member for member in members}
     data = encode_v2store(Membership(by_id, removed, version))
     found = decode_v2store(data)
@@ -93,14 +93,14 @@ def test_round_trip(members, removed, version):
     assert queue["Size"] == sum(event is not None for event in queue["Events"]) == queue["Back"]
 
 
-def test_a_history_longer_than_the_queue():
+def test_event_history_keeps_only_the_last_1000_events():
     data = json.loads(encode_v2store(Membership({}, set(range(1, 1102)), None)))
     history = data["WatcherHub"]["EventHistory"]
     assert (history["StartIndex"], history["LastIndex"], history["Queue"]["Back"]) == (102, 1101, 0)
     assert len(history["Queue"]["Events"]) == 1000
 
 
-def test_children_are_in_go_order():
+def test_child_nodes_are_sorted_as_in_go_json():
     def check(node):
         children = node["Children"]
         if children:

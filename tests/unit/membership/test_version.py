@@ -23,11 +23,11 @@ OFF = Downgrade()
 
 
 @pytest.mark.parametrize("text", ["3.6.14", "0.0.0", "3.7.0-rc.1"])
-def test_text_form_is_kept(text):
+def test_version_string_round_trips(text):
     assert str(parse_version(text)) == text
 
 
-def test_metadata_is_dropped():
+def test_semver_build_metadata_is_dropped():
     assert str(parse_version("3.6.0+git")) == "3.6.0"
 
 
@@ -37,14 +37,14 @@ def test_malformed_versions_are_refused(text):
         parse_version(text)
 
 
-def test_order():
+def test_versions_are_ordered_by_semver():
     texts = ["2.9.9", "3.0.0", "3.6.0-alpha.0", "3.6.0-rc.1", "3.6.0", "3.6.1", "3.10.0", "4.0.0"]
     versions = [parse_version(text) for text in texts]
     assert sorted(set(versions)) == versions
     assert V3_6.cluster() == "3.6"
 
 
-def test_what_we_report():
+def test_server_reports_etcd_version_and_minimum_cluster_version():
     assert str(SERVER_VERSION) == ETCD_VERSION
     assert str(MIN_CLUSTER_VERSION) == "3.0.0"
 
@@ -55,7 +55,7 @@ def test_downgrade_targets_have_no_patch(text):
 
 
 @pytest.mark.parametrize("text", ["", "x", "3", "3.5.0.0"])
-def test_bad_downgrade_targets(text):
+def test_malformed_downgrade_targets_are_rejected(text):
     with pytest.raises(ValueError):
         parse_downgrade_target(text)
 
@@ -75,7 +75,7 @@ def test_cluster_version_only_rises():
     assert decide_cluster_version(MIN_CLUSTER_VERSION, [SERVER_VERSION, Version(3, 4, 1)], OFF) == v3_4
 
 
-def test_it_rises_to_ours_in_one_step_when_the_last_older_member_has_gone():
+def test_cluster_version_jumps_to_server_version_once_no_older_member_remains():
     assert decide_cluster_version(None, [SERVER_VERSION], OFF) == V3_7
     assert decide_cluster_version(V3_5, [SERVER_VERSION, Version(3, 5, 1)], OFF) is None
     assert decide_cluster_version(V3_5, [SERVER_VERSION, Version(3, 6, 17)], OFF) == V3_6
@@ -83,7 +83,7 @@ def test_it_rises_to_ours_in_one_step_when_the_last_older_member_has_gone():
     assert decide_cluster_version(V3_7, [SERVER_VERSION], OFF) is None
 
 
-def test_a_downgrade_job_lowers_it_by_one():
+def test_downgrade_lowers_cluster_version_by_one_minor_version():
     job = Downgrade(True, "3.6.0")
     assert decide_cluster_version(V3_7, [SERVER_VERSION], job) == V3_6
     assert decide_cluster_version(V3_6, [SERVER_VERSION], job) is None
@@ -94,7 +94,7 @@ def test_a_downgrade_job_lowers_it_by_one():
         decide_cluster_version(V3_6, [SERVER_VERSION], Downgrade(True, "3.5.0"))
 
 
-def test_valid_changes():
+def test_cluster_version_may_rise_or_drop_by_one_minor_version():
     assert is_valid_cluster_change(V3_6, V3_5)
     assert is_valid_cluster_change(MIN_CLUSTER_VERSION, V3_6)
     assert not is_valid_cluster_change(V3_6, Version(3, 4))
@@ -108,7 +108,7 @@ def test_a_server_refuses_a_newer_cluster():
         check_not_downgraded(Version(3, 8))
 
 
-def test_a_database_goes_from_version_to_version():
+def test_storage_is_migrated_one_minor_version_at_a_time():
     assert storage_steps(V3_5, V3_7) == [V3_6, V3_7]
     assert storage_steps(V3_7, V3_5) == [V3_6, V3_5]
     assert storage_steps(V3_7, SERVER_VERSION) == []

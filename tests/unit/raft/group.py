@@ -13,7 +13,7 @@ from quorate.raft.types import ConfState, Entry, HardState, Message, Snapshot
 def storage_with(
     entries: list[Entry], voters: list[int], state: HardState | None = None, learners: list[int] | None = None
 ) -> MemoryStorage:
-    """Return storage with a snapshot at 1/1 and the entries behind it."""
+    """Return storage with a snapshot at index 1 and term 1, followed by the entries."""
     storage = MemoryStorage()
     storage.apply_snapshot(Snapshot(None, 1, 1, ConfState(voters, learners or [])))
     storage.append(entries)
@@ -22,7 +22,7 @@ def storage_with(
 
 
 class Member:
-    """A member that writes at once and applies whatever is committed."""
+    """A Raft member that persists entries immediately and applies all committed entries."""
 
     def __init__(self, id: int, storage: MemoryStorage, **options: object) -> None:
         self.id = id
@@ -41,7 +41,7 @@ class Member:
         self.storage.append(ready.entries)
 
     def work(self) -> list[Message]:
-        """Handle Readys until there are none; returns the messages."""
+        """Process every pending Ready, and return the outgoing messages."""
         messages: list[Message] = []
         while self.node.has_ready():
             ready = self.node.ready()
@@ -63,7 +63,7 @@ class Member:
 
 
 class Group:
-    """Members that hear each other at once, as far as they are not isolated."""
+    """A Raft group whose messages are delivered immediately, unless the sender or receiver is isolated."""
 
     def __init__(self, count: int, learners: list[int] | None = None, **options: object) -> None:
         voters = [id for id in range(1, count + 1) if id not in (learners or [])]
@@ -78,7 +78,7 @@ class Group:
         return self.members[id]
 
     def settle(self) -> None:
-        """Deliver until nobody has anything to say."""
+        """Deliver messages until none are left."""
         queue: list[Message] = []
         while True:
             for member in self.members.values():

@@ -52,7 +52,7 @@ from quorate.raft.types import (
 
 
 class Disk:
-    """What a member finds again after a crash: a snapshot, the entries behind it, and the last synced hard state."""
+    """The state that survives a crash: a snapshot, the entries after it, and the last fsynced hard state."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
@@ -64,7 +64,7 @@ class Disk:
         return self.snapshot.index + len(self.entries)
 
     def write(self, state: HardState | None, entries: list[Entry], snapshot: Snapshot | None, sync: bool) -> None:
-        """Write in the order of the write-ahead log: what came before is synced with, or before, what comes after."""
+        """Write in WAL order: an fsync also makes all earlier writes durable."""
         if snapshot is not None:
             self.snapshot = snapshot
             self.entries = []
@@ -72,10 +72,10 @@ class Disk:
             self.state = self.unsynced
             self.unsynced = None
         for entry in entries:
-            place = entry.index - self.snapshot.index - 1
-            if place >= 0:
-                assert place <= len(self.entries), "gap in the log on disk"
-                del self.entries[place:]
+            position = entry.index - self.snapshot.index - 1
+            if position >= 0:
+                assert position <= len(self.entries), "gap in the log on disk"
+                del self.entries[position:]
                 self.entries.append(entry)
         if state is not None:
             if sync or snapshot is not None:
@@ -91,7 +91,7 @@ class Disk:
 
 
 class SimStorage(MemoryStorage):
-    """Storage whose snapshot is the member's state machine as it is now, as etcd's merged snapshots are."""
+    """Raft storage whose snapshot is the member's current state machine, like etcd's merged snapshots."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -127,7 +127,7 @@ class Member:
         return Snapshot(b"state", self.applied, self.applied_term, self.conf_state)
 
 
-class Violation(AssertionError):  # noqa: N818 - the word of the trade
+class Violation(AssertionError):  # noqa: N818 - the standard term
     """An invariant does not hold."""
 
 
@@ -136,8 +136,8 @@ def require(condition: bool, text: str) -> None:
         raise Violation(text)
 
 
-class World:
-    """The group, its network and its checkers."""
+class Simulation:
+    """A Raft group with its network and invariant checks."""
 
     def __init__(self, seed: int, thrifty: bool = False) -> None:
         rng = random.Random(seed)
@@ -161,13 +161,13 @@ class World:
         self.crashes = rng.choice([0.0, 0.003, 0.02])
         self.conf_changes = rng.choice([0.0, 0.01, 0.05])
         self.compactions = rng.choice([0.0, 0.01, 0.05])
-        self.network: list[tuple[int, int, int, bytes]] = []  # due, sequence, sender (0: own storage), message
+        self.network: list[tuple[int, int, int, bytes]] = []  # (delivery time, sequence number, sender, message)
         self.sequence = 0
-        self.cut: set[int] = set()  # one side of a partition
-        self.mute: set[int] = set()  # nobody hears these
+        self.partition: set[int] = set()  # one side of a partition
+        self.mute: set[int] = set()  # Messages from these members are dropped.
         voters = list(range(1, rng.choice([1, 2, 3, 3, 3, 5]) + 1))
         start = Snapshot(b"state", 1, 1, ConfState(voters))
-        # History, for the checks.
+        # The history that the invariant checks need.
         self.entries: dict[tuple[int, int], tuple[int, bytes | None, int]] = {}
         self.committed: dict[int, int] = {1: 1}  # index -> term
         self.commit_max = 1
@@ -240,8 +240,8 @@ class World:
         member.ready = None
 
     def _tear(self, member: Member, ready: Ready) -> None:
-        # A write was under way: some of its entries may be there, without the hard state behind them. A change of the
-        # commit index is not torn off: etcd's own log would then forget a configuration that it has acted upon.
+        # Simulate a torn write: some entries reach the disk, but the hard state after them does not. Writes that change
+        # the commit index are not torn, because even etcd would then forget a configuration that it had applied.
         disk = member.disk
         state = ready.hard_state
         if ready.snapshot is not None or (state is not None and state.commit != disk.commit_written()):
@@ -253,7 +253,7 @@ class World:
     def send(self, sender: Member, message: Message) -> None:
         require(message.to != sender.id or self.is_async, f"message to itself: {message!r}")
         if message.type == MSG_VOTE_RESP and not message.reject:
-            # A grant leaves: it must be the only one of its term, and on disk.
+            # A member may grant only one vote per term, and must fsync it before sending it.
             key = (sender.id, message.term)
             require(self.votes.setdefault(key, message.to) == message.to, f"two votes {key}")
             require(sender.disk.state.term >= message.term, f"vote {key} left before it was synced")
@@ -271,17 +271,17 @@ class World:
             self.network.append((self.now + delay, self.sequence, sender.id, codec.encode_message(message)))
 
     def connected(self, one: int, other: int) -> bool:
-        return (one in self.cut) == (other in self.cut) and one not in self.mute
+        return (one in self.partition) == (other in self.partition) and one not in self.mute
 
     def _take(self) -> tuple[int, int, int, bytes] | None:
-        # Either some message, or the first that is due.
+        # Pick a random message to simulate reordering, or else the first message that is due.
         network = self.network
         if not network:
             return None
-        places = [self.rng.randrange(len(network))] if self.rng.random() < self.disorder else range(len(network))
-        for place in places:
-            if network[place][0] <= self.now:
-                return network.pop(place)
+        positions = [self.rng.randrange(len(network))] if self.rng.random() < self.disorder else range(len(network))
+        for position in positions:
+            if network[position][0] <= self.now:
+                return network.pop(position)
         return None
 
     def deliver(self) -> None:
@@ -305,7 +305,7 @@ class World:
         self.check(to)
 
     def deliver_own(self, member: Member) -> None:
-        """Deliver what the member's own storage answered; these are never lost nor reordered."""
+        """Deliver a response from the member's own storage. These are never lost or reordered."""
         if member.inbox:
             try:
                 member.node.step(codec.decode_message(member.inbox.pop(0)))
@@ -322,7 +322,7 @@ class World:
             sender.node.report_unreachable(message.to)
         self.check(sender)
 
-    # -- the ready loop, in phases with room for a crash between any two
+    # -- Ready processing, split into phases so that a member can crash between any two
 
     def work(self, member: Member) -> None:
         if self.is_async:
@@ -333,7 +333,7 @@ class World:
                 member.ready = member.node.ready()
                 member.phase = 0
                 member.applied_ready = False
-                self._look_at(member, member.ready)
+                self._check_ready(member, member.ready)
                 for message in member.ready.messages[: member.ready.early]:
                     self.send(member, message)
             return
@@ -361,7 +361,7 @@ class World:
             self.deliver_own(member)
         elif kind == 0 and member.node.has_ready():
             ready = member.node.ready()
-            self._look_at(member, ready)
+            self._check_ready(member, ready)
             for message in ready.messages:
                 if message.to == LOCAL_APPEND_THREAD or message.to == LOCAL_APPLY_THREAD:
                     append = message.type == MSG_STORAGE_APPEND
@@ -398,7 +398,7 @@ class World:
         if state is not None:
             member.storage.set_hard_state(state)
 
-    def _look_at(self, member: Member, ready: Ready) -> None:
+    def _check_ready(self, member: Member, ready: Ready) -> None:
         log = member.node.raft.log
         for entry in ready.entries:
             previous = log.term(entry.index - 1)
@@ -406,10 +406,10 @@ class World:
             same = known[:2] == (entry.type, entry.data) and (previous < 0 or known[2] in (previous, -1))
             require(same, f"log matching: {entry!r} after {previous}, but {known}")
         for state in ready.read_states:
-            asked = self.reads.pop(state.context, None)
-            if asked is not None:
+            required = self.reads.pop(state.context, None)
+            if required is not None:
                 self.answered_reads += 1
-                require(state.index >= asked, f"stale read at {state.index}, {asked} was committed")
+                require(state.index >= required, f"stale read at {state.index}, {required} was committed")
 
     def _apply(self, member: Member, entries: list[Entry]) -> None:
         for entry in entries:
@@ -466,15 +466,15 @@ class World:
             require(term is None or log.term(index) == term, f"leader {member.id} lacks committed {index}/{term}")
 
     def _check_quorum_has(self, leader: Member, index: int, term: int) -> None:
-        # Whoever counts towards a commit has the entry on disk.
+        # A quorum must have the entry on disk before it is committed.
         have: dict[int, bool] = {}
         for member in self.members.values():
             disk = member.disk
-            place = index - disk.snapshot.index - 1
-            if place < 0:
+            position = index - disk.snapshot.index - 1
+            if position < 0:
                 have[member.id] = not disk.snapshot.is_empty()
             else:
-                have[member.id] = place < len(disk.entries) and disk.entries[place].term >= term
+                have[member.id] = position < len(disk.entries) and disk.entries[position].term >= term
         config = leader.node.raft.tracker.config
         require(joint_vote(config.voters, config.outgoing, have) == VOTE_WON, f"{index}/{term} committed unsynced")
 
@@ -541,7 +541,7 @@ class World:
             pass
 
     def change_configuration(self, member: Member) -> None:
-        # Only changes that the present configuration allows: an impossible one in the log is fatal by contract.
+        # Propose only changes that are valid in the current configuration, because applying an invalid change is fatal.
         rng = self.rng
         raft = member.node.raft
         if raft.role != LEADER:
@@ -573,7 +573,7 @@ class World:
             pass
 
     def checkpoint(self, member: Member) -> None:
-        # A snapshot on disk, and the log in memory cut, as a server does between two Readys.
+        # Save a snapshot and compact the in-memory log, as a server does between two Ready batches.
         if member.ready is not None or member.append_work or member.apply_work:
             return
         disk, storage = member.disk, member.storage
@@ -591,16 +591,16 @@ class World:
             storage.compact(self.rng.randrange(low, stable + 1))
 
     def fault(self) -> None:
-        """Change what is broken: a random partition, one around a leader, members that are not heard, or nothing."""
+        """Pick the next network fault: a random partition, a partitioned leader, one-way message loss, or none."""
         rng = self.rng
         roll = rng.random()
-        self.cut = set()
+        self.partition = set()
         self.mute = set()
         leader = self._leader()
         if roll < 0.25:
-            self.cut = {member for member in self.members if rng.random() < 0.5}
+            self.partition = {member for member in self.members if rng.random() < 0.5}
         elif roll < 0.5 and leader is not None:
-            self.cut = {leader.id, *[member for member in self.members if rng.random() < 0.2]}
+            self.partition = {leader.id, *[member for member in self.members if rng.random() < 0.2]}
         elif roll < 0.7:
             self.mute = {member for member in self.members if rng.random() < 0.4}
 
@@ -613,14 +613,14 @@ class World:
     # -- healing
 
     def heal(self) -> None:
-        """End all faults; within a bounded time there must be a leader, a new commit, and agreement.
+        """End all faults, and require a leader, a new commit and convergence within a bounded time.
 
-        One case is excused, and counted as `stuck`: etcd's raft, and so ours, switches configurations when the change
-        is known to be committed, not when it is in the log. A leader that removes itself and stops to lead (stepping
-        down, or crashing) before the others know may leave them counting its vote, which it refuses to those whose
-        logs lack the tail that it never replicated. Of safety nothing is excused.
+        One liveness failure is tolerated, and counted as `stuck`. As in etcd, a configuration takes effect when it is
+        committed, not when it is appended. If a leader removes itself and steps down or crashes before the others learn
+        of the commit, they still need its vote, which it refuses if its log is longer. Safety violations are never
+        tolerated.
         """
-        self.cut = set()
+        self.partition = set()
         self.mute = set()
         self.loss = self.duplication = self.crashes = self.conf_changes = self.compactions = 0.0
         self.max_delay = 1
@@ -660,15 +660,15 @@ class World:
                 if self.rng.random() < 0.25:
                     member.node.tick()
                     self.check(member)
-        self._stop_outsiders()
+        self._stop_removed_members()
 
-    def _stop_outsiders(self) -> None:
-        # A member that was removed without learning of it asks for votes for ever, unless everybody pre-votes; etcd
-        # tells it so and it stops. Whoever has applied most knows who belongs to the group. But as long as one of
-        # those still counts an outsider's vote, it may be needed.
-        wisest = max(self.members.values(), key=lambda member: member.applied)
-        needed = set(wisest.node.raft.tracker.ids)
-        for id in wisest.node.raft.tracker.ids:
+    def _stop_removed_members(self) -> None:
+        # Without pre-vote, a member that has not learned of its removal campaigns forever, so etcd makes it exit. Take
+        # the membership from the member with the highest applied index, but keep a removed member running while any
+        # current member still counts its vote.
+        most_applied = max(self.members.values(), key=lambda member: member.applied)
+        needed = set(most_applied.node.raft.tracker.ids)
+        for id in most_applied.node.raft.tracker.ids:
             needed.update(self.members[id].node.raft.tracker.ids)
         for member in self.members.values():
             if member.id in needed and not member.running:
@@ -690,12 +690,12 @@ class World:
         return True
 
 
-def run(seed: int, steps: int, thrifty: bool = False) -> World:
-    """Run one seed to its end; raises Violation."""
-    world = World(seed, thrifty)
-    world.chaos(steps)
-    world.heal()
-    return world
+def run(seed: int, steps: int, thrifty: bool = False) -> Simulation:
+    """Run the simulation for one seed. Raises Violation if an invariant fails."""
+    simulation = Simulation(seed, thrifty)
+    simulation.chaos(steps)
+    simulation.heal()
+    return simulation
 
 
 def main(argv: list[str]) -> int:
@@ -704,16 +704,16 @@ def main(argv: list[str]) -> int:
     totals: dict[str, int] = {}
     for seed in range(first, first + count):
         try:
-            world = run(seed, steps, thrifty=seed % 2 == 1)
+            simulation = run(seed, steps, thrifty=seed % 2 == 1)
         except BaseException:
             print(f"seed {seed}, {steps} steps", file=sys.stderr)
             raise
         counts = {
-            "elections": world.elections,
-            "commits": world.commit_max,
-            "reads": world.answered_reads,
-            "snapshots": world.snapshots,
-            "stuck": int(world.stuck),
+            "elections": simulation.elections,
+            "commits": simulation.commit_max,
+            "reads": simulation.answered_reads,
+            "snapshots": simulation.snapshots,
+            "stuck": int(simulation.stuck),
         }
         totals = {name: totals.get(name, 0) + value for name, value in counts.items()}
     print(f"{count} seeds: " + ", ".join([f"{value} {name}" for name, value in totals.items()]))

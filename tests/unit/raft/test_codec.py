@@ -75,7 +75,7 @@ def message_pb(message: Message) -> pb.Message:
 
 
 @given(ENTRIES)
-def test_entry_is_what_protobuf_writes(entry: Entry) -> None:
+def test_entry_encoding_matches_protobuf(entry: Entry) -> None:
     data = codec.encode_entry(entry)
     assert data == entry_pb(entry).SerializeToString()
     assert len(data) == codec.entry_size(entry)
@@ -83,14 +83,14 @@ def test_entry_is_what_protobuf_writes(entry: Entry) -> None:
 
 
 @given(U64, U64, U64)
-def test_hard_state_is_what_protobuf_writes(term: int, vote: int, commit: int) -> None:
+def test_hard_state_encoding_matches_protobuf(term: int, vote: int, commit: int) -> None:
     data = codec.encode_hard_state(HardState(term, vote, commit))
     assert data == pb.HardState(term=term, vote=vote, commit=commit).SerializeToString()
     assert codec.decode_hard_state(data).same(HardState(term, vote, commit))
 
 
 @given(SNAPSHOTS)
-def test_snapshot_is_what_protobuf_writes(snapshot: Snapshot) -> None:
+def test_snapshot_encoding_matches_protobuf(snapshot: Snapshot) -> None:
     data = codec.encode_snapshot(snapshot)
     assert data == snapshot_pb(snapshot).SerializeToString()
     assert repr(codec.decode_snapshot(data)) == repr(snapshot)
@@ -101,14 +101,14 @@ def test_snapshot_is_what_protobuf_writes(snapshot: Snapshot) -> None:
 
 @settings(max_examples=200)
 @given(MESSAGES)
-def test_message_is_what_protobuf_writes(message: Message) -> None:
+def test_message_encoding_matches_protobuf(message: Message) -> None:
     data = codec.encode_message(message)
     assert data == message_pb(message).SerializeToString()
     assert codec.encode_message(codec.decode_message(data)) == data
 
 
 @given(CHANGES)
-def test_conf_change_is_what_protobuf_writes(change: ConfChange) -> None:
+def test_conf_change_encoding_matches_protobuf(change: ConfChange) -> None:
     data = codec.encode_conf_change(change)
     expected = pb.ConfChange(id=change.id, type=change.type, node_id=change.node_id, context=change.context)
     assert data == expected.SerializeToString()
@@ -116,7 +116,7 @@ def test_conf_change_is_what_protobuf_writes(change: ConfChange) -> None:
 
 
 @given(CHANGES_V2)
-def test_conf_change_v2_is_what_protobuf_writes(change: ConfChangeV2) -> None:
+def test_conf_change_v2_encoding_matches_protobuf(change: ConfChangeV2) -> None:
     data = codec.encode_conf_change_v2(change)
     steps = [pb.ConfChangeSingle(type=single.type, node_id=single.node_id) for single in change.changes]
     expected = pb.ConfChangeV2(transition=change.transition, changes=steps, context=change.context)
@@ -124,11 +124,11 @@ def test_conf_change_v2_is_what_protobuf_writes(change: ConfChangeV2) -> None:
     assert repr(codec.decode_conf_change_v2(data)) == repr(change)
 
 
-def test_the_example_of_the_docstring() -> None:
+def test_docstring_example_encodes_as_documented() -> None:
     assert codec.encode_entry(Entry(1, 1, 1, b"\x08\x00")).hex(" ") == "08 01 10 01 18 01 22 02 08 00"
 
 
-def test_an_entry_that_real_etcd_wrote() -> None:
+def test_entry_encoding_matches_an_upstream_etcd_wal() -> None:
     # The first entry of a new member's log, from a dissected WAL of 3.5.1: the ConfChange that adds the member itself.
     context = b'{"id":10945563741364682675,"peerURLs":["http://127.0.0.1:24701"],"name":"m1"}'
     member = 0x97E6743B0E6FFFB3
@@ -145,8 +145,8 @@ def test_an_absent_byte_field_differs_from_an_empty_one() -> None:
     assert codec.decode_entry(bytes.fromhex("0800100118022200")).data == b""
 
 
-def test_a_message_of_an_older_writer_carries_an_empty_snapshot() -> None:
-    # Before 3.6 the snapshot could not be nil: 12 06 are the metadata, 0a 02 28 00 an empty ConfState.
+def test_message_from_etcd_before_3_6_decodes_with_an_empty_snapshot() -> None:
+    # Before etcd 3.6 the snapshot field could not be nil, so every message has an empty snapshot.
     old = bytes.fromhex("08081001180220032800300040004a0a1208" + "0a022800" + "10001800" + "50005800")
     message = codec.decode_message(old)
     assert message.snapshot is not None
@@ -154,13 +154,13 @@ def test_a_message_of_an_older_writer_carries_an_empty_snapshot() -> None:
     assert (message.type, message.to, message.frm, message.term) == (8, 1, 2, 3)
 
 
-def test_what_a_newer_writer_leaves_out_is_zero() -> None:
+def test_omitted_fields_decode_as_zero() -> None:
     message = codec.decode_message(pb.Message(type=3, entries=[pb.Entry(Index=7)]).SerializeToString())
     assert (message.type, message.term, message.entries[0].index, message.entries[0].term) == (3, 0, 7, 0)
     assert codec.decode_message(b"").type == 0
 
 
-def test_unknown_fields_and_packed_lists_are_taken() -> None:
+def test_unknown_fields_and_packed_lists_are_accepted() -> None:
     unknown = bytes.fromhex("a006 01a106 0102030405060708a206 03616263a506 01020304a306 0801 a406")
     state = codec.decode_conf_state(unknown + bytes.fromhex("0a03010203") + unknown + b"\x08\x04")
     assert state.voters == [1, 2, 3, 4]
@@ -169,13 +169,13 @@ def test_unknown_fields_and_packed_lists_are_taken() -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        "08",  # no value
+        "08",  # a tag without a value
         "0880",  # unfinished varint
-        "08" + "ff" * 10 + "01",  # eleven bytes
+        "08" + "ff" * 10 + "01",  # a varint of eleven bytes
         "22ff01",  # length past the end
         "22ffffffffffffffffff01",  # length 2**64-1
-        "2000",  # data as a number
-        "0a00",  # type as bytes
+        "2000",  # the Data field with the varint wire type
+        "0a00",  # the Type field with the bytes wire type
         "0000",  # field number 0
         "a706",  # wire type 7
         "a406",  # end of a group that never began
@@ -199,7 +199,7 @@ def test_deep_nesting_is_a_value_error() -> None:
 
 @settings(max_examples=300)
 @given(MESSAGES, st.integers(0, 200), st.binary(min_size=1, max_size=3))
-def test_damaged_messages_decode_or_raise_value_error(message: Message, place: int, noise: bytes) -> None:
+def test_corrupt_messages_decode_or_raise_value_error(message: Message, place: int, noise: bytes) -> None:
     data = bytearray(codec.encode_message(message))
     place %= len(data)
     data[place : place + len(noise)] = noise

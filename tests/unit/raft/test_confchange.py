@@ -1,4 +1,4 @@
-"""Configuration changes against a model of plain sets, and progress and inflights against their definitions."""
+"""Raft configuration changes, follower progress and in-flight tracking, compared with simple reference models."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def model(voters: set[int], learners: set[int], changes: list[ConfChangeSingle])
     return voters, learners
 
 
-def test_a_joint_change_ends_where_plain_sets_end() -> None:
+def test_joint_consensus_change_matches_set_based_model() -> None:
     rng = random.Random(5)
     for _ in range(400):
         tracker = Tracker(10, 0)
@@ -78,14 +78,14 @@ def check_joint(changer: Changer, before: set[int], after: set[int]) -> None:
 
 
 def check_restored(tracker: Tracker) -> None:
-    # What is stored in a snapshot comes back as the same configuration, with a progress for each member.
+    # Restoring a snapshot's ConfState must give the same configuration, with a Progress for each member.
     state = tracker.config.conf_state()
     config, progress = confchange.restore(Tracker(10, 0), 10, state)
     assert config.describe() == tracker.config.describe()
     assert {m: p.is_learner for m, p in progress.items()} == {m: p.is_learner for m, p in tracker.progress.items()}
 
 
-def test_a_simple_change_is_the_joint_one_or_refused() -> None:
+def test_simple_conf_change_may_alter_at_most_one_voter() -> None:
     rng = random.Random(6)
     for _ in range(1000):
         tracker = Tracker(10, 0)
@@ -143,33 +143,33 @@ def test_impossible_configurations_are_refused(state: ConfState) -> None:
         confchange.restore(Tracker(10, 0), 1, state)
 
 
-def test_inflights_against_a_queue() -> None:
+def test_inflights_match_a_reference_queue() -> None:
     rng = random.Random(7)
     for _ in range(200):
         count, size = rng.randrange(1, 9), rng.choice([0, 50])
         inflights = Inflights(count, size)
-        twin: deque[tuple[int, int]] = deque()
+        reference: deque[tuple[int, int]] = deque()
         index = 0
         for _ in range(100):
             if rng.random() < 0.5 and not inflights.full():
                 index += rng.randrange(1, 4)
                 inflights.add(index, 20)
-                twin.append((index, 20))
+                reference.append((index, 20))
             elif rng.random() < 0.05:
                 inflights.reset()
-                twin.clear()
+                reference.clear()
             else:
                 to = rng.randrange(index + 2)
                 inflights.free_to(to)
-                while twin and twin[0][0] <= to:
-                    twin.popleft()
-            assert inflights.count() == len(twin)
-            full = len(twin) >= count or (size > 0 and sum(item[1] for item in twin) >= size)
+                while reference and reference[0][0] <= to:
+                    reference.popleft()
+            assert inflights.count() == len(reference)
+            full = len(reference) >= count or (size > 0 and sum(item[1] for item in reference) >= size)
             assert inflights.full() == full
 
 
-def test_a_snapshot_in_progress_ends_in_probe_behind_it() -> None:
-    # Checklist 32: on success the next probe is behind the snapshot, on failure behind what is known to match.
+def test_follower_returns_to_probe_state_after_a_snapshot() -> None:
+    # The next probe starts after the snapshot on success, and after the match index on failure.
     progress = Progress(3, 4, Inflights(5, NO_LIMIT), False, True)
     progress.become_snapshot(10)
     assert progress.is_paused()
@@ -195,7 +195,7 @@ def test_a_snapshot_in_progress_ends_in_probe_behind_it() -> None:
         ("probe", 0, 2, 1, 0, True, 1),
     ],
 )
-def test_rejections(
+def test_rejected_append_lowers_next_index_unless_stale(
     state: str, match: int, next_index: int, rejected: int, hint: int, decreased: bool, after: int
 ) -> None:
     progress = Progress(match, next_index, Inflights(5, NO_LIMIT), False, True)
@@ -207,7 +207,7 @@ def test_rejections(
 
 
 def test_a_configuration_is_logged_with_decimal_ids() -> None:
-    """Everything else that raft logs has them in hexadecimal; etcd's MajorityConfig.String does not."""
+    """etcd's MajorityConfig.String prints decimal IDs, although all other Raft log lines use hexadecimal."""
     config = Configuration()
     config.voters, config.learners = [7616583982444832909, 2**64 - 1], [10]
     assert config.describe() == "voters=(7616583982444832909 18446744073709551615) learners=(10)"

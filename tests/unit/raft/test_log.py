@@ -14,7 +14,7 @@ from quorate.raft.types import NO_LIMIT, ConfState, Entry, Snapshot
 
 
 def entries(first: int, *terms: int) -> list[Entry]:
-    return [Entry(0, term, first + place, b"x" * (place % 7)) for place, term in enumerate(terms)]
+    return [Entry(0, term, first + position, b"x" * (position % 7)) for position, term in enumerate(terms)]
 
 
 def ids(found: list[Entry]) -> list[tuple[int, int]]:
@@ -43,13 +43,13 @@ def test_storage_knows_the_term_before_its_first_entry() -> None:
 @pytest.mark.parametrize(
     ("new", "expected"),
     [
-        (entries(1, 1, 1), [(3, 3), (4, 4), (5, 5)]),  # all compacted
-        (entries(3, 3, 4, 5), [(3, 3), (4, 4), (5, 5)]),  # the same
-        (entries(3, 3, 6, 6), [(3, 3), (4, 6), (5, 6)]),  # a conflict
-        (entries(3, 3, 4, 5, 5), [(3, 3), (4, 4), (5, 5), (6, 5)]),  # more
-        (entries(1, 1, 1, 5), [(3, 5)]),  # some compacted, the tail cut
-        (entries(4, 5), [(3, 3), (4, 5)]),  # the tail cut
-        (entries(6, 5), [(3, 3), (4, 4), (5, 5), (6, 5)]),  # behind
+        (entries(1, 1, 1), [(3, 3), (4, 4), (5, 5)]),  # all new entries are already compacted
+        (entries(3, 3, 4, 5), [(3, 3), (4, 4), (5, 5)]),  # identical to the stored entries
+        (entries(3, 3, 6, 6), [(3, 3), (4, 6), (5, 6)]),  # conflicts with the stored entries from index 4
+        (entries(3, 3, 4, 5, 5), [(3, 3), (4, 4), (5, 5), (6, 5)]),  # overlaps and extends the log
+        (entries(1, 1, 1, 5), [(3, 5)]),  # partly compacted; truncates the log
+        (entries(4, 5), [(3, 3), (4, 5)]),  # truncates the log
+        (entries(6, 5), [(3, 3), (4, 4), (5, 5), (6, 5)]),  # directly after the last entry
     ],
 )
 def test_storage_append_overwrites(new: list[Entry], expected: list[tuple[int, int]]) -> None:
@@ -58,7 +58,7 @@ def test_storage_append_overwrites(new: list[Entry], expected: list[tuple[int, i
     assert ids(storage.entries(3, storage.last_index() + 1, NO_LIMIT)) == expected
 
 
-def test_storage_append_leaves_no_gap() -> None:
+def test_storage_rejects_an_append_that_would_leave_a_gap() -> None:
     with pytest.raises(AssertionError, match="missing log entry"):
         stored(1, 1).append(entries(4, 1))
 
@@ -91,7 +91,7 @@ def test_compacting_a_large_log_keeps_the_rest() -> None:
     assert ids(storage.entries(100_001, 100_003, NO_LIMIT)) == [(100_001, 1), (100_002, 1)]
 
 
-def test_limits_count_encoded_bytes_and_let_one_entry_through() -> None:
+def test_size_limit_counts_encoded_bytes_and_allows_at_least_one_entry() -> None:
     found = entries(1, 1, 1, 1, 1)
     sizes = [entry_size(entry) for entry in found]
     assert len(limited(found, 0, 4, 0)) == 1
@@ -104,8 +104,8 @@ def test_limits_count_encoded_bytes_and_let_one_entry_through() -> None:
 # -------------------------------------------------------------------------------- the log
 
 
-class Twin:
-    """A log that is one list, from index 1 on."""
+class ModelLog:
+    """A reference model of the Raft log: a list of terms, starting at index 1."""
 
     def __init__(self) -> None:
         self.terms: list[int] = []
@@ -117,38 +117,38 @@ class Twin:
     def maybe_append(self, index: int, term: int, new: list[int], commit: int) -> int:
         if index > len(self.terms) or (index and self.term(index) != term):
             return -1
-        for place, value in enumerate(new):
-            at = index + place
+        for position, value in enumerate(new):
+            at = index + position
             if at >= len(self.terms) or self.terms[at] != value:
-                self.terms[at:] = new[place:]
+                self.terms[at:] = new[position:]
                 break
         self.committed = max(self.committed, min(commit, index + len(new)))
         return index + len(new)
 
 
-def test_the_log_against_its_twin() -> None:
+def test_raft_log_matches_reference_model() -> None:
     rng = random.Random(4)
     for _ in range(150):
         storage = MemoryStorage()
         log = Log(storage, rng.choice([20, 60, NO_LIMIT]), Logger())
-        twin = Twin()
+        model = ModelLog()
         term = 1
         for _ in range(80):
             term += rng.random() < 0.1
-            move(rng, log, storage, twin, term)
-            compare(rng, log, twin)
+            random_operation(rng, log, storage, model, term)
+            compare(rng, log, model)
 
 
-def move(rng: random.Random, log: Log, storage: MemoryStorage, twin: Twin, term: int) -> None:
-    last = len(twin.terms)
+def random_operation(rng: random.Random, log: Log, storage: MemoryStorage, model: ModelLog, term: int) -> None:
+    last = len(model.terms)
     roll = rng.random()
     if roll < 0.4:
-        index = rng.randint(twin.committed, last)
-        new = [rng.randint(max(twin.term(index), 1), term) for _ in range(rng.randrange(4))]
+        index = rng.randint(model.committed, last)
+        new = [rng.randint(max(model.term(index), 1), term) for _ in range(rng.randrange(4))]
         new.sort()
         commit = rng.randint(0, last + 2)
-        expected = twin.maybe_append(index, twin.term(index), new, commit)
-        assert log.maybe_append(index, twin.term(index), entries(index + 1, *new), commit) == expected
+        expected = model.maybe_append(index, model.term(index), new, commit)
+        assert log.maybe_append(index, model.term(index), entries(index + 1, *new), commit) == expected
     elif roll < 0.5:
         assert log.maybe_append(last + 1, term, entries(last + 2, term), last) == -1
         assert log.maybe_append(last, term + 1, [], last) == -1
@@ -171,15 +171,15 @@ def move(rng: random.Random, log: Log, storage: MemoryStorage, twin: Twin, term:
         storage.compact(rng.randint(storage.first_index(), min(log.applied, storage.last_index())))
 
 
-def compare(rng: random.Random, log: Log, twin: Twin) -> None:
+def compare(rng: random.Random, log: Log, model: ModelLog) -> None:
     first = log.first_index()
-    assert log.last_index() == len(twin.terms)
-    assert log.committed == twin.committed
-    for index in range(first, len(twin.terms) + 1):
-        assert log.term(index) == twin.term(index)
-    low = rng.randint(first, len(twin.terms) + 1)
-    high = rng.randint(low, len(twin.terms) + 1)
-    assert ids(log.slice(low, high, NO_LIMIT)) == [(index, twin.term(index)) for index in range(low, high)]
+    assert log.last_index() == len(model.terms)
+    assert log.committed == model.committed
+    for index in range(first, len(model.terms) + 1):
+        assert log.term(index) == model.term(index)
+    low = rng.randint(first, len(model.terms) + 1)
+    high = rng.randint(low, len(model.terms) + 1)
+    assert ids(log.slice(low, high, NO_LIMIT)) == [(index, model.term(index)) for index in range(low, high)]
     limit = rng.randrange(60)
     some = log.slice(low, high, limit)
     assert ids(some) == ids(log.slice(low, high, NO_LIMIT))[: len(some)]
@@ -188,7 +188,7 @@ def compare(rng: random.Random, log: Log, twin: Twin) -> None:
     assert len(some) == min(max(fit, 1), len(sizes))
 
 
-def test_reading_below_the_first_index_says_so() -> None:
+def test_reading_below_the_first_index_raises_compacted() -> None:
     log = Log(stored(1, 1, 1, offset=4), NO_LIMIT, Logger())
     with pytest.raises(CompactedError):
         log.slice(4, 6, NO_LIMIT)
@@ -198,7 +198,7 @@ def test_reading_below_the_first_index_says_so() -> None:
 @pytest.mark.parametrize(
     ("index", "term", "expected"),
     [
-        # The leader's log 1 1 1 5 5 5 against hints; the last entry at or below the index with no higher term.
+        # The log has the terms 1 1 1 5 5 5. Expect the last entry whose index and term do not exceed the given ones.
         (6, 4, (3, 1)),
         (6, 5, (6, 5)),
         (2, 9, (2, 1)),
@@ -206,14 +206,16 @@ def test_reading_below_the_first_index_says_so() -> None:
         (3, 0, (0, 0)),
     ],
 )
-def test_find_conflict_by_term(index: int, term: int, expected: tuple[int, int]) -> None:
+def test_find_conflict_by_term_returns_the_last_possible_match(
+    index: int, term: int, expected: tuple[int, int]
+) -> None:
     log = Log(stored(1, 1, 1, 5, 5, 5), NO_LIMIT, Logger())
     found = log.find_conflict_by_term(index, term)
     assert found == expected
 
 
-def test_a_report_about_replaced_entries_is_ignored() -> None:
-    # What was handed out as 3/1 is replaced by 3/2 before it is reported as stored.
+def test_stable_to_ignores_entries_that_were_overwritten() -> None:
+    # Entry 3 of term 1 is replaced by entry 3 of term 2 before storage confirms the write.
     log = Log(stored(1, 1), NO_LIMIT, Logger())
     log.append(entries(3, 1, 1))
     log.accept_unstable()
@@ -227,7 +229,7 @@ def test_a_report_about_replaced_entries_is_ignored() -> None:
     assert (log.offset, log.unstable) == (4, [])
 
 
-def test_entries_that_were_replaced_while_being_written_are_handed_out_again() -> None:
+def test_entries_overwritten_during_a_write_are_persisted_again() -> None:
     log = Log(stored(1, 1), NO_LIMIT, Logger())
     log.append(entries(3, 1, 1, 1))
     log.accept_unstable()
@@ -239,7 +241,7 @@ def test_entries_that_were_replaced_while_being_written_are_handed_out_again() -
     assert ids(log.next_unstable()) == [(4, 2), (5, 2)]
 
 
-def test_a_snapshot_hides_the_storage_until_it_is_stored() -> None:
+def test_unstable_snapshot_takes_precedence_over_stored_entries() -> None:
     storage = stored(1, 1, 1)
     log = Log(storage, NO_LIMIT, Logger())
     log.restore(Snapshot(b"s", 9, 4, ConfState([1])))

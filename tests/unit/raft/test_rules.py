@@ -1,6 +1,6 @@
 """Raft rules that etcd-io/raft's scripts do not cover.
 
-Each test cites the section of the paper (P) or thesis (T), or the etcd behaviour, that it checks.
+Each test cites the section of the Raft paper or of Ongaro's thesis, or the etcd behaviour, that it checks.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def follower(*terms: int, term: int = 0, commit: int = 1, voters: int = 3, **opt
 
 
 def leader(*terms: int, term: int = 1, voters: int = 3, **options: object) -> Member:
-    """Member 1 leads term `term`+1; its followers have not answered yet."""
+    """Return member 1 as the leader of `term` + 1, before any follower has acknowledged an append."""
     member = follower(*terms, term=term, voters=voters, **options)
     member.node.campaign()
     member.work()
@@ -73,10 +73,10 @@ def of_type(messages: list[Message], kind: int) -> list[Message]:
     return [message for message in messages if message.type == kind]
 
 
-# -------------------------------------------------------------------------------- terms (P 5.1)
+# -- terms (Raft paper 5.1)
 
 
-def test_a_higher_term_makes_a_follower_and_only_leaders_messages_name_the_leader() -> None:
+def test_higher_term_forces_step_down_and_only_leader_messages_set_the_leader_id() -> None:
     member = leader()
     member.step(Message(MSG_APP_RESP, to=1, frm=2, term=9))
     assert (member.raft.role, member.raft.term, member.raft.lead, member.raft.vote) == (FOLLOWER, 9, 0, 0)
@@ -84,37 +84,37 @@ def test_a_higher_term_makes_a_follower_and_only_leaders_messages_name_the_leade
     assert (member.raft.term, member.raft.lead) == (10, 3)
 
 
-def test_a_pre_vote_of_a_higher_term_changes_nothing_and_a_grant_carries_its_term() -> None:
+def test_granting_a_pre_vote_echoes_its_term_without_changing_local_state() -> None:
     member = follower(term=3)
-    (answer,) = member.step(Message(MSG_PRE_VOTE, to=1, frm=2, term=9, index=9, log_term=3))
-    assert (answer.type, answer.term, answer.reject) == (MSG_PRE_VOTE_RESP, 9, False)
+    (response,) = member.step(Message(MSG_PRE_VOTE, to=1, frm=2, term=9, index=9, log_term=3))
+    assert (response.type, response.term, response.reject) == (MSG_PRE_VOTE_RESP, 9, False)
     assert (member.raft.term, member.raft.vote) == (3, 0)
 
 
-def test_a_rejection_carries_the_own_term() -> None:
+def test_pre_vote_rejection_carries_the_local_term() -> None:
     member = follower(5, term=5)
-    (answer,) = member.step(Message(MSG_PRE_VOTE, to=1, frm=2, term=9, index=9, log_term=4))
-    assert (answer.term, answer.reject) == (5, True)
+    (response,) = member.step(Message(MSG_PRE_VOTE, to=1, frm=2, term=9, index=9, log_term=4))
+    assert (response.term, response.reject) == (5, True)
 
 
-def test_an_old_leader_is_told_the_term_when_votes_are_guarded() -> None:
+def test_stale_leader_is_sent_the_current_term_with_pre_vote_or_check_quorum() -> None:
     for option in ({"pre_vote": True}, {"check_quorum": True}, {}):
         member = follower(term=5, **option)
-        answers = member.step(Message(MSG_APP, to=1, frm=2, term=4, index=1, log_term=1))
-        assert [(m.type, m.term, m.index) for m in answers] == ([(MSG_APP_RESP, 5, 0)] if option else [])
+        responses = member.step(Message(MSG_APP, to=1, frm=2, term=4, index=1, log_term=1))
+        assert [(m.type, m.term, m.index) for m in responses] == ([(MSG_APP_RESP, 5, 0)] if option else [])
 
 
 def test_an_old_pre_vote_is_rejected_and_other_old_messages_ignored() -> None:
     member = follower(term=5)
-    (answer,) = member.step(Message(MSG_PRE_VOTE, to=1, frm=2, term=4, index=9, log_term=9))
-    assert (answer.reject, answer.term) == (True, 5)
+    (response,) = member.step(Message(MSG_PRE_VOTE, to=1, frm=2, term=4, index=9, log_term=9))
+    assert (response.reject, response.term) == (True, 5)
     assert member.step(Message(MSG_VOTE, to=1, frm=2, term=4, index=9, log_term=9)) == []
 
 
-# -------------------------------------------------------------------------------- votes (P 5.2, 5.4.1)
+# -- votes (Raft paper 5.2, 5.4.1)
 
 
-def test_one_vote_a_term_first_come_first_served() -> None:
+def test_member_votes_only_for_the_first_candidate_of_a_term() -> None:
     member = follower(term=1)
     (first,) = member.step(Message(MSG_VOTE, to=1, frm=2, term=2, index=1, log_term=1))
     (second,) = member.step(Message(MSG_VOTE, to=1, frm=3, term=2, index=1, log_term=1))
@@ -126,14 +126,14 @@ def test_one_vote_a_term_first_come_first_served() -> None:
     ("log_term", "index", "granted"),
     [(1, 9, False), (2, 2, False), (2, 3, True), (2, 4, True), (3, 1, True)],
 )
-def test_a_vote_needs_a_log_as_complete(log_term: int, index: int, granted: bool) -> None:
+def test_vote_is_granted_only_if_the_candidate_log_is_up_to_date(log_term: int, index: int, granted: bool) -> None:
     member = follower(1, 2, term=2)
-    (answer,) = member.step(Message(MSG_VOTE, to=1, frm=2, term=3, index=index, log_term=log_term))
-    assert answer.reject is not granted
+    (response,) = member.step(Message(MSG_VOTE, to=1, frm=2, term=3, index=index, log_term=log_term))
+    assert response.reject is not granted
 
 
-def test_a_vote_leaves_only_after_it_is_stored() -> None:
-    # P 5.1, T 3.8: currentTerm and votedFor are updated on stable storage before responding.
+def test_vote_is_sent_only_after_it_is_persisted() -> None:
+    # Raft paper 5.1, Raft thesis 3.8: currentTerm and votedFor are updated on stable storage before responding.
     member = follower(term=1)
     member.node.step(Message(MSG_VOTE, to=1, frm=2, term=2, index=1, log_term=1))
     ready = member.node.ready()
@@ -152,7 +152,7 @@ def test_a_candidates_own_vote_counts_after_it_is_stored() -> None:
     assert member.raft.role == LEADER
 
 
-def test_a_real_vote_restarts_the_election_timer_and_a_pre_vote_does_not() -> None:
+def test_vote_resets_the_election_timer_but_pre_vote_does_not() -> None:
     member = follower(term=1)
     for _ in range(5):
         member.node.tick()
@@ -163,18 +163,18 @@ def test_a_real_vote_restarts_the_election_timer_and_a_pre_vote_does_not() -> No
 
 
 def test_a_leader_that_is_alive_keeps_others_from_being_elected() -> None:
-    # T 4.2.3: a request with a higher term is ignored within an election timeout of hearing from a leader.
+    # Raft thesis 4.2.3: a request with a higher term is ignored within an election timeout of hearing from a leader.
     member = follower(term=1, check_quorum=True)
     member.step(Message(MSG_HEARTBEAT, to=1, frm=3, term=1))
     request = Message(MSG_VOTE, to=1, frm=2, term=9, index=9, log_term=9)
     assert member.step(request) == []
     assert member.raft.term == 1
     request.context = b"CampaignTransfer"
-    (answer,) = member.step(request)
-    assert (answer.reject, member.raft.term) == (False, 9)
+    (response,) = member.step(request)
+    assert (response.reject, member.raft.term) == (False, 9)
 
 
-def test_votes_of_the_other_kind_do_not_count() -> None:
+def test_votes_and_pre_votes_are_counted_separately() -> None:
     member = follower(term=1, pre_vote=True)
     member.node.campaign()
     member.work()
@@ -187,7 +187,7 @@ def test_votes_of_the_other_kind_do_not_count() -> None:
     assert member.raft.role == CANDIDATE
 
 
-def test_a_ballot_counts_once() -> None:
+def test_duplicate_vote_counts_once() -> None:
     member = follower(voters=5)
     member.node.campaign()
     member.work()
@@ -198,7 +198,7 @@ def test_a_ballot_counts_once() -> None:
     assert member.raft.role == LEADER
 
 
-def test_a_lost_election_ends_in_the_same_term() -> None:
+def test_candidate_that_loses_becomes_follower_in_the_same_term() -> None:
     member = follower()
     member.node.campaign()
     member.work()
@@ -208,7 +208,7 @@ def test_a_lost_election_ends_in_the_same_term() -> None:
 
 
 def test_election_timeouts_are_spread_by_the_injected_randomness() -> None:
-    # P 5.2: chosen from [timeout, 2 * timeout) at each change of role or term.
+    # Raft paper 5.2: the timeout is drawn from [timeout, 2 * timeout) at each change of role or term.
     draws = [0, 4, 9]
     storage = storage_with([], [1, 2, 3])
     member = Member.__new__(Member)
@@ -238,13 +238,13 @@ def test_no_campaign_while_a_configuration_change_is_committed_and_not_applied()
     assert member.raft.tracker.config.voters == [1, 2, 3, 4]
 
 
-def test_strangers_learners_and_those_who_await_a_snapshot_do_not_campaign() -> None:
-    stranger = Member(9, storage_with([], [1, 2, 3]))
+def test_non_members_learners_and_members_restoring_a_snapshot_do_not_campaign() -> None:
+    non_member = Member(9, storage_with([], [1, 2, 3]))
     learner = Member(9, storage_with([], [1, 2, 3], learners=[9]))
     restoring = follower()
     snapshot = Snapshot(None, 7, 1, ConfState([1, 2, 3]))
     restoring.node.step(Message(MSG_SNAP, to=1, frm=2, term=1, snapshot=snapshot))
-    for member in (stranger, learner, restoring):
+    for member in (non_member, learner, restoring):
         member.node.campaign()
         assert member.raft.role == FOLLOWER
     restoring.work()
@@ -252,25 +252,25 @@ def test_strangers_learners_and_those_who_await_a_snapshot_do_not_campaign() -> 
     assert restoring.raft.role == CANDIDATE
 
 
-def test_timeout_now_skips_the_pre_vote_and_marks_its_requests() -> None:
-    # T 3.10.
+def test_timeout_now_skips_pre_vote_and_campaigns_as_a_leader_transfer() -> None:
+    # Raft thesis 3.10: leadership transfer.
     member = follower(term=1, pre_vote=True)
     requests = member.step(Message(MSG_TIMEOUT_NOW, to=1, frm=2, term=1))
     assert member.raft.role == CANDIDATE
     assert {(m.type, m.context, m.term) for m in requests} == {(MSG_VOTE, b"CampaignTransfer", 2)}
 
 
-# -------------------------------------------------------------------------------- the log (P 5.3)
+# -- the log (Raft paper 5.3)
 
 
-def test_the_log_matching_check_and_the_hint() -> None:
-    # P 5.3 (end): the hint skips a whole term of conflicting entries at once.
+def test_mismatched_append_is_rejected_with_a_hint() -> None:
+    # Raft paper 5.3 (end): the hint skips a whole term of conflicting entries at once.
     member = follower(1, 3, 3, 3, term=4)
-    (answer,) = member.step(Message(MSG_APP, to=1, frm=2, term=4, index=5, log_term=2))
-    assert (answer.reject, answer.index, answer.reject_hint, answer.log_term) == (True, 5, 2, 1)
+    (response,) = member.step(Message(MSG_APP, to=1, frm=2, term=4, index=5, log_term=2))
+    assert (response.reject, response.index, response.reject_hint, response.log_term) == (True, 5, 2, 1)
 
 
-def test_a_leader_skips_its_own_later_terms_upon_a_rejection() -> None:
+def test_leader_uses_the_rejection_hint_to_skip_conflicting_terms() -> None:
     member = leader(2, 5, 5, 5, term=5)
     progress = member.raft.tracker.progress[2]
     member.raft.tracker.progress[2].next = 6
@@ -278,21 +278,21 @@ def test_a_leader_skips_its_own_later_terms_upon_a_rejection() -> None:
     assert progress.next == 3
 
 
-def test_matching_entries_stay_even_when_the_message_is_old() -> None:
-    # P figure 2, AppendEntries 3: only a conflicting entry cuts the log.
+def test_stale_append_does_not_truncate_matching_entries() -> None:
+    # Raft paper figure 2, AppendEntries rule 3: only a conflicting entry truncates the log.
     member = follower(1, 1, 1, 1, term=1)
-    (answer,) = member.step(Message(MSG_APP, to=1, frm=2, term=1, index=1, log_term=1, entries=entries(1, 1)))
-    assert (answer.index, member.raft.log.last_index()) == (3, 5)
+    (response,) = member.step(Message(MSG_APP, to=1, frm=2, term=1, index=1, log_term=1, entries=entries(1, 1)))
+    assert (response.index, member.raft.log.last_index()) == (3, 5)
 
 
 def test_a_conflicting_tail_is_replaced() -> None:
     member = follower(1, 1, 1, 1, term=1)
     new = entries(1, 2)
-    (answer,) = member.step(Message(MSG_APP, to=1, frm=2, term=2, index=1, log_term=1, entries=new))
-    assert (answer.index, member.storage.last_index(), member.storage.term(3)) == (3, 3, 2)
+    (response,) = member.step(Message(MSG_APP, to=1, frm=2, term=2, index=1, log_term=1, entries=new))
+    assert (response.index, member.storage.last_index(), member.storage.term(3)) == (3, 3, 2)
 
 
-def test_a_conflict_with_what_is_committed_is_fatal() -> None:
+def test_conflict_with_a_committed_entry_is_fatal() -> None:
     member = follower(1, 1, term=1, commit=3)
     message = Message(MSG_APP, to=1, frm=2, term=2, index=3, log_term=1, entries=entries(2, first=4))
     member.step(message)
@@ -306,8 +306,8 @@ def test_a_conflict_with_what_is_committed_is_fatal() -> None:
         member.raft.log.maybe_append(2, 1, conflict, 4)
 
 
-def test_a_follower_commits_no_further_than_the_message_proves() -> None:
-    # P figure 2, AppendEntries 5.
+def test_follower_commits_only_up_to_the_last_entry_of_the_append() -> None:
+    # Raft paper figure 2, AppendEntries rule 5.
     member = follower(1, 1, 1, term=1)
     member.step(Message(MSG_APP, to=1, frm=2, term=1, index=1, log_term=1, entries=entries(1), commit=9))
     assert member.raft.log.committed == 2
@@ -321,11 +321,11 @@ def test_a_commit_beyond_the_log_is_fatal() -> None:
 
 def test_a_stale_append_is_answered_with_the_commit_index() -> None:
     member = follower(1, 1, term=1, commit=3)
-    (answer,) = member.step(Message(MSG_APP, to=1, frm=2, term=1, index=1, log_term=1))
-    assert (answer.index, answer.reject) == (3, False)
+    (response,) = member.step(Message(MSG_APP, to=1, frm=2, term=1, index=1, log_term=1))
+    assert (response.index, response.reject) == (3, False)
 
 
-def test_an_acknowledgement_leaves_only_after_its_entries_are_stored() -> None:
+def test_append_is_acknowledged_only_after_its_entries_are_persisted() -> None:
     member = follower(term=1)
     member.node.step(Message(MSG_APP, to=1, frm=2, term=1, index=1, log_term=1, entries=entries(1)))
     ready = member.node.ready()
@@ -333,8 +333,8 @@ def test_an_acknowledgement_leaves_only_after_its_entries_are_stored() -> None:
     assert [m.type for m in ready.messages] == [MSG_APP_RESP]
 
 
-def test_a_leader_may_replicate_before_its_own_sync_but_not_count_itself() -> None:
-    # T 10.2.1.
+def test_leader_replicates_before_its_fsync_but_counts_toward_quorum_only_after() -> None:
+    # Raft thesis 10.2.1: the leader writes to its disk in parallel with replication.
     member = leader(voters=3)
     member.node.propose([b"a", b"b"])
     ready = member.node.ready()
@@ -348,7 +348,7 @@ def test_a_leader_may_replicate_before_its_own_sync_but_not_count_itself() -> No
     assert member.raft.log.committed == last
 
 
-def test_while_entries_are_being_applied_all_goes_on_but_for_applying() -> None:
+def test_replication_continues_while_earlier_entries_are_being_applied() -> None:
     member = follower(1, 1, 1, term=1)
     member.node.step(Message(MSG_APP, to=1, frm=2, term=1, index=4, log_term=1, commit=2))
     ready = member.node.ready()
@@ -374,11 +374,11 @@ def test_while_entries_are_being_applied_all_goes_on_but_for_applying() -> None:
     assert not member.raft.log.applying_paused
 
 
-# -------------------------------------------------------------------------------- commit (P 5.4.2)
+# -- commit (Raft paper 5.4.2)
 
 
-def test_entries_of_earlier_terms_commit_only_with_one_of_the_own_term() -> None:
-    # P figure 8.
+def test_entries_of_earlier_terms_commit_only_with_an_entry_of_the_current_term() -> None:
+    # Raft paper figure 8.
     member = leader(1, 2, term=3)
     member.step(Message(MSG_APP_RESP, to=1, frm=2, term=4, index=3))
     assert member.raft.log.committed == 1
@@ -398,7 +398,7 @@ def test_a_new_leader_appends_an_empty_entry_and_probes() -> None:
     ] == "StateProbe match=0 next=3 paused inactive"
 
 
-def test_a_heartbeat_does_not_commit_what_the_peer_may_lack() -> None:
+def test_heartbeat_commit_index_is_capped_at_the_follower_match_index() -> None:
     member = leader(1, 1)
     member.step(Message(MSG_APP_RESP, to=1, frm=2, term=2, index=4))
     member.raft.tracker.progress[3].match = 2
@@ -413,17 +413,17 @@ def test_an_acknowledgement_beyond_the_log_is_ignored() -> None:
     assert member.raft.tracker.progress[2].match == 0
 
 
-def test_match_never_goes_back() -> None:
+def test_match_index_never_decreases() -> None:
     member = leader(1, 1)
     for index in (4, 2, 3):
         member.step(Message(MSG_APP_RESP, to=1, frm=2, term=2, index=index))
     assert member.raft.tracker.progress[2].match == 4
 
 
-# -------------------------------------------------------------------------------- proposals
+# -- proposals
 
 
-def test_a_batch_is_one_append() -> None:
+def test_proposal_batch_is_sent_as_one_append() -> None:
     member = leader()
     member.step(Message(MSG_APP_RESP, to=1, frm=2, term=2, index=2))
     member.node.propose([b"a", b"b", b"c"])
@@ -432,7 +432,7 @@ def test_a_batch_is_one_append() -> None:
     assert [(m.to, len(m.entries)) for m in of_type(ready.messages, MSG_APP)] == [(2, 3)]
 
 
-def test_proposals_are_dropped_without_a_leader_and_while_it_hands_over() -> None:
+def test_proposals_are_dropped_without_a_leader_and_during_leader_transfer() -> None:
     with pytest.raises(ProposalDropped):
         follower().node.propose([b"a"])
     member = leader()
@@ -469,24 +469,24 @@ def test_uncommitted_size_is_limited_and_freed_when_applied() -> None:
     group = Group(3, max_uncommitted_size=10)
     group.elect(1)
     node = group[1].node
-    node.propose([b"0123456789abc"])  # the first always passes
+    node.propose([b"0123456789abc"])  # The first proposal is accepted even if it exceeds the limit.
     with pytest.raises(ProposalDropped):
         node.propose([b"x"])
-    node.propose([b""])  # and so does what has no data
+    node.propose([b""])  # Empty proposals are always accepted.
     group.settle()
     node.propose([b"x"])
 
 
-def test_an_empty_batch_is_nothing() -> None:
+def test_empty_proposal_batch_is_a_no_op() -> None:
     member = leader()
     member.node.propose([])
     assert not member.node.has_ready()
 
 
-# -------------------------------------------------------------------------------- sizes and flow
+# -- size limits and flow control
 
 
-def test_an_append_holds_at_least_one_entry_and_no_more_than_its_size() -> None:
+def test_append_respects_max_message_size_but_has_at_least_one_entry() -> None:
     group = Group(2, max_size_per_msg=60)
     group.elect(1)
     group.delivered = []
@@ -495,7 +495,7 @@ def test_an_append_holds_at_least_one_entry_and_no_more_than_its_size() -> None:
     assert [len(m.entries) for m in group.delivered if m.type == MSG_APP and m.entries] == [2, 2, 1, 1, 1]
 
 
-def test_committed_entries_are_handed_out_within_their_limit() -> None:
+def test_committed_entries_per_ready_respect_the_size_limit() -> None:
     member = Member(1, storage_with([], [1]), max_committed_size_per_ready=70)
     member.node.campaign()
     member.work()
@@ -509,7 +509,7 @@ def test_committed_entries_are_handed_out_within_their_limit() -> None:
     assert counts == [0, 2, 2, 1]
 
 
-def test_a_full_pipeline_waits_and_a_heartbeat_response_probes_it() -> None:
+def test_full_inflight_window_pauses_appends_until_a_heartbeat_response() -> None:
     group = Group(2, max_inflight_msgs=2)
     group.elect(1)
     group.isolated = {2}
@@ -519,8 +519,8 @@ def test_a_full_pipeline_waits_and_a_heartbeat_response_probes_it() -> None:
     appends = [m for m in group.dropped if m.type == MSG_APP]
     assert len(appends) == 2
     assert group[1].raft.tracker.progress[2].describe() == "StateReplicate match=2 next=5 paused inflight=2[full]"
-    answers = group[1].step(Message(MSG_HEARTBEAT_RESP, to=1, frm=2, term=1))
-    assert [(m.type, m.index, len(m.entries)) for m in answers] == [(MSG_APP, 4, 0)]
+    responses = group[1].step(Message(MSG_HEARTBEAT_RESP, to=1, frm=2, term=1))
+    assert [(m.type, m.index, len(m.entries)) for m in responses] == [(MSG_APP, 4, 0)]
 
 
 def test_inflight_bytes_are_limited_too() -> None:
@@ -557,18 +557,18 @@ def test_a_snapshot_goes_to_an_active_peer_whose_entries_are_compacted_away() ->
     assert group[1].raft.tracker.progress[3].describe().startswith("StateReplicate match=7")
 
 
-def test_a_member_whose_state_is_not_at_its_snapshot_yet_stores_and_votes_but_does_not_apply_nor_lead() -> None:
+def test_member_restoring_a_snapshot_appends_and_votes_but_does_not_apply_or_campaign() -> None:
     member = Member(1, storage_with([], [1, 2, 3]))
     member.step(Message(MSG_SNAP, to=1, frm=2, term=1, snapshot=Snapshot(None, 7, 1, ConfState([1, 2, 3]))))
     member.node.restoring(True)
     entries = [Entry(ENTRY_NORMAL, 1, 8, b"x")]
-    (answer,) = member.step(Message(MSG_APP, to=1, frm=2, term=1, log_term=1, index=7, commit=8, entries=entries))
-    assert (answer.type, answer.index, answer.reject) == (MSG_APP_RESP, 8, False)
+    (response,) = member.step(Message(MSG_APP, to=1, frm=2, term=1, log_term=1, index=7, commit=8, entries=entries))
+    assert (response.type, response.index, response.reject) == (MSG_APP_RESP, 8, False)
     assert (member.raft.log.committed, member.applied) == (8, [])
     member.node.campaign()
     assert (member.work(), member.raft.role) == ([], FOLLOWER)
-    (answer,) = member.step(Message(MSG_VOTE, to=1, frm=3, term=2, log_term=1, index=8, context=b"CampaignTransfer"))
-    assert (answer.type, answer.reject) == (MSG_VOTE_RESP, False)
+    (response,) = member.step(Message(MSG_VOTE, to=1, frm=3, term=2, log_term=1, index=8, context=b"CampaignTransfer"))
+    assert (response.type, response.reject) == (MSG_VOTE_RESP, False)
     member.node.restoring(False)
     member.work()
     assert member.applied == entries
@@ -579,8 +579,8 @@ def test_a_member_whose_state_is_not_at_its_snapshot_yet_stores_and_votes_but_do
 def test_a_snapshot_that_leaves_the_member_out_is_ignored() -> None:
     member = follower(term=1)
     snapshot = Snapshot(None, 9, 1, ConfState([2, 3], learners_next=[1]))
-    (answer,) = member.step(Message(MSG_SNAP, to=1, frm=2, term=1, snapshot=snapshot))
-    assert (answer.type, answer.index, member.raft.log.last_index()) == (MSG_APP_RESP, 1, 1)
+    (response,) = member.step(Message(MSG_SNAP, to=1, frm=2, term=1, snapshot=snapshot))
+    assert (response.type, response.index, member.raft.log.last_index()) == (MSG_APP_RESP, 1, 1)
 
 
 def test_an_old_snapshot_is_answered_with_the_commit_index() -> None:
@@ -588,22 +588,22 @@ def test_an_old_snapshot_is_answered_with_the_commit_index() -> None:
     member.storage.compact(4)
     for index in (2, 4):
         snapshot = Snapshot(None, index, 1, ConfState([1, 2, 3]))
-        (answer,) = member.step(Message(MSG_SNAP, to=1, frm=2, term=1, snapshot=snapshot))
-        assert (answer.index, member.raft.log.committed, member.raft.log.first_index()) == (4, 4, 5)
+        (response,) = member.step(Message(MSG_SNAP, to=1, frm=2, term=1, snapshot=snapshot))
+        assert (response.index, member.raft.log.committed, member.raft.log.first_index()) == (4, 4, 5)
 
 
-def test_a_snapshot_that_the_log_holds_only_moves_the_commit_index() -> None:
+def test_snapshot_already_covered_by_the_log_only_advances_the_commit_index() -> None:
     member = follower(1, 1, 1, term=1)
     snapshot = Snapshot(None, 3, 1, ConfState([1, 2, 3]))
-    (answer,) = member.step(Message(MSG_SNAP, to=1, frm=2, term=1, snapshot=snapshot))
-    assert (answer.index, member.raft.log.committed, member.raft.log.last_index()) == (3, 3, 4)
+    (response,) = member.step(Message(MSG_SNAP, to=1, frm=2, term=1, snapshot=snapshot))
+    assert (response.index, member.raft.log.committed, member.raft.log.last_index()) == (3, 3, 4)
 
 
-# -------------------------------------------------------------------------------- the clock
+# -- timeouts and leader transfer
 
 
 def test_a_leader_without_a_quorum_steps_down_and_learners_do_not_help() -> None:
-    # T 6.2.
+    # Raft thesis 6.2: a leader steps down if it cannot reach a quorum.
     group = Group(4, learners=[4], check_quorum=True)
     group.elect(1)
     group.tick(1, 10)
@@ -613,7 +613,7 @@ def test_a_leader_without_a_quorum_steps_down_and_learners_do_not_help() -> None
     assert group[1].raft.role == FOLLOWER
 
 
-def test_a_transfer_that_takes_too_long_is_given_up() -> None:
+def test_leader_transfer_is_aborted_after_an_election_timeout() -> None:
     group = Group(3)
     group.elect(1)
     group.isolated = {2}
@@ -654,7 +654,7 @@ def test_a_transfer_to_oneself_or_a_learner_is_ignored_and_another_target_replac
     assert group[1].raft.lead_transferee == 3
 
 
-# -------------------------------------------------------------------------------- configuration (P 6, T 4)
+# -- configuration (Raft paper 6, Raft thesis 4)
 
 
 def test_a_second_change_waits_until_the_first_is_applied() -> None:
@@ -682,13 +682,13 @@ def test_the_configuration_changes_when_the_entry_is_applied_not_when_it_is_appe
     assert member.raft.tracker.config.voters == [1, 2]
 
 
-def test_a_change_of_member_zero_changes_nothing() -> None:
+def test_conf_change_for_member_id_zero_is_a_no_op() -> None:
     member = leader()
     state = member.node.apply_conf_change(ConfChange(0, REMOVE_NODE, 0))
     assert state.voters == [1, 2, 3]
 
 
-def test_an_impossible_change_in_the_log_is_fatal() -> None:
+def test_applying_an_invalid_conf_change_is_fatal() -> None:
     member = leader(voters=1)
     for change in (
         ConfChange(0, REMOVE_NODE, 1),
@@ -700,7 +700,7 @@ def test_an_impossible_change_in_the_log_is_fatal() -> None:
     assert member.raft.tracker.config.voters == [1]
 
 
-def test_a_removed_leader_leads_on_and_takes_no_proposals() -> None:
+def test_removed_leader_stays_leader_but_drops_proposals() -> None:
     group = Group(3)
     group.elect(1)
     group[1].node.propose_conf_change(ConfChange(0, REMOVE_NODE, 1))
@@ -710,20 +710,20 @@ def test_a_removed_leader_leads_on_and_takes_no_proposals() -> None:
         group[1].node.propose([b"x"])
 
 
-def test_who_was_removed_votes_for_the_only_one_left_though_its_own_log_is_longer() -> None:
+def test_removed_member_votes_for_the_last_voter_despite_having_a_longer_log() -> None:
     group = Group(2)
     group.elect(1)
     group[1].node.propose_conf_change(ConfChange(0, REMOVE_NODE, 1))
     group[1].node.propose([b"before it knows"])
     group.settle()
-    gone = group[1]
-    removal = gone.raft.log.last_index() - 1
-    for frm, granted in ((2, True), (3, False)):  # 2 has crashed, and lost what followed
+    removed = group[1]
+    removal = removed.raft.log.last_index() - 1
+    for frm, granted in ((2, True), (3, False)):  # Member 2 crashed and lost the entries after the removal.
         request = Message(MSG_PRE_VOTE, to=1, frm=frm, term=9, index=removal, log_term=1)
-        assert [answer.reject for answer in of_type(gone.step(request), MSG_PRE_VOTE_RESP)] == [not granted]
+        assert [response.reject for response in of_type(removed.step(request), MSG_PRE_VOTE_RESP)] == [not granted]
 
 
-def test_a_smaller_quorum_commits_what_waited_for_it() -> None:
+def test_pending_entries_commit_when_a_removal_shrinks_the_quorum() -> None:
     group = Group(2)
     group.elect(1)
     group[1].node.propose_conf_change(ConfChange(0, REMOVE_NODE, 2))
@@ -734,7 +734,7 @@ def test_a_smaller_quorum_commits_what_waited_for_it() -> None:
 
 
 def test_joint_configurations_need_both_majorities() -> None:
-    # P 6.
+    # Raft paper 6: joint consensus.
     group = Group(3)
     group.elect(1)
     steps = [ConfChangeSingle(ADD_NODE, 4), ConfChangeSingle(REMOVE_NODE, 3), ConfChangeSingle(ADD_NODE, 5)]
@@ -743,26 +743,26 @@ def test_joint_configurations_need_both_majorities() -> None:
     assert group[1].raft.tracker.config.describe() == "voters=(1 2 4 5)&&(1 2 3)"
     group[1].node.propose([b"x"])
     group.settle()
-    # 4 and 5 do not exist: the incoming half is stuck.
+    # Members 4 and 5 are not running, so the new configuration has no quorum.
     assert group[1].raft.log.committed == 3
     group[1].step(Message(MSG_APP_RESP, to=1, frm=4, term=1, index=4))
     assert group[1].raft.log.committed == 4
 
 
-# -------------------------------------------------------------------------------- reads (P 8, T 6.4)
+# -- reads (Raft paper 8, Raft thesis 6.4)
 
 
 def read(member: Member, context: bytes = b"ctx") -> None:
     member.node.read_index(context)
 
 
-def test_a_sole_voter_reads_at_once_but_not_before_its_terms_first_commit() -> None:
+def test_sole_voter_serves_reads_only_after_the_first_commit_of_its_term() -> None:
     member = follower(1, 1, term=1, voters=1)
     member.node.campaign()
     ready = member.node.ready()
     member.store(ready)
     member.node.advance(ready)
-    # It leads, its log reaches to 4, but what it knows to be committed is what it happened to have stored.
+    # The new leader's log ends at index 4, but its commit index is still the stale value from disk.
     assert (member.raft.role, member.raft.log.committed) == (LEADER, 1)
     read(member, b"early")
     member.work()
@@ -771,7 +771,7 @@ def test_a_sole_voter_reads_at_once_but_not_before_its_terms_first_commit() -> N
     assert [(state.context, state.index) for state in member.reads] == [(b"early", 4), (b"late", 4)]
 
 
-def test_a_removed_leader_does_not_read_alone() -> None:
+def test_removed_leader_does_not_serve_reads_without_the_remaining_voter() -> None:
     group = Group(2)
     group.elect(1)
     group[1].node.propose_conf_change(ConfChange(0, REMOVE_NODE, 1))
@@ -797,7 +797,7 @@ def test_one_round_of_heartbeats_confirms_all_reads_before_it() -> None:
     assert {state.index for state in group[1].reads} == {2}
 
 
-def test_an_echo_of_an_older_round_confirms_only_older_reads() -> None:
+def test_heartbeat_response_confirms_only_reads_requested_before_that_heartbeat() -> None:
     member = leader()
     member.step(Message(MSG_APP_RESP, to=1, frm=2, term=2, index=2))
     read(member, b"first")
@@ -809,7 +809,7 @@ def test_an_echo_of_an_older_round_confirms_only_older_reads() -> None:
 
 
 @pytest.mark.parametrize("context", [b"\xff" * 8, b"\x01", b"\x09" + bytes(7), b"longer than eight bytes"])
-def test_an_echo_that_was_never_sent_confirms_nothing(context: bytes) -> None:
+def test_heartbeat_response_with_unknown_context_confirms_no_read(context: bytes) -> None:
     member = leader()
     member.step(Message(MSG_APP_RESP, to=1, frm=2, term=2, index=2))
     read(member)
@@ -832,7 +832,7 @@ def test_a_read_without_a_leader_is_dropped() -> None:
     assert member.work() == []
 
 
-def test_lease_based_reads_need_no_round() -> None:
+def test_lease_based_reads_need_no_heartbeat_round() -> None:
     group = Group(3, read_only=READ_ONLY_LEASE_BASED, check_quorum=True)
     group.elect(1)
     group.isolated = {2, 3}
@@ -841,7 +841,7 @@ def test_lease_based_reads_need_no_round() -> None:
     assert [state.index for state in group[1].reads] == [2]
 
 
-def test_reads_end_with_the_term() -> None:
+def test_pending_reads_are_dropped_when_the_term_changes() -> None:
     member = leader()
     read(member)
     assert len(member.raft.postponed_reads) == 1
@@ -849,10 +849,10 @@ def test_reads_end_with_the_term() -> None:
     assert (member.raft.postponed_reads, member.reads) == ([], [])
 
 
-# -------------------------------------------------------------------------------- start and restart
+# -- start and restart
 
 
-def test_bootstrap_entries_make_a_group() -> None:
+def test_bootstrap_entries_define_the_initial_voters() -> None:
     storage = MemoryStorage()
     first = bootstrap_entries([(1, b"one"), (2, None)])
     storage.append(first)
@@ -876,7 +876,7 @@ def test_a_stored_commit_index_outside_of_the_log_is_fatal(commit: int) -> None:
         Member(1, storage)
 
 
-def test_a_restart_hands_out_again_what_follows_the_applied_index() -> None:
+def test_restart_redelivers_committed_entries_after_the_applied_index() -> None:
     storage = storage_with(entries(1, 1, 1), [1, 2], HardState(1, 0, 3))
     member = Member(1, storage)
     member.work()
@@ -901,7 +901,7 @@ def test_contradicting_parameters_are_refused(options: dict[str, int], text: str
         Config(**given).validate()
 
 
-# -------------------------------------------------------------------------------- Ready
+# -- Ready
 
 
 def test_a_new_commit_index_alone_needs_no_sync() -> None:
@@ -912,7 +912,7 @@ def test_a_new_commit_index_alone_needs_no_sync() -> None:
     assert (ready.hard_state.commit, ready.must_sync, len(ready.committed_entries)) == (2, False, 1)
 
 
-def test_a_quiet_member_has_no_ready_and_a_second_ready_needs_an_advance() -> None:
+def test_raw_node_requires_advance_between_two_ready_calls() -> None:
     member = leader()
     assert not member.node.has_ready()
     member.node.propose([b"x"])
@@ -936,7 +936,7 @@ def test_steps_between_ready_and_advance_are_kept_for_the_next_ready() -> None:
     assert [entry.data for entry in second.committed_entries] == [b"a"]
 
 
-def test_log_lines_cost_nothing_when_nobody_listens() -> None:
+def test_raft_logger_is_called_only_for_enabled_levels() -> None:
     class Strict(Logger):
         def write(self, level: int, text: str) -> None:
             raise AssertionError(f"unwanted line {level} {text}")
@@ -958,7 +958,7 @@ def test_log_lines_cost_nothing_when_nobody_listens() -> None:
     assert collect.lines[-1] == (1, "1 became leader at term 1")
 
 
-# -------------------------------------------------------------------------------- hostile peers
+# -- hostile peers
 
 
 @pytest.mark.parametrize(
@@ -985,7 +985,7 @@ def test_log_lines_cost_nothing_when_nobody_listens() -> None:
     ],
     ids=repr,
 )
-def test_messages_that_make_no_sense_change_nothing(message: Message) -> None:
+def test_invalid_messages_are_rejected_without_changing_state(message: Message) -> None:
     member = follower(1, term=1)
     with pytest.raises(StepError, match="raft"):
         member.node.step(message)
@@ -1026,9 +1026,9 @@ def random_message(rng: random.Random, member: Member) -> Message:
 
 @pytest.mark.parametrize("role", [FOLLOWER, CANDIDATE, LEADER])
 @pytest.mark.parametrize("seed", range(40))
-def test_no_message_breaks_a_member(role: int, seed: int) -> None:
-    # Whatever peers send, a member goes on, or it says that its log is not to be trusted: then it has been told of a
-    # commit that it cannot have forgotten, or was given another entry for a committed one, or an impossible change.
+def test_random_messages_never_violate_log_invariants(role: int, seed: int) -> None:
+    # The member must keep running or report corruption. Corruption is allowed only for a commit index beyond its log, a
+    # conflict with a committed entry, or an invalid configuration change.
     rng = random.Random(seed)
     member = leader(1, 1, max_size_per_msg=30) if role == LEADER else follower(1, 1, term=1, max_size_per_msg=30)
     if role == CANDIDATE:

@@ -1,4 +1,4 @@
-"""A session with a cluster in memory and a virtual clock."""
+"""A fake session for the repair commands, with an in-memory cluster and a virtual clock."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class FakeSession(Session):
         self.calls: list[tuple[str, str]] = []
         self.requests: list[Any] = []
         self.metadata: list[tuple[bytes, bytes]] = []
-        self.refusals: dict[str, list[RpcError]] = {}  # by RPC: the next responses
+        self.refusals: dict[str, list[RpcError]] = {}  # The errors that the next calls return, by RPC name.
         self.alarms: list[tuple[int, str]] = []
         self.on_sleep: Callable[[], object] = lambda: None
         self.on_call: Callable[[str, Any], object] = lambda *_: None

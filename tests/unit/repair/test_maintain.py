@@ -17,7 +17,7 @@ NO_COMPACTION = Options(compacts=False)
 
 
 def maintain(session: FakeSession, options: Options = NO_COMPACTION) -> str:
-    """Run a round, and return its problems."""
+    """Run `quorate maintain` once, and return the problems that it reports."""
     events: list[Event] = []
     asyncio.run(Round(session, options, events.append).run())
     return " ".join([each.message for each in events if each.outcome == PROBLEM])
@@ -38,7 +38,7 @@ def compacted(session: FakeSession) -> int:
         (NO_COMPACTION, 0),
     ],
 )
-def test_history_that_is_kept(options: Options, revision: int) -> None:
+def test_retention_options_determine_the_compaction_revision(options: Options, revision: int) -> None:
     session = FakeSession("up")
     session.old_revision = 30_000
     assert not maintain(session, options)
@@ -55,7 +55,7 @@ def test_recent_revisions_are_never_compacted(options: Options, age_s: float) ->
     assert times[0] >= age_s
 
 
-def test_long_period_without_timestamps_compacts_nothing() -> None:
+def test_time_based_retention_compacts_nothing_without_revision_timestamps() -> None:
     session = FakeSession("up")
     assert "use --keep-revisions" in maintain(session, Options(keep_s=3600))
     assert not session.calls
@@ -81,7 +81,7 @@ def test_history_is_shortened_until_it_fits_and_all_nospace_alarms_are_disarmed(
     ("options", "revision", "problem"),
     [(Options(), 50_000, "Live keys fill"), (Options(keep_revisions=100), 49_900, "Keys and their history fill")],
 )
-def test_alarm_stays_without_room(options: Options, revision: int, problem: str) -> None:
+def test_nospace_alarm_stays_if_not_enough_space_can_be_freed(options: Options, revision: int, problem: str) -> None:
     session = full("up")
     assert problem in maintain(session, options)
     assert (compacted(session), len(session.alarms)) == (revision, 2)
@@ -125,7 +125,7 @@ def test_corrupt_or_diverged_cluster_is_left_alone() -> None:
 @pytest.mark.parametrize(
     ("size", "in_use", "count"), [(200, 100, 1), (200, 120, 0), (40, 1, 0), (850, 790, 1), (850, 820, 0)]
 )
-def test_only_a_sufficient_gain_is_defragmented(size: int, in_use: int, count: int) -> None:
+def test_member_is_defragmented_only_if_enough_space_would_be_freed(size: int, in_use: int, count: int) -> None:
     session = FakeSession("up")
     session.set_sizes(size, in_use)
     maintain(session)
@@ -133,7 +133,9 @@ def test_only_a_sufficient_gain_is_defragmented(size: int, in_use: int, count: i
 
 
 @pytest.mark.parametrize(("metrics", "handover"), [("quorate_info 1", []), ("", [("MoveLeader", "m1")])])
-def test_leader_is_last_and_hands_over_if_it_would_block(metrics: str, handover: list[tuple[str, str]]) -> None:
+def test_leader_is_defragmented_last_and_transfers_leadership_if_it_would_block(
+    metrics: str, handover: list[tuple[str, str]]
+) -> None:
     session = FakeSession("up up up learner")
     session.set_sizes(500, 100)
     session.state.nodes[0].metrics = Metrics(metrics)
@@ -141,7 +143,7 @@ def test_leader_is_last_and_hands_over_if_it_would_block(metrics: str, handover:
     assert session.calls == [("Defragment", "m2"), ("Defragment", "m3"), *handover, ("Defragment", "m1")]
 
 
-def test_member_that_does_not_come_back_stops_the_round() -> None:
+def test_maintenance_stops_if_a_member_stays_down_after_defragmentation() -> None:
     session = FakeSession("up up up")
     session.set_sizes(500, 100)
 
@@ -153,7 +155,7 @@ def test_member_that_does_not_come_back_stops_the_round() -> None:
     assert session.calls == [("Defragment", "m2")]
 
 
-def test_failed_defragmentation_stops_the_round() -> None:
+def test_maintenance_stops_after_a_failed_defragmentation() -> None:
     session = FakeSession("up up up")
     session.set_sizes(500, 100)
     session.refusals["Defragment"] = [errors.TIMEOUT]

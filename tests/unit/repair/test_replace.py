@@ -58,7 +58,9 @@ def replace(session: FakeSession, request: Request, new_state: str = "learner") 
         ("up down up unstarted", "m2", (), "m2", True),
     ],
 )
-def test_remaining_steps(states: str, target: str, urls: tuple[str, ...], removed: str | None, adds: bool) -> None:
+def test_plan_contains_only_the_steps_not_yet_done(
+    states: str, target: str, urls: tuple[str, ...], removed: str | None, adds: bool
+) -> None:
     plan = plan_for(states, target, *urls)
     assert (plan.remove and plan.remove.label, plan.present is None, plan.is_done) == (removed, adds, False)
 
@@ -81,7 +83,9 @@ def test_remaining_steps(states: str, target: str, urls: tuple[str, ...], remove
         ("up", "a,b", (url(9),), "cannot be used in --initial-cluster"),
     ],
 )
-def test_refusals(states: str, target: str, urls: tuple[str, ...], message: str) -> None:
+def test_unsafe_or_ambiguous_replacement_is_refused(
+    states: str, target: str, urls: tuple[str, ...], message: str
+) -> None:
     with pytest.raises(RepairError, match=message):
         plan_for(states, target, *urls)
 
@@ -105,7 +109,7 @@ def test_corrupt_alarm_prevents_removal() -> None:
     assert not session.calls
 
 
-def test_learner_is_marked_for_promotion_unless_it_stays_one() -> None:
+def test_new_member_is_auto_promoted_unless_it_should_stay_a_learner() -> None:
     voter, learner = FakeSession("up up down"), FakeSession("up up down")
     assert replace(voter, Request("m3")) == ["MemberRemove", "MemberAdd", "MemberPromote"]
     assert replace(learner, Request("m3", stays_learner=True)) == ["MemberRemove", "MemberAdd"]
@@ -113,7 +117,7 @@ def test_learner_is_marked_for_promotion_unless_it_stays_one() -> None:
     assert voter.requests[1].isLearner
 
 
-def test_marked_learner_is_replaced_or_refused_if_it_must_stay_one() -> None:
+def test_auto_promoting_learner_is_not_reused_as_a_permanent_learner() -> None:
     unstarted, running = FakeSession("up up unstarted"), FakeSession("up up learner")
     for session in (unstarted, running):
         session.state.nodes[2].member.ID = with_promotion_mark(FIRST_ID, True)
@@ -175,7 +179,9 @@ def test_too_many_learners_names_the_other_learner() -> None:
 
 
 @pytest.mark.parametrize(("size", "left"), [(1, [1]), (990, [1, 3])])
-def test_only_the_removed_members_alarm_is_disarmed_and_only_with_room(size: int, left: list[int]) -> None:
+def test_only_the_removed_members_nospace_alarm_is_disarmed_and_only_with_free_space(
+    size: int, left: list[int]
+) -> None:
     session = FakeSession("up up down")
     session.alarms = [(FIRST_ID + 1, "NOSPACE"), (FIRST_ID + 3, "NOSPACE")]
     session.set_sizes(size, size)
@@ -190,6 +196,6 @@ def test_settings_give_every_member_a_distinct_name() -> None:
     assert settings_of(view, Plan("m4", (url(4),)))["ETCD_INITIAL_CLUSTER"] == expected
 
 
-def test_settings_stay_text_in_a_shell() -> None:
+def test_printed_settings_are_safely_quoted_for_the_shell() -> None:
     value = 'a"$(echo b)`echo c`\\'
     assert subprocess.check_output(["sh", "-c", f"printf %s {_quoted(value)}"], text=True) == value

@@ -19,14 +19,14 @@ INTERNAL = {
     "output_high_bytes", "controls_per_frame", "streams_a_control", "small_data_bytes", "ping_without_calls",
     "drain_ping_ns",
 }  # fmt: skip
-# These reach the page through `Budgets`, or are copies of constants that are on it.
+# docs/limits.md shows these limits through `Budgets`, or under the name of an equal constant.
 INDIRECT = {
     "REQUESTS_BYTES", "UNSENT_BYTES", "RESPONSES_BYTES", "WATCH_REVISIONS_BYTES", "LONG_KEYS_BYTES", "PROPOSALS_BYTES",
     "TOKEN_WAITS_BYTES", "max_concurrent_streams", "reserve_bytes", "slice_ns",
 }  # fmt: skip
 
 
-def test_page_is_current() -> None:
+def test_limits_page_matches_the_generator_output() -> None:
     result = subprocess.run([sys.executable, GENERATOR, "--check"], capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stderr
 

@@ -1,4 +1,4 @@
-"""The scheduler's priorities, turns and deadline, and the memory budgets."""
+"""The scheduler's priorities, time slices and deadline, and the memory budgets."""
 
 import pytest
 
@@ -49,7 +49,7 @@ def test_each_iteration_runs_consensus_then_clients_then_background():
         steps.clear()
 
 
-def test_a_client_with_many_jobs_gets_no_more_time_than_one_with_one():
+def test_clients_get_equal_time_regardless_of_their_number_of_jobs():
     loop, steps = FakeLoop(), []
     for client in ["many"] * 100 + ["one"]:
         loop.scheduler.add(Endless(client, loop, steps))
@@ -60,7 +60,7 @@ def test_a_client_with_many_jobs_gets_no_more_time_than_one_with_one():
 
 
 @pytest.mark.parametrize(("others_ms", "jobs_ms"), [(0, 2), (5, 5), (50, 8)])
-def test_jobs_keep_pace_with_other_work(others_ms, jobs_ms):
+def test_job_time_slice_grows_with_the_time_spent_on_other_work(others_ms, jobs_ms):
     loop, steps = FakeLoop(), []
     loop.scheduler.add(Endless("c", loop, steps))
     loop.turn()
@@ -84,7 +84,7 @@ def test_a_blocked_job_is_retried_and_does_not_stop_the_other_jobs_of_its_client
     assert steps[-2:] == [blocked, running]
 
 
-def test_after_the_deadline_slices_shrink_to_a_step_except_for_consensus():
+def test_time_slices_shrink_after_the_iteration_deadline_except_for_consensus():
     loop = FakeLoop()
     scheduler = loop.scheduler
     assert not scheduler.charge(CLIENT, limits.ITERATION_NS - 3 * MS)
@@ -108,7 +108,7 @@ def test_jobs_yield_to_an_fsync_for_a_bounded_time():
     assert loop.now_ns - began_ns == limits.FSYNC_YIELD_NS + limits.JOB_SLICE_NS
 
 
-def test_a_budget_limits_the_total_and_each_share():
+def test_memory_budget_limits_total_and_per_client_usage():
     budget = Budget("test", 100)
     assert [budget.take(client, 40, 60) for client in "aabc"] == [True, False, True, False]
     budget.release("a", 40)
@@ -124,7 +124,7 @@ def test_one_setting_bounds_the_sum_of_all_budgets(responses):
     assert (1 << 30) - 10 < sum(budget.limit for budget in Budgets(1 << 30, responses).all) <= 1 << 30
 
 
-def test_an_allocation_is_charged_once_while_it_has_users():
+def test_shared_allocation_is_charged_once_until_its_last_user_releases_it():
     budget, allocation, released = Budget("test", 100), Allocation(10), []
     allocation.on_release = lambda: released.append(budget.used)
     allocation.keep(budget)

@@ -36,7 +36,7 @@ class Refused(Exception):  # noqa: N818
 
 
 class NaiveStore:
-    """All states by revision."""
+    """A reference store that keeps a full copy of the keys for each revision."""
 
     def __init__(self, leases: set[int]) -> None:
         self.rev = 1

@@ -21,15 +21,15 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import ALARM, COMPACTION
 from quorate.server.shared.peer_hash import COMPACTED_TEXT, FUTURE_REV_TEXT, OTHER_CLUSTER, read_hash
 from quorate.storage.schema import KEY
-from tests.unit.peer.test_network import World as PeerWorld
-from tests.unit.server.world import SECOND, Answer
+from tests.unit.peer.test_network import World as PeerCluster
+from tests.unit.server.cluster import SECOND, Answer
 from tests.unit.storage.loop import Lines
 
 CHECK_NS = 3 * SECOND
 
 
-class World(PeerWorld):
-    """The peer room's world, with one of the checks on."""
+class CheckedCluster(PeerCluster):
+    """A three-member cluster with either the periodic or the compact hash corruption check enabled."""
 
     def __init__(self, periodic: bool) -> None:
         super().__init__()
@@ -65,7 +65,7 @@ class World(PeerWorld):
 
 
 def tamper(server: Server, rev: int, value: bytes = b"tampered") -> None:
-    """Change the value that a revision has written, behind the store's back."""
+    """Corrupt the value at a revision by writing directly to the backend."""
     for revision, record in server.backend.range(KEY, b"", b"\xff" * 18):
         if main_of(revision) == rev:
             pair = KeyValue.FromString(record)
@@ -75,183 +75,183 @@ def tamper(server: Server, rev: int, value: bytes = b"tampered") -> None:
     raise AssertionError(f"no revision {rev}")
 
 
-def test_the_periodic_check_is_content_with_equal_members() -> None:
-    world = World(periodic=True)
-    world.fill()
-    world.compact(6)
-    world.loop.advance(4 * CHECK_NS)
-    log = world.logs[world.leader()]
+def test_periodic_check_raises_no_alarm_for_identical_members() -> None:
+    cluster = CheckedCluster(periodic=True)
+    cluster.fill()
+    cluster.compact(6)
+    cluster.loop.advance(4 * CHECK_NS)
+    log = cluster.logs[cluster.leader()]
     assert ("finished peer corruption check", {"number-of-peers-checked": 2}) in log.lines
     assert log.texts()[0] == "enabled corruption checking"
-    assert world.alarms() == [[], [], []]
-    for name in world.followers():
-        assert world.logs[name].texts() == ["enabled corruption checking"]
+    assert cluster.alarms() == [[], [], []]
+    for name in cluster.followers():
+        assert cluster.logs[name].texts() == ["enabled corruption checking"]
 
 
-def test_the_periodic_check_finds_the_odd_one_and_writes_stop() -> None:
-    world = World(periodic=True)
-    world.fill()
-    odd = world.servers[world.followers()[0]]
-    tamper(odd, 7)
-    world.loop.advance(2 * CHECK_NS)
-    assert world.alarms() == [[(CORRUPT, odd.member_id)]] * 3
-    assert "same compact revision then hashes must match" in world.logs[world.leader()].texts()
-    for name in world.servers:
-        refused = world.put(name, b"k", b"v")
-        world.loop.run_until(lambda refused=refused: refused.done)
+def test_periodic_check_finds_the_corrupt_member_and_blocks_writes() -> None:
+    cluster = CheckedCluster(periodic=True)
+    cluster.fill()
+    corrupt = cluster.servers[cluster.followers()[0]]
+    tamper(corrupt, 7)
+    cluster.loop.advance(2 * CHECK_NS)
+    assert cluster.alarms() == [[(CORRUPT, corrupt.member_id)]] * 3
+    assert "same compact revision then hashes must match" in cluster.logs[cluster.leader()].texts()
+    for name in cluster.servers:
+        refused = cluster.put(name, b"k", b"v")
+        cluster.loop.run_until(lambda refused=refused: refused.done)
         assert refused.error is errors.CORRUPT
         assert refused.error.text == "etcdserver: corrupt cluster"
-    # Disarmed, and still different: the next pass raises it again.
-    request = AlarmRequest(action=AlarmRequest.DEACTIVATE, memberID=odd.member_id, alarm=AlarmType.CORRUPT)
+    # If the alarm is disarmed while the member is still corrupt, the next check raises it again.
+    request = AlarmRequest(action=AlarmRequest.DEACTIVATE, memberID=corrupt.member_id, alarm=AlarmType.CORRUPT)
     disarmed = Answer()
-    world.servers[world.leader()].proposer.submit(ALARM, request, request.SerializeToString(), disarmed)
-    world.wait(disarmed)
-    world.loop.advance(2 * CHECK_NS)
-    assert world.alarms() == [[(CORRUPT, odd.member_id)]] * 3
+    cluster.servers[cluster.leader()].proposer.submit(ALARM, request, request.SerializeToString(), disarmed)
+    cluster.wait(disarmed)
+    cluster.loop.advance(2 * CHECK_NS)
+    assert cluster.alarms() == [[(CORRUPT, corrupt.member_id)]] * 3
 
 
-def test_the_periodic_check_passes_over_a_member_that_is_away() -> None:
-    world = World(periodic=True)
-    world.fill()
-    away = world.followers()[0]
-    tamper(world.servers[away], 7)
-    world.cut = {away}
-    world.loop.advance(4 * CHECK_NS)
-    log = world.logs[world.leader()]
+def test_periodic_check_skips_an_unreachable_member() -> None:
+    cluster = CheckedCluster(periodic=True)
+    cluster.fill()
+    unreachable = cluster.followers()[0]
+    tamper(cluster.servers[unreachable], 7)
+    cluster.cut = {unreachable}
+    cluster.loop.advance(4 * CHECK_NS)
+    log = cluster.logs[cluster.leader()]
     assert ("finished peer corruption check", {"number-of-peers-checked": 1}) in log.lines
     assert "failed hash kv request" in log.texts()
-    assert not world.servers[world.leader()].alarms.list()
+    assert not cluster.servers[cluster.leader()].alarms.list()
 
 
-def test_the_compact_hash_check_is_content_and_does_not_ask_twice() -> None:
-    world = World(periodic=False)
-    world.fill()
-    world.compact(4)
-    world.compact(8)
-    world.loop.advance(3 * CHECK_NS)
-    log = world.logs[world.leader()]
+def test_compact_hash_check_passes_and_checks_each_revision_once() -> None:
+    cluster = CheckedCluster(periodic=False)
+    cluster.fill()
+    cluster.compact(4)
+    cluster.compact(8)
+    cluster.loop.advance(3 * CHECK_NS)
+    log = cluster.logs[cluster.leader()]
     done = [fields for text, fields in log.lines if text == "successfully checked hash on whole cluster"]
-    # A pass may have come between the two compactions.
+    # A check may have run between the two compactions.
     assert [fields["revision"] for fields in done] in ([8], [4, 8])
     assert ("finished compaction hash check", {"number-of-hashes-checked": 0}) in log.lines
-    assert world.alarms() == [[], [], []]
+    assert cluster.alarms() == [[], [], []]
 
 
 @pytest.mark.parametrize("leads", [False, True])
 def test_the_compact_hash_check_blames_the_minority(leads: bool) -> None:
-    world = World(periodic=False)
-    world.fill()
-    odd = world.servers[world.leader() if leads else world.followers()[1]]
-    tamper(odd, 8)
-    world.compact(9)
-    world.loop.advance(2 * CHECK_NS)
-    assert world.alarms() == [[(CORRUPT, odd.member_id)]] * 3
-    lines = dict(world.logs[world.leader()].lines)
+    cluster = CheckedCluster(periodic=False)
+    cluster.fill()
+    corrupt = cluster.servers[cluster.leader() if leads else cluster.followers()[1]]
+    tamper(corrupt, 8)
+    cluster.compact(9)
+    cluster.loop.advance(2 * CHECK_NS)
+    assert cluster.alarms() == [[(CORRUPT, corrupt.member_id)]] * 3
+    lines = dict(cluster.logs[cluster.leader()].lines)
     assert lines["Detected compaction hash mismatch"]["quorum-exist"] is True
-    assert lines["Detected compaction hash mismatch"]["peer-ids"] == f"{odd.member_id:x}"
+    assert lines["Detected compaction hash mismatch"]["peer-ids"] == f"{corrupt.member_id:x}"
 
 
 def test_the_compact_hash_check_without_a_majority_blames_the_cluster() -> None:
-    world = World(periodic=False)
-    world.fill()
-    for number, name in enumerate(world.followers()):
-        tamper(world.servers[name], 8, b"%d-th" % number)
-    world.compact(9)
-    world.loop.advance(2 * CHECK_NS)
-    assert world.alarms() == [[(CORRUPT, 0)]] * 3
-    refused = world.put(world.leader(), b"k", b"v")
-    world.loop.run_until(lambda: refused.done)
+    cluster = CheckedCluster(periodic=False)
+    cluster.fill()
+    for number, name in enumerate(cluster.followers()):
+        tamper(cluster.servers[name], 8, b"%d-th" % number)
+    cluster.compact(9)
+    cluster.loop.advance(2 * CHECK_NS)
+    assert cluster.alarms() == [[(CORRUPT, 0)]] * 3
+    refused = cluster.put(cluster.leader(), b"k", b"v")
+    cluster.loop.run_until(lambda: refused.done)
     assert refused.error is errors.CORRUPT
 
 
-class Others(PeerProbe):
-    """What running members answer on their peer ports."""
+class FakePeerProbe(PeerProbe):
+    """Sends a starting member's hash requests to the peer handlers of the running members."""
 
-    def __init__(self, world: World) -> None:
-        self.world = world
-        self.asked: list[str] = []
+    def __init__(self, cluster: CheckedCluster) -> None:
+        self.cluster = cluster
+        self.requested_urls: list[str] = []
 
     def get(
         self, urls: list[str], limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
     ) -> list[HttpAnswer | None]:
-        assert headers, "a restart asks nobody for members"
-        self.asked += urls
+        assert headers, "a restart must not request the member list"
+        self.requested_urls += urls
         fields = [(name.encode(), value.encode()) for name, value in headers.items()]
         answers: list[HttpAnswer | None] = []
         for url in urls:
             name = url.partition("://")[2].partition(":")[0]
-            if name in self.world.cut:
+            if name in self.cluster.cut:
                 answers.append(None)
                 continue
-            status, answer = self.world.ask(name, b"GET", "/members/hashkv", fields, body)
+            status, answer = self.cluster.ask(name, b"GET", "/members/hashkv", fields, body)
             answers.append(HttpAnswer(status, {}, answer))
         return answers
 
 
-def restart(world: World, name: str, log: Log, tampered: int = 0, compact: int = 0) -> Others:
-    """Stop a member, perhaps tamper with it, and start it with the check; what it has asked comes back."""
-    server = world.servers[name]
+def restart(cluster: CheckedCluster, name: str, log: Log, tampered: int = 0, compact: int = 0) -> FakePeerProbe:
+    """Restart a member with the initial corruption check, optionally corrupting it first. Return its peer probe."""
+    server = cluster.servers[name]
     if tampered:
         tamper(server, tampered)
     stopped: list[bool] = []
-    world.networks[name].stop()
+    cluster.networks[name].stop()
     server.stop(lambda: stopped.append(True))
-    world.loop.run_until(lambda: bool(stopped))
-    del world.servers[name], world.handlers[name]
+    cluster.loop.run_until(lambda: bool(stopped))
+    del cluster.servers[name], cluster.handlers[name]
     if compact:
-        world.compact(compact)
+        cluster.compact(compact)
     config = ServerConfig(name=name, data_dir="d")
     config.initial_corrupt_check = True
-    others = Others(world)
-    options = BootstrapOptions(initial_cluster=world.urls, peer_urls=world.urls[name])
-    parts = Bootstrap(world.loop, world.disks[name], log, config, options, others).run()
+    probe = FakePeerProbe(cluster)
+    options = BootstrapOptions(initial_cluster=cluster.urls, peer_urls=cluster.urls[name])
+    parts = Bootstrap(cluster.loop, cluster.disks[name], log, config, options, probe).run()
     parts.wal.close()
     parts.backend.close()
-    return others
+    return probe
 
 
-def test_the_initial_check_lets_an_equal_member_start() -> None:
-    world = World(periodic=True)
-    world.fill()
-    name, log = world.followers()[0], Lines()
-    others = restart(world, name, log)
-    assert sorted(others.asked) == sorted(
-        f"{url}/members/hashkv" for other, urls in world.urls.items() if other != name for url in urls
+def test_initial_check_lets_a_consistent_member_start() -> None:
+    cluster = CheckedCluster(periodic=True)
+    cluster.fill()
+    name, log = cluster.followers()[0], Lines()
+    probe = restart(cluster, name, log)
+    assert sorted(probe.requested_urls) == sorted(
+        f"{url}/members/hashkv" for other, urls in cluster.urls.items() if other != name for url in urls
     )
     assert "initial corruption checking passed; no corruption" in log.texts()
     assert not any(text.startswith("found different") for text in log.texts())
 
 
-def test_the_initial_check_refuses_to_start_with_another_history() -> None:
-    world = World(periodic=True)
-    world.fill()
-    name, log = world.followers()[0], Lines()
-    member_id = world.servers[name].member_id
+def test_initial_check_refuses_to_start_a_corrupt_member() -> None:
+    cluster = CheckedCluster(periodic=True)
+    cluster.fill()
+    name, log = cluster.followers()[0], Lines()
+    member_id = cluster.servers[name].member_id
     with pytest.raises(StartError, match=f"^{member_id:x} found data inconsistency with peers$"):
-        restart(world, name, log, tampered=7)
+        restart(cluster, name, log, tampered=7)
     assert log.texts().count("found different hash values from remote peer") == 2
     assert "checkInitialHashKV failed" in log.texts()
 
 
 def test_the_initial_check_does_not_compare_across_a_compaction() -> None:
-    world = World(periodic=True)
-    world.fill()
+    cluster = CheckedCluster(periodic=True)
+    cluster.fill()
     log = Lines()
-    restart(world, world.followers()[0], log, tampered=7, compact=9)
+    restart(cluster, cluster.followers()[0], log, tampered=7, compact=9)
     assert log.texts().count("found different compact revision values from remote peer") == 2
 
 
-def test_the_initial_check_passes_when_nobody_answers() -> None:
-    world = World(periodic=True)
-    world.fill()
+def test_initial_check_passes_if_no_peer_is_reachable() -> None:
+    cluster = CheckedCluster(periodic=True)
+    cluster.fill()
     log = Lines()
-    name = world.followers()[0]
-    world.cut = set(world.servers) - {name}
-    restart(world, name, log, tampered=7)
+    name = cluster.followers()[0]
+    cluster.cut = set(cluster.servers) - {name}
+    restart(cluster, name, log, tampered=7)
     assert "initial corruption checking passed; no corruption" in log.texts()
 
 
-def test_answers_are_read_with_suspicion() -> None:
+def test_peer_hash_responses_are_validated() -> None:
     whole = {"header": {"revision": 7}, "hash": 2886734853, "compact_revision": 3, "hash_revision": 5}
     answer = read_hash(9, 200, json.dumps(whole).encode())
     assert (answer.member_id, answer.error, answer.rev, answer.hash, answer.compact_rev) == (9, "", 7, 2886734853, 3)

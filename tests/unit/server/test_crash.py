@@ -31,7 +31,7 @@ from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.unit.server.world import MS, SECOND, Answer, FakeLoop, Node, new_disk
 
 BATCH = 3
-CUTS = 12  # a part; the parts begin at different operations
+CUTS = 12  # Power failures per test case. Each case starts at a different disk operation.
 
 
 def workload() -> list[tuple[int, object]]:
@@ -75,7 +75,7 @@ def state(node: Node) -> tuple[int, bytes, list[bytes]]:
 
 
 class Run:
-    """The workload on one member; `acked_rev` is the newest revision that a client has heard of."""
+    """Runs the workload on one member. `acked_rev` is the highest acknowledged revision."""
 
     def __init__(self, disk: SimDisk, inline: bool, requests: int = len(REQUESTS)) -> None:
         self.disk = disk
@@ -88,13 +88,13 @@ class Run:
     def config(self) -> ServerConfig:
         return ServerConfig(snapshot_count=20, snapshot_catchup_entries=5, sync_inline_ns=10**9 if self.inline else 0)
 
-    def go(self, note: bool) -> None:
+    def execute(self, record_state: bool) -> None:
         node = Node(disk=self.disk, config=self.config())
         node.server.start()
         node.loop.run_until(lambda: node.server.members.published)
-        for start in range(0, len(self.requests), 1 if note else BATCH):
+        for start in range(0, len(self.requests), 1 if record_state else BATCH):
             answers = []
-            for kind, request in self.requests[start : start + (1 if note else BATCH)]:
+            for kind, request in self.requests[start : start + (1 if record_state else BATCH)]:
                 answer = Answer()
                 raw = request.SerializeToString()  # type: ignore[attr-defined]
                 node.server.proposer.submit(kind, request, raw, answer)
@@ -104,12 +104,12 @@ class Run:
                 if answer.response is not None:
                     self.acked_rev = max(self.acked_rev, AnyResponse.FromString(answer.response).header.revision)
             self.acked += len(answers)
-            if note:
-                self.note(node)
+            if record_state:
+                self.record_state(node)
             node.loop.advance(40 * MS)
         node.loop.advance(SECOND)
 
-    def note(self, node: Node) -> None:
+    def record_state(self, node: Node) -> None:
         rev, kvs, keys = state(node)
         self.states.setdefault(rev, set()).add((kvs, tuple(keys)))
 
@@ -118,20 +118,22 @@ class Run:
 def reference() -> dict[int, set[tuple[bytes, tuple[bytes, ...]]]]:
     run = Run(SimDisk(), True)
     run.states[1] = {(b"", (b"-",))}
-    run.go(True)
+    run.execute(True)
     return run.states
 
 
 def operations(inline: bool) -> int:
     disk = new_disk(0)
     before = disk.operations
-    Run(disk, inline).go(False)
+    Run(disk, inline).execute(False)
     return disk.operations - before
 
 
 @pytest.mark.parametrize("inline", [True, False])
 @pytest.mark.parametrize("part", range(4))
-def test_power_cuts(reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]], inline: bool, part: int) -> None:
+def test_acknowledged_writes_survive_power_loss(
+    reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]], inline: bool, part: int
+) -> None:
     total = operations(inline)
     assert total > 100
     for cut in range(1 + part * 7, total, total // CUTS):
@@ -139,16 +141,16 @@ def test_power_cuts(reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]], 
         run = Run(disk, inline)
         disk.stop_at(cut)
         with pytest.raises(PowerCut):
-            run.go(False)
+            run.execute(False)
         disk.crash()
         check(reference, run, disk, cut)
 
 
 @pytest.mark.parametrize("end", ["killed", "failed"])
-def test_what_a_restart_relies_on_outlives_a_power_cut(
+def test_state_recovered_after_a_kill_or_failed_fsync_survives_power_loss(
     reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]], end: str
 ) -> None:
-    """The page cache shows what a killed member, or one whose sync failed, has written; the disk may lack it."""
+    """After a kill or a failed fsync, the restarted member may read data that is only in the page cache."""
     total = operations(True)
     for cut in range(1, total, total // 25) if end == "killed" else range(4, 40, 3):
         disk = new_disk(cut)
@@ -158,7 +160,7 @@ def test_what_a_restart_relies_on_outlives_a_power_cut(
         else:
             disk.fail("sync", after=cut)
         with pytest.raises((PowerCut, AssertionError, OSError)):
-            run.go(False)
+            run.execute(False)
         disk.kill()
         node = Node(disk=disk, config=run.config()).start()
         rev, kvs, keys = state(node)
@@ -177,13 +179,13 @@ def test_what_a_restart_relies_on_outlives_a_power_cut(
         assert again.server.store.current_rev == rev, f"{end} at {cut}"
 
 
-# The first life: nothing is on the disk yet, no directory either.
+# The first start, on an empty disk without a data directory
 
 FIRST_REQUESTS = 12
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_joining_member_keeps_its_directories(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_data_directory_of_a_joining_member_survives_power_loss(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     members = {"m1": ["http://127.0.0.1:2380"]}
     monkeypatch.setattr(Bootstrap, "_initial_cluster", lambda self: self._cluster_of(members))
     disk = SimDisk(seed)
@@ -192,12 +194,12 @@ def test_a_joining_member_keeps_its_directories(seed: int, monkeypatch: pytest.M
     disk.crash()
     assert disk.exists("d/member/wal")
     assert disk.exists("d/member/snap/db")
-    monkeypatch.undo()  # nobody answers now, and who was asked then may have been removed
+    monkeypatch.undo()  # The restart must work without fetching the member list from peers.
     again = Bootstrap(FakeLoop(), disk, NullLog(), config, BootstrapOptions(members, new_cluster=False)).run()
     assert (again.member_id, again.cluster.cluster_id) == (joined.member_id, joined.cluster.cluster_id)
 
 
-class FirstDisk(SimDisk):
+class KillableDisk(SimDisk):
     """A disk on which the process can also be killed: the page cache stays, handles and locks are gone."""
 
     def __init__(self, seed: int) -> None:
@@ -216,34 +218,36 @@ class FirstDisk(SimDisk):
         self.epoch += 1
 
 
-def first_operations() -> int:
-    disk = FirstDisk(0)
-    Run(disk, True, FIRST_REQUESTS).go(False)
+def first_start_operations() -> int:
+    disk = KillableDisk(0)
+    Run(disk, True, FIRST_REQUESTS).execute(False)
     return disk.operations
 
 
-def test_power_cuts_in_the_first_life(reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]]) -> None:
-    total = first_operations()
+def test_member_recovers_from_power_loss_at_any_point_of_its_first_run(
+    reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]],
+) -> None:
+    total = first_start_operations()
     assert total > 40
     for cut in range(1, total + 1):
-        disk = FirstDisk(cut)
+        disk = KillableDisk(cut)
         run = Run(disk, True, FIRST_REQUESTS)
         disk.stop_at(cut)
         with pytest.raises(PowerCut):
-            run.go(False)
+            run.execute(False)
         disk.crash()
         check(reference, run, disk, cut)
 
 
-def test_a_first_start_that_was_killed_and_then_the_power(
+def test_writes_survive_power_loss_after_a_killed_first_start(
     reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]],
 ) -> None:
-    """The second start finds what the first has made, perhaps only in the page cache, and must not rely on it."""
-    for cut in range(1, first_operations() + 1):
-        disk = FirstDisk(cut)
+    """Files from the killed first start may be only in the page cache, so the second start must fsync them."""
+    for cut in range(1, first_start_operations() + 1):
+        disk = KillableDisk(cut)
         disk.stop_at(cut)
         with pytest.raises(PowerCut):
-            Run(disk, True, FIRST_REQUESTS).go(False)
+            Run(disk, True, FIRST_REQUESTS).execute(False)
         disk.kill()
         node = Node(disk=disk, config=ServerConfig(sync_inline_ns=10**9)).start()
         node.put(b"after the kill", b"x")
@@ -261,8 +265,8 @@ def check(reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]], run: Run, 
     node.loop.run_until(lambda: node.server.members.published)
     rev, kvs, keys = state(node)
     assert rev >= run.acked_rev, f"cut at {cut}: revision {rev}, acknowledged {run.acked_rev}"
-    assert (kvs, tuple(keys)) in reference[rev], f"cut at {cut}: revision {rev} shows what never was"
-    # And it lives: it takes writes, stops, and starts again with them.
+    assert (kvs, tuple(keys)) in reference[rev], f"cut at {cut}: revision {rev} differs from the reference run"
+    # The recovered member must accept a write and keep it across a restart.
     node.put(b"after", b"x")
     node.stop()
     again = Node(disk=disk, config=run.config(), loop=node.loop).start()

@@ -70,7 +70,7 @@ def test_a_first_start_in_a_shared_wal_directory_survives_a_power_cut_at_any_poi
 
 
 def test_the_wal_directory_is_used_in_place(tmp_path: Path) -> None:
-    """A mount point cannot be replaced, and a symlink must stay one."""
+    """The WAL directory must not be replaced by a rename, because it may be a mount point or a symlink."""
     target, link = tmp_path / "volume", tmp_path / "link"
     target.mkdir()
     link.symlink_to(target)
@@ -105,7 +105,7 @@ def test_verify_accepts_a_restored_directory() -> None:
     assert not reports_old_wal(restored())
 
 
-def test_a_dangling_symlink_is_named(tmp_path: Path) -> None:
+def test_startup_error_names_a_dangling_wal_symlink(tmp_path: Path) -> None:
     (tmp_path / "wal").symlink_to(tmp_path / "absent")
     with pytest.raises(StartError, match="wal is a symlink whose target does not exist"):
         touch_directory(OsDisk(), str(tmp_path / "wal"), NullLog(), "cannot write to WAL directory")

@@ -29,7 +29,7 @@ from quorate.server.shared.entry import RequestIds, entry_data, parse_entry
 DAY_NS = 86_400 * 1_000_000_000
 
 
-def test_the_example_of_the_module() -> None:
+def test_module_docstring_example_encodes_as_documented() -> None:
     ids = RequestIds(0x1234, 1_000_000 - 1)
     ids._counter = 0xFF
     raw = PutRequest(key=b"k").SerializeToString()
@@ -40,7 +40,7 @@ def test_the_example_of_the_module() -> None:
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(0, 40_000 * DAY_NS), st.integers(0, 40_000))
-def test_ids_have_one_width_and_decode(member_id: int, now_ns: int, skip: int) -> None:
+def test_request_ids_have_fixed_width_and_are_consecutive(member_id: int, now_ns: int, skip: int) -> None:
     ids = RequestIds(member_id, now_ns)
     ids._counter = (ids._counter + skip) & ((1 << 48) - 1)
     ids._high = ids._encode_high()
@@ -54,7 +54,7 @@ def test_ids_have_one_width_and_decode(member_id: int, now_ns: int, skip: int) -
     assert ids.next_id() & 0xFFFF_FFFF_FFFF == (seen[2] + 1) & 0xFFFF_FFFF_FFFF
 
 
-def test_ids_cross_the_cached_part() -> None:
+def test_request_ids_stay_consecutive_when_their_cached_high_bytes_change() -> None:
     ids = RequestIds(0xABCD, 1_700_000_000 * 1_000_000_000)
     last = 0
     for number in range(40_000):
@@ -64,7 +64,7 @@ def test_ids_cross_the_cached_part() -> None:
 
 
 @given(st.integers(-(2**63), 2**64 - 1))
-def test_varint(value: int) -> None:
+def test_varint_encoding_matches_protobuf(value: int) -> None:
     header = ResponseHeader.FromString(b"\x08" + varint(value))
     assert header.cluster_id == value % 2**64
     if value >= 0:
@@ -72,7 +72,7 @@ def test_varint(value: int) -> None:
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1), st.integers(0, 2**62), st.integers(0, 2**62))
-def test_headers(cluster_id: int, member_id: int, revision: int, term: int) -> None:
+def test_response_header_encoding_matches_protobuf(cluster_id: int, member_id: int, revision: int, term: int) -> None:
     headers = Headers(cluster_id, member_id)
     headers.set_term(term)
     want = ResponseHeader(cluster_id=cluster_id, member_id=member_id, revision=revision, raft_term=term)
@@ -83,7 +83,7 @@ def test_headers(cluster_id: int, member_id: int, revision: int, term: int) -> N
     assert revision_header(revision) == b"\n" + varint(len(body)) + body
 
 
-def test_v2_requests_are_told_apart() -> None:
+def test_v2_requests_are_distinguished_from_v3_requests() -> None:
     attributes = Request(
         ID=7587858588, Method="PUT", Path="/0/members/97e6743b0e6fffb3/attributes", Val='{"name":"m1"}', Dir=False
     )
@@ -102,7 +102,7 @@ def test_v2_requests_are_told_apart() -> None:
     assert parse_entry(wrapped.SerializeToString(), 7).kind == entry.V2
 
 
-def test_the_strings_of_v2_requests_may_be_no_text() -> None:
+def test_v2_request_keys_and_values_may_be_invalid_utf8() -> None:
     raw = Request(ID=1, Method="PUT", Path="/1/key", Val="value").SerializeToString()
     parsed = parse_entry(raw.replace(b"key", b"k\xe5y").replace(b"value", b"v\xe5lue"), 5)
     assert parsed.kind == entry.V2
@@ -113,12 +113,12 @@ def test_the_strings_of_v2_requests_may_be_no_text() -> None:
 
 
 def deep_txn(levels: int, put: PutRequest | None = None) -> bytes:
-    """Return a transaction that many levels deep, with a put in the innermost, after a compare and a range in each."""
+    """Return an encoded txn nested `levels` deep. Each level has a compare and a range; the innermost has a put."""
     innermost = RequestOp(request_put=PutRequest(key=b"k", value=b"v") if put is None else put)
     raw = TxnRequest(success=[innermost]).SerializeToString()
     beside = RequestOp(request_range=RangeRequest(key=b"r")).SerializeToString()
-    compare = Compare(key=b"c", result=Compare.GREATER).SerializeToString()  # fails: the nested one is taken
-    around = [raw]  # the innermost first, without copying it each time
+    compare = Compare(key=b"c", result=Compare.GREATER).SerializeToString()  # False, so the nested txn runs.
+    around = [raw]  # Collect the levels from the inside out, to avoid quadratic copying.
     size = len(raw)
     for _ in range(levels - 1):
         nested = message_head(4, size)
@@ -133,7 +133,7 @@ def message_head(number: int, size: int) -> bytes:
 
 
 @pytest.mark.parametrize("levels", [1, entry.MAX_TXN_LEVELS, entry.MAX_TXN_LEVELS + 1, 128, 4999])
-def test_a_transaction_is_read_however_deep_it_nests(levels: int) -> None:
+def test_deeply_nested_transaction_is_parsed(levels: int) -> None:
     data = entry_data(entry.TXN, deep_txn(levels), RequestIds(1, DAY_NS).next_suffix())
     parsed = parse_entry(data, 5)
     assert parsed.kind == entry.TXN
@@ -145,8 +145,8 @@ def test_a_transaction_is_read_however_deep_it_nests(levels: int) -> None:
     assert txn.success[0].request_put.value == b"v"
 
 
-def test_fields_that_nobody_knows_may_nest_as_deep_as_they_like() -> None:
-    # A real leader logs what clients send in them.
+def test_deeply_nested_unknown_fields_are_accepted() -> None:
+    # An upstream etcd leader copies unknown fields from client requests into the Raft log.
     groups = b"\x9b\x06" * 200 + b"\x9c\x06" * 200
     suffix = RequestIds(1, DAY_NS).next_suffix()
     put = PutRequest(key=b"k", value=b"v")
@@ -162,7 +162,7 @@ def test_fields_that_nobody_knows_may_nest_as_deep_as_they_like() -> None:
     assert txn.success[0].HasField("request_txn")
 
 
-def test_names_of_older_leaders_need_not_be_text() -> None:
+def test_user_names_from_older_leaders_may_be_invalid_utf8() -> None:
     suffix = RequestIds(1, DAY_NS).next_suffix()
     asked = parse_entry(entry_data(entry.AUTH_USER_GET, message_field(1, b"\xff"), suffix), 5)
     assert (asked.kind, cast(AuthUserGetRequest, asked.request).name) == (entry.AUTH_USER_GET, "\\xff")
@@ -173,7 +173,7 @@ def test_names_of_older_leaders_need_not_be_text() -> None:
     assert (granted.user, granted.role) == ("m\\xfcller", "dev")
 
 
-def test_what_cannot_be_parsed_is_corrupt() -> None:
+def test_unparsable_entry_raises_corrupt_error() -> None:
     assert parse_entry(b"", 1).kind == entry.EMPTY
     put = PutRequest(key=b"k", value=b"v").SerializeToString()
     for kind in (entry.PUT, entry.TXN, entry.LEASE_GRANT):
@@ -187,7 +187,7 @@ def test_what_cannot_be_parsed_is_corrupt() -> None:
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes_parse_or_are_corrupt(data: bytes) -> None:
+def test_arbitrary_bytes_parse_or_raise_corrupt_error(data: bytes) -> None:
     try:
         parse_entry(data, 1)
     except CorruptError:

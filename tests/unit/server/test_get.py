@@ -1,4 +1,4 @@
-"""The short path for one key gives the same response and counts as the general path."""
+"""The fast path for reading one key gives the same response and metrics as the general path."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ HEADERS = Headers(1, 2)
 KEYS = [b"a", b"b", b"c"]
 
 
-def short(store: Store, request: RangeRequest) -> bytes:
+def fast_path(store: Store, request: RangeRequest) -> bytes:
     return run_get(store, HEADERS, request, request.key)
 
 
-def general(store: Store, request: RangeRequest) -> bytes:
+def general_path(store: Store, request: RangeRequest) -> bytes:
     answer = run_range(store, request)
     return HEADERS.header(answer.rev) + answer.fields
 
@@ -33,30 +33,30 @@ def outcome(run: Callable[[Store, RangeRequest], bytes], store: Store, request: 
         return error, store.counts.ranges - before
 
 
-def random_request(dice: random.Random, rev: int) -> RangeRequest:
-    request = RangeRequest(key=dice.choice(KEYS))
+def random_request(rng: random.Random, rev: int) -> RangeRequest:
+    request = RangeRequest(key=rng.choice(KEYS))
     revisions = [-1, 1, rev - 1, rev, rev + 1]
     choices: dict[str, list[int]] = {"limit": [-1, 1, 2], "sort_order": [1, 2], "sort_target": [1, 2, 3, 4]}
     choices |= {"keys_only": [True], "count_only": [True], "revision": revisions}
     choices |= {f"{bound}_{kind}_revision": revisions for bound in ("min", "max") for kind in ("mod", "create")}
-    for name in dice.sample(sorted(choices), dice.randrange(3)):
-        setattr(request, name, dice.choice(choices[name]))
+    for name in rng.sample(sorted(choices), rng.randrange(3)):
+        setattr(request, name, rng.choice(choices[name]))
     return request
 
 
 def test_a_get_equals_a_range_of_one_key() -> None:
-    dice = random.Random(1)
+    rng = random.Random(1)
     store = Member().store
     for _ in range(300):
         txn = store.begin()
-        if dice.random() < 0.7:
-            txn.put(dice.choice(KEYS), dice.randbytes(dice.choice([0, 5, 3000])), 0, False)
+        if rng.random() < 0.7:
+            txn.put(rng.choice(KEYS), rng.randbytes(rng.choice([0, 5, 3000])), 0, False)
         else:
-            txn.delete_range(dice.choice(KEYS), b"", False)
-        paused = dice.random() < 0.3
+            txn.delete_range(rng.choice(KEYS), b"", False)
+        paused = rng.random() < 0.3
         (txn.pause if paused else txn.end)()
         for _ in range(10):
-            request = random_request(dice, store.current_rev)
-            assert outcome(short, store, request) == outcome(general, store, request), request
+            request = random_request(rng, store.current_rev)
+            assert outcome(fast_path, store, request) == outcome(general_path, store, request), request
         if paused:
             txn.end()

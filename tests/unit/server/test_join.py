@@ -15,8 +15,8 @@ URLS = {name: f"http://{name}:2380" for name in ("a", "b", "c")}
 STARTED = {"a": 1, "b": 2}
 
 
-class Others(PeerProbe):
-    """a and b answer; each of them has its own idea of who is at c's URL."""
+class FakePeers(PeerProbe):
+    """Running peers a and b, which may disagree about which member has the peer URL of c."""
 
     def __init__(self, at_c: dict[str, dict[str, object] | None]) -> None:
         self.at_c = at_c
@@ -27,8 +27,8 @@ class Others(PeerProbe):
         return [self._answer(url) for url in urls]
 
     def _answer(self, url: str) -> Answer | None:
-        asked = url[len("http://")]
-        if asked == "c":
+        peer = url[len("http://")]
+        if peer == "c":
             return None
         if url.endswith("/version"):
             return Answer(200, {}, b'{"etcdserver":"3.5.0","etcdcluster":"3.5.0"}')
@@ -38,7 +38,7 @@ class Others(PeerProbe):
             {"id": number, "peerURLs": [URLS[name]], "name": name, "clientURLs": [f"http://{name}:2379"]}
             for name, number in STARTED.items()
         ]
-        known = self.at_c[asked]
+        known = self.at_c[peer]
         if known is not None:
             listed.append({"peerURLs": [URLS["c"]], **known})
         return Answer(200, {"x-etcd-cluster-id": "77"}, json.dumps(listed).encode())
@@ -49,10 +49,10 @@ FORMER = {"id": 3, "name": "c", "clientURLs": ["http://c:2379"]}
 
 @pytest.mark.parametrize("lagging", [FORMER, None])
 @pytest.mark.parametrize("first", ["a", "b"])
-def test_a_member_that_lags_does_not_tell_who_we_are(first: str, lagging: dict[str, object] | None) -> None:
+def test_joining_member_does_not_take_its_id_from_a_lagging_peer(first: str, lagging: dict[str, object] | None) -> None:
     other = "b" if first == "a" else "a"
     initial = Cluster(NullLog(), 1)
     for number, name in enumerate(URLS, 100):
         initial.members[number] = Member(number, [URLS[name]], name)
-    joined = join(initial, 102, Others({first: {"id": 4}, other: lagging}), NullLog())
+    joined = join(initial, 102, FakePeers({first: {"id": 4}, other: lagging}), NullLog())
     assert {member.name: member.id for member in joined.member_list()} == {"a": 1, "b": 2, "c": 4}

@@ -1,4 +1,4 @@
-"""The scanned read of one key, compared with the general path."""
+"""The fast path that reads one key without protobuf parsing, compared with the general path."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.unit.audit.world import Call
 from tests.unit.server.test_key_write import KEYS, Member, mutated, random_request
 
 
-def test_scanned_reads_equal_parsed_reads() -> None:
+def test_fast_path_decodes_reads_like_protobuf() -> None:
     rng, accepted = random.Random(1), 0
     for _ in range(300):
         request = pb.RangeRequest(key=rng.choice(KEYS), serializable=rng.random() < 0.5)
@@ -30,13 +30,13 @@ def test_scanned_reads_equal_parsed_reads() -> None:
 
 
 @pytest.mark.parametrize("name", [field.name for field in pb.RangeRequest.DESCRIPTOR.fields])
-def test_reads_with_other_options_are_not_scanned(name: str) -> None:
+def test_reads_with_extra_options_do_not_use_the_fast_path(name: str) -> None:
     request = pb.RangeRequest(key=b"a")
     setattr(request, name, b"b" if name in ("key", "range_end") else 1)
     assert (scan_range(request.SerializeToString()) is not None) == (name in ("key", "serializable"))
 
 
-def test_both_paths_give_the_same_responses(tmp_path: Path) -> None:
+def test_fast_and_general_read_paths_give_the_same_responses(tmp_path: Path) -> None:
     rng = random.Random(2)
     scanned, general = members = [Member(tmp_path / str(scans), scans, True) for scans in (True, False)]
     outcomes = set()

@@ -1,4 +1,4 @@
-"""The scanned path of puts and Kubernetes' transactions, compared with the general path."""
+"""The fast path that scans puts and Kubernetes' transactions without protobuf, compared with the general path."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def guarded(key: bytes, target: int, expected: int, then: pb.RequestOp, gets: bo
 
 
 def random_request(rng: random.Random, key: bytes, numbers: tuple[int, int, int]) -> Request:
-    """Return a request that can be scanned. `numbers` are the key's version, create_revision and mod_revision."""
+    """Return a fast-path request. `numbers` are the key's version, create_revision and mod_revision."""
     value = rng.randbytes(rng.choice([0, 1, 9, 127, 128, 3000]))
     put = pb.PutRequest(key=key, value=value, lease=rng.choice([0, 0, 0, 9, *LEASES]))
     if rng.random() < 0.25:
@@ -82,7 +82,7 @@ def small_request(rng: random.Random) -> Request:
     return request if request.ByteSize() < 200 else small_request(rng)
 
 
-def test_only_canonical_valid_requests_are_scanned() -> None:
+def test_fast_path_accepts_only_valid_canonically_encoded_requests() -> None:
     rng, validator, accepted = random.Random(1), Validator(ServerConfig()), 0
     for _ in range(500):
         request = small_request(rng)
@@ -115,18 +115,18 @@ _PUT_A = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
         pb.TxnRequest(failure=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))] * 2),
     ],
 )
-def test_transactions_with_more_operations_are_not_scanned(addition: pb.TxnRequest) -> None:
+def test_transactions_with_extra_operations_do_not_use_the_fast_path(addition: pb.TxnRequest) -> None:
     request = guarded(b"a", 2, 5, _PUT_A, False)
     request.MergeFrom(addition)
     assert scan(TXN, request.SerializeToString()) is None
 
 
 @pytest.mark.parametrize("rest", [b"\x12\0", b"\x12\x81\0v", b"\x18\0", b"\x18\x81\0", b"\x20\1", varint_field(3, -1)])
-def test_unusual_puts_are_not_scanned(rest: bytes) -> None:
+def test_unusually_encoded_puts_do_not_use_the_fast_path(rest: bytes) -> None:
     assert scan(PUT, b"\n\1a" + rest) is None
 
 
-def test_scanned_entries_equal_parsed_entries() -> None:
+def test_fast_path_decodes_raft_entries_like_protobuf() -> None:
     rng, scanner, accepted = random.Random(2), EntryScanner(), 0
     origin = Origin(1, "c:1", "n", False).header + message_field(100, varint_field(2002, 1 << 40))
     for _ in range(500):
@@ -160,7 +160,7 @@ class Events(WatchSink):
 
 
 class Member(Audited):
-    """Executes requests on one of the two paths."""
+    """A member that executes requests on the fast path if `scans` is true, and otherwise on the general path."""
 
     def __init__(self, path: Path, scans: bool, auth: bool) -> None:
         config = ServerConfig(client_cert_auth=True, warning_apply_ns=-1)  # every entry is logged as slow
@@ -192,7 +192,7 @@ class Member(Audited):
     def remote(self, request: Request, user: str) -> None:
         header = Origin(5, "c:1", user, False).header + self.server.auth.info(user).header
         data = entry_data(kind_of(request), request.SerializeToString(), header)
-        data += b"" if self.scans else b"\x08\x01"  # the unused ID field
+        data += b"" if self.scans else b"\x08\x01"  # Adding the unused ID field forces the general path.
         assert (EntryScanner().scan(data) is not None) == self.scans
         index = self.server.applier.applied_index
         self.server.node.propose([data])
@@ -226,7 +226,7 @@ class Member(Audited):
 
 
 @pytest.mark.parametrize("auth", [False, True])
-def test_both_paths_have_the_same_effects(tmp_path: Path, auth: bool) -> None:
+def test_fast_and_general_write_paths_have_the_same_effects(tmp_path: Path, auth: bool) -> None:
     rng = random.Random(auth)
     scanned, general = members = [Member(tmp_path / str(scans), scans, auth) for scans in (True, False)]
     outcomes = set()
@@ -250,7 +250,7 @@ def test_both_paths_have_the_same_effects(tmp_path: Path, auth: bool) -> None:
     assert scanned.server_log.lines == general.server_log.lines
 
 
-def test_a_failed_compare_returns_a_large_value(tmp_path: Path) -> None:
+def test_failed_compare_returns_the_same_large_value_on_fast_and_general_paths(tmp_path: Path) -> None:
     answers = []
     for scans in (True, False):
         member = Member(tmp_path / str(scans), scans, False)

@@ -42,7 +42,7 @@ def nodes() -> list[tuple[str, ast.Constant | ast.Call]]:
     ]
 
 
-def test_go_callers_exist_upstream(nodes: list[tuple[str, ast.Constant | ast.Call]]) -> None:
+def test_go_files_named_as_log_callers_exist_in_etcd(nodes: list[tuple[str, ast.Constant | ast.Call]]) -> None:
     known = {*ETCD_FILES.split(), *ETCD_3_5_FILES.split()}
     callers = [
         (place, found[1])
@@ -53,7 +53,7 @@ def test_go_callers_exist_upstream(nodes: list[tuple[str, ast.Constant | ast.Cal
     assert [(place, caller) for place, caller in callers if caller not in known] == []
 
 
-def test_python_callers_exist(nodes: list[tuple[str, ast.Constant | ast.Call]]) -> None:
+def test_python_files_named_as_log_callers_exist(nodes: list[tuple[str, ast.Constant | ast.Call]]) -> None:
     missing = [
         (place, node.value)
         for place, node in nodes

@@ -29,19 +29,19 @@ from tests.unit.server.world import MS, SECOND, Node, interpreted_only
 
 
 class Reader(ServerCall):
-    """A client that takes a response in parts, when `read` is called."""
+    """A fake client that receives a response in chunks, and consumes them only when `read` is called."""
 
-    def __init__(self, measured: bool = True, name: str = "a:1") -> None:
+    def __init__(self, needs_length: bool = True, name: str = "a:1") -> None:
         self.path = b""
         self.ended = False
         self.on_message = None
         self.on_half_close = None
         self.on_end = None
         self.on_drain = None
-        self.measured = measured
+        self.needs_length = needs_length
         self.name = name
         self.length = -1
-        self.got = b""
+        self.received = b""
         self.waiting = 0
         self.error: RpcError | None = None
 
@@ -52,7 +52,7 @@ class Reader(ServerCall):
         return 200
 
     def wants_length(self) -> bool:
-        return self.measured
+        return self.needs_length
 
     def queued_bytes(self) -> int:
         return self.waiting
@@ -61,7 +61,7 @@ class Reader(ServerCall):
         self.length = length
 
     def send_part(self, fields: bytes) -> None:
-        self.got += fields
+        self.received += fields
         self.waiting += len(fields)
 
     def read(self) -> None:
@@ -78,7 +78,7 @@ class Reader(ServerCall):
         self.ended = True
 
     def complete(self, response: bytes) -> None:
-        self.got = response
+        self.received = response
         self.ended = True
 
     def fail(self, error: RpcError) -> None:
@@ -94,13 +94,15 @@ def filled(keys: int = 300, **config: int) -> Node:
 
 
 @pytest.mark.parametrize("memory", [1_000, 100_000])
-@pytest.mark.parametrize("measured", [True, False])
+@pytest.mark.parametrize("needs_length", [True, False])
 @pytest.mark.parametrize("fields", [{}, {"keys_only": True}, {"limit": 250}, {"min_mod_revision": 50}])
-def test_a_long_range_is_of_one_revision_whatever_happens(measured: bool, memory: int, fields: dict[str, int]) -> None:
+def test_long_range_sees_one_revision_despite_writes_and_compactions(
+    needs_length: bool, memory: int, fields: dict[str, int]
+) -> None:
     node = filled(max_response_memory_bytes=memory)
     request = RangeRequest(key=b"k", range_end=b"l", **fields)  # type: ignore[arg-type]
-    at_once = node.server.applier.machine.range(request)
-    reader = Reader(measured)
+    expected = node.server.applier.machine.range(request)
+    reader = Reader(needs_length)
     node.server.reads.range(request, reader)
     rng = random.Random(7)
     while not reader.ended:
@@ -113,24 +115,24 @@ def test_a_long_range_is_of_one_revision_whatever_happens(measured: bool, memory
             node.server.store.compact(node.server.store.current_rev, None)
         reader.read()
     assert reader.error is None
-    assert reader.got == at_once
-    if measured:
-        assert reader.length == len(reader.got)
+    assert reader.received == expected
+    if needs_length:
+        assert reader.length == len(reader.received)
     node.loop.advance(SECOND)
-    assert not node.server.store.compactor.busy(), "the compaction waited for the reader, and went on"
+    assert not node.server.store.compactor.busy(), "the compaction must finish once the read has ended"
 
 
-def test_a_short_range_is_whole_when_others_hold_the_memory() -> None:
+def test_small_range_is_complete_when_other_clients_use_the_memory_budget() -> None:
     node = filled(max_response_memory_bytes=1_000)
     assert node.server.reads.responses.memory.take("b:1", 600, 1_000)
-    at_once = node.server.applier.machine.range(RangeRequest(key=b"k0001", range_end=b"k0003"))
+    expected = node.server.applier.machine.range(RangeRequest(key=b"k0001", range_end=b"k0003"))
     reader = Reader()
     node.server.reads.range(RangeRequest(key=b"k0001", range_end=b"k0003"), reader)
     reader.read_all(node)
-    assert reader.got == at_once
+    assert reader.received == expected
 
 
-def test_a_reader_who_stands_still_holds_up_compaction_for_a_while_only() -> None:
+def test_stalled_reader_delays_compaction_only_for_a_limited_time() -> None:
     node = filled(max_response_memory_bytes=1_000)
     reader = Reader()
     node.server.reads.range(RangeRequest(key=b"k", range_end=b"l"), reader)
@@ -145,7 +147,7 @@ def test_a_reader_who_stands_still_holds_up_compaction_for_a_while_only() -> Non
     assert reader.error is COMPACTED
 
 
-def test_who_has_gone_leaves_nothing_behind() -> None:
+def test_disconnected_reader_releases_memory_and_unblocks_compaction() -> None:
     node = filled(max_response_memory_bytes=1_000)
     reader = Reader()
     node.server.reads.range(RangeRequest(key=b"k", range_end=b"l"), reader)
@@ -161,7 +163,7 @@ def test_who_has_gone_leaves_nothing_behind() -> None:
     assert node.server.reads.responses.memory.used == 0
 
 
-def test_who_asks_for_little_does_not_wait_for_who_asks_for_much() -> None:
+def test_small_range_does_not_wait_for_large_ranges_of_another_client() -> None:
     node = filled(keys=2000)
     many = [Reader(name="greedy:1") for _ in range(20)]
     for reader in many:
@@ -175,7 +177,7 @@ def test_who_asks_for_little_does_not_wait_for_who_asks_for_much() -> None:
 
 
 @interpreted_only
-def test_a_transaction_that_reads_much_and_gives_nothing_takes_turns() -> None:
+def test_txn_that_scans_many_keys_without_results_yields_to_the_event_loop() -> None:
     node = filled()
     store, pages = node.server.store, list[int]()
     page = store.page
@@ -198,7 +200,7 @@ def test_a_transaction_that_reads_much_and_gives_nothing_takes_turns() -> None:
     assert max(pages) <= 3
 
 
-def test_what_must_be_whole_has_a_budget() -> None:
+def test_fully_buffered_responses_are_limited_by_the_memory_budget() -> None:
     node = filled(max_response_memory_bytes=28_000)
     whole = RangeRequest(key=b"k", range_end=b"l", sort_target=RangeRequest.SortTarget.VALUE)
     reader = Reader()
@@ -211,14 +213,14 @@ def test_what_must_be_whole_has_a_budget() -> None:
     assert other.error is not None
     assert other.error.code == RESOURCE_EXHAUSTED
     reader.read_all(node)
-    assert len(RangeResponse.FromString(reader.got).kvs) == 300
+    assert len(RangeResponse.FromString(reader.received).kvs) == 300
     again = Reader()
     node.server.reads.txn(request, again)
     again.read_all(node)
     assert again.error is None
 
 
-def test_short_answers_are_given_when_the_memory_for_long_ones_is_taken() -> None:
+def test_small_responses_succeed_when_the_response_memory_budget_is_exhausted() -> None:
     node = filled(max_response_memory_bytes=1_000)
     assert node.server.reads.responses.memory.take("b:1", 1_000, 1_000)
     first = RangeRequest(key=b"k", range_end=b"l", sort_target=RangeRequest.SortTarget.CREATE, limit=1)
@@ -235,7 +237,7 @@ def test_short_answers_are_given_when_the_memory_for_long_ones_is_taken() -> Non
 
 @pytest.mark.parametrize("limit", [0, 200])
 @pytest.mark.parametrize("in_txn", [True, False])
-def test_records_that_wait_to_be_sorted_have_a_budget(in_txn: bool, limit: int) -> None:
+def test_sort_buffer_is_limited_by_the_memory_budget(in_txn: bool, limit: int) -> None:
     node = filled(range_part_rows=1, max_response_memory_bytes=2_000)
     request = RangeRequest(
         key=b"k",
@@ -249,22 +251,22 @@ def test_records_that_wait_to_be_sorted_have_a_budget(in_txn: bool, limit: int) 
         node.server.reads.txn(TxnRequest(success=[RequestOp(request_range=request)]), reader)
     else:
         node.server.reads.range(request, reader)
-    walked = 0
+    steps = 0
     while not reader.ended:
-        walked += 1
+        steps += 1
         assert node.loop.step()
     assert reader.error is not None
     assert reader.error.code == RESOURCE_EXHAUSTED
-    assert walked < 10, "it was refused before everything was read"
+    assert steps < 10, "the request must be rejected before all keys are read"
     assert node.server.reads.responses.memory.used == 0
 
 
-@pytest.mark.parametrize("of_one", [True, False])
-def test_lists_of_leases_and_of_their_keys_have_a_budget(of_one: bool) -> None:
+@pytest.mark.parametrize("list_keys", [True, False])
+def test_lease_and_lease_key_lists_are_limited_by_the_memory_budget(list_keys: bool) -> None:
     node = Node(config=ServerConfig(max_response_memory_bytes=4 << 20)).start()
     service = LeaseService(node.server)
     node.grant(7, 600)
-    if of_one:
+    if list_keys:
         for number in range(20):
             node.put(b"%02d" % number + b"k" * 50_000, b"", lease=7)
     else:
@@ -272,7 +274,7 @@ def test_lists_of_leases_and_of_their_keys_have_a_budget(of_one: bool) -> None:
             node.server.lessor.grant(1 << 62 | number, 600, 0)
     readers = [Reader(name=f"client:{number}") for number in range(10)]
     for reader in readers:
-        if of_one:
+        if list_keys:
             service.time_to_live(reader, LeaseTimeToLiveRequest(ID=7, keys=True))
         else:
             service.leases(reader, LeaseLeasesRequest())
@@ -288,12 +290,14 @@ def test_lists_of_leases_and_of_their_keys_have_a_budget(of_one: bool) -> None:
     for reader in readers:
         reader.read_all(node)
         if reader.error is None:
-            assert reader.length == len(reader.got) > 700_000
+            assert reader.length == len(reader.received) > 700_000
     assert memory.used == 0
 
 
 @pytest.mark.parametrize("order", [RangeRequest.SortOrder.ASCEND, RangeRequest.SortOrder.DESCEND])
-def test_to_find_the_first_by_revision_no_other_record_is_read(order: RangeRequest.SortOrder.ValueType) -> None:
+def test_range_sorted_by_create_revision_with_limit_1_reads_only_one_record(
+    order: RangeRequest.SortOrder.ValueType,
+) -> None:
     member = Member(StoreOptions(cache_bytes=0))
     for number in range(300):
         member.store.put(b"k%03d" % (number * 7 % 300), b"%d" % number, 0, False)
@@ -309,65 +313,65 @@ def test_to_find_the_first_by_revision_no_other_record_is_read(order: RangeReque
     request = RangeRequest(
         key=b"k", range_end=b"l", limit=1, sort_target=target, sort_order=order, max_create_revision=200
     )
-    listing = RangeScan(member.store, request)
+    scan = RangeScan(member.store, request)
     records: list[bytes] = []
-    while not listing.finished:
-        records += listing.step()
+    while not scan.finished:
+        records += scan.step()
     created = 2 if order == RangeRequest.SortOrder.ASCEND else 200
     assert [KeyValue.FromString(record).create_revision for record in records] == [created]
-    assert (listing.more, listing.count, len(read)) == (True, 300, 1)
+    assert (scan.more, scan.count, len(read)) == (True, 300, 1)
 
 
 @pytest.mark.parametrize("step", range(8))
-def test_a_read_goes_on_over_a_snapshot(step: int) -> None:
-    """Also when only the count is left to be found: the old index is taken apart."""
+def test_range_continues_across_a_snapshot_install(step: int) -> None:
+    """The old key index is freed during the read, including when only the count remains to be computed."""
     member, leader = Member(), Member()
     for number in range(40):
         for store in (member.store, leader.store):
             store.put(b"k%02d" % number, b"%d" % number, 0, False)
     request = RangeRequest(key=b"k", range_end=b"l", limit=9, sort_target=RangeRequest.SortTarget.VALUE)
-    listing = RangeScan(member.store, request, 3)
-    listing.pause()
-    records = [record for _ in range(step) if not listing.finished for record in listing.step()]
+    scan = RangeScan(member.store, request, 3)
+    scan.pause()
+    records = [record for _ in range(step) if not scan.finished for record in scan.step()]
     leader.store.put(b"k99", b"", 0, False)
     old = member.store.index
     member.receive(leader.backend.copy())
     while old.shrink(10):
         pass
-    while not listing.finished:
-        records += listing.step()
+    while not scan.finished:
+        records += scan.step()
     assert len(records) == 9
-    assert listing.count == 40
-    listing.close()
+    assert scan.count == 40
+    scan.close()
 
 
-def test_every_compaction_has_patience_also_when_a_snapshot_ended_the_last_one() -> None:
+def test_compaction_waits_for_readers_after_a_snapshot_aborted_the_previous_compaction() -> None:
     member, leader = Member(), Member()
     for store in (member.store, leader.store):
         for _ in range(3):
             store.put(b"k", b"", 0, False)
     for _ in range(2):
-        walk = IndexCursor(member.store, b"k", b"l", member.store.current_rev - 1)
-        walk.pause()
+        cursor = IndexCursor(member.store, b"k", b"l", member.store.current_rev - 1)
+        cursor.pause()
         member.store.compact(member.store.current_rev, None)
         member.loop.turn()
-        assert len(walk.step(1)) == 1
+        assert len(cursor.step(1)) == 1
         member.receive(leader.backend.copy())
-        walk.close()
+        cursor.close()
         member.loop.now_ns += 3600 * SECOND
 
 
 @pytest.mark.parametrize("keys", [10, 11, 39])
-def test_a_response_of_a_few_parts_does_not_wait_for_its_turn(keys: int) -> None:
+def test_response_of_a_few_chunks_is_sent_immediately(keys: int) -> None:
     node = filled(keys)
     reader = Reader()
     reader.portion = lambda: 1 << 20  # type: ignore[method-assign]
     node.server.reads.range(RangeRequest(key=b"k", range_end=b"l", serializable=True), reader)
     assert reader.ended
-    assert len(RangeResponse.FromString(reader.got).kvs) == keys
+    assert len(RangeResponse.FromString(reader.received).kvs) == keys
 
 
-def test_the_next_part_is_made_while_the_client_reads_the_last_one() -> None:
+def test_long_range_buffers_only_a_few_chunks_ahead_of_the_client() -> None:
     node = filled(300, max_response_memory_bytes=1_000)
     reader = Reader()
     node.server.reads.range(RangeRequest(key=b"k", range_end=b"l"), reader)
@@ -377,20 +381,20 @@ def test_the_next_part_is_made_while_the_client_reads_the_last_one() -> None:
         assert reader.waiting < 3 * reader.portion() + 10 * 30
         reader.read()
         reads += 1
-    assert len(RangeResponse.FromString(reader.got).kvs) == 300
+    assert len(RangeResponse.FromString(reader.received).kvs) == 300
 
 
-@pytest.mark.parametrize("stray", [False, True])
-def test_keys_without_values_are_those_records_of_the_store(stray: bool) -> None:
+@pytest.mark.parametrize("missing_lease", [False, True])
+def test_keys_only_range_returns_the_same_metadata_as_the_stored_records(missing_lease: bool) -> None:
     node = filled(30)
     for lease in (7, 1 << 62):
         node.grant(lease, 100_000)
     for number in range(0, 30, 4):
         node.put(b"k%04d" % number, b"again", lease=(0, 7, 1 << 62)[number % 3])
     node.delete(b"k0008")
-    node.put(b"k0008", b"anew")
+    node.put(b"k0008", b"recreated")
     node.txn(TxnRequest(success=[RequestOp(request_put=PutRequest(key=b"k%04d" % n)) for n in (3, 5, 99)]))
-    if stray:  # as in data of old versions
+    if missing_lease:  # Data from old etcd versions can have keys whose lease no longer exists.
         node.server.backend.delete(LEASE, lease_key(7))
     for _ in range(2):
         for target in range(5):
@@ -401,7 +405,7 @@ def test_keys_without_values_are_those_records_of_the_store(stray: bool) -> None
             while not reader.ended:
                 node.loop.advance(30 * MS)
                 reader.read()
-            assert reader.got == wanted
+            assert reader.received == wanted
             assert len(RangeResponse.FromString(wanted).kvs) == 31
         node.stop()
         node = Node(node.disk).start()

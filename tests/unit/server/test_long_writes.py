@@ -40,7 +40,7 @@ def filled(part: int = 7, lease: int = 0, fast_keep_alive: bool = True) -> Node:
 
 
 def begin(node: Node, request: DeleteRangeRequest | TxnRequest | LeaseRevokeRequest) -> Answer:
-    """Have the first parts of a write done."""
+    """Submit a large write, and run the loop until it is partly applied."""
     server, answer = node.server, Answer()
     kind = {DeleteRangeRequest: DELETE_RANGE, TxnRequest: TXN, LeaseRevokeRequest: LEASE_REVOKE}[type(request)]
     server.proposer.submit(kind, request, request.SerializeToString(), answer)
@@ -51,7 +51,7 @@ def begin(node: Node, request: DeleteRangeRequest | TxnRequest | LeaseRevokeRequ
     return answer
 
 
-def everything(node: Node) -> list[tuple[bytes, bytes]]:
+def all_pairs(node: Node) -> list[tuple[bytes, bytes]]:
     return [(kv.key, kv.value) for kv in node.range(b"k", b"l", serializable=True).kvs]
 
 
@@ -68,11 +68,11 @@ WRITES = [
 
 
 @pytest.mark.parametrize("request_", WRITES, ids=lambda request: type(request).__name__)
-def test_readers_see_the_revision_before_until_it_is_over(request_: DeleteRangeRequest) -> None:
+def test_readers_see_the_previous_revision_until_a_long_write_finishes(request_: DeleteRangeRequest) -> None:
     node = filled(lease=7)
-    before, rev = everything(node), node.server.store.current_rev
+    before, rev = all_pairs(node), node.server.store.current_rev
     answer = begin(node, request_)
-    assert everything(node) == before
+    assert all_pairs(node) == before
     assert node.range(b"k", b"l", serializable=True, count_only=True).count == KEYS
     assert node.range(b"k000", serializable=True).kvs[0].value == b"v0"
     assert node.range(b"k", b"l", serializable=True, limit=3).count == KEYS
@@ -80,12 +80,12 @@ def test_readers_see_the_revision_before_until_it_is_over(request_: DeleteRangeR
     assert not answer.done
     node.loop.run_until(lambda: answer.done)
     assert answer.error is None
-    assert everything(node) == []
+    assert all_pairs(node) == []
     assert node.server.store.current_rev == rev + 1
     assert [(kv.key, kv.value) for kv in node.range(b"k", b"l", revision=rev).kvs] == before
 
 
-def test_later_writes_and_linearizable_reads_wait_for_it() -> None:
+def test_later_writes_and_linearizable_reads_wait_for_a_long_write() -> None:
     node = filled()
     deleted = begin(node, DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True))
     put, read = Answer(), Answer()
@@ -97,13 +97,13 @@ def test_later_writes_and_linearizable_reads_wait_for_it() -> None:
     response = DeleteRangeResponse.FromString(deleted.response)
     assert response.deleted == len(response.prev_kvs) == KEYS
     assert [kv.key for kv in response.prev_kvs] == [b"k%03d" % number for number in range(KEYS)]
-    assert everything(node) == [(b"k050", b"again")]
+    assert all_pairs(node) == [(b"k050", b"again")]
 
 
-def test_nothing_of_it_is_committed_before_it_is_over() -> None:
+def test_partly_applied_write_is_never_committed_to_the_database() -> None:
     node = filled()
     node.loop.advance(SECOND)
-    before, commits = everything(node), node.server.backend.commits
+    before, commits = all_pairs(node), node.server.backend.commits
     index = node.server.applier.consistent_index
     begin(node, DeleteRangeRequest(key=b"k", range_end=b"l"))
     node.server.backend.commit()
@@ -114,13 +114,13 @@ def test_nothing_of_it_is_committed_before_it_is_over() -> None:
     node.disk.crash()  # type: ignore[attr-defined]
     again = Node(node.disk, ServerConfig(write_part_keys=7))
     assert again.server.applier.consistent_index == index
-    assert everything(again) == before
+    assert all_pairs(again) == before
     again.start()
     again.loop.run_until(lambda: not again.server.applier.unfinished())
-    assert everything(again) == []
+    assert all_pairs(again) == []
 
 
-def test_between_two_of_them_the_backend_commits() -> None:
+def test_database_commits_between_two_long_writes() -> None:
     node = filled()
     answers = [begin(node, DeleteRangeRequest(key=b"k", range_end=b"k05"))]
     for request in (DeleteRangeRequest(key=b"k05", range_end=b"l"), DeleteRangeRequest(key=b"a", range_end=b"b")):
@@ -135,7 +135,7 @@ def test_between_two_of_them_the_backend_commits() -> None:
     assert seen == [index + 1]
 
 
-def test_a_member_change_behind_another_one_is_not_lost_while_a_large_write_is_applied() -> None:
+def test_second_membership_change_is_not_lost_during_a_long_write() -> None:
     node = filled()
     outcomes: list[object] = []
 
@@ -152,7 +152,7 @@ def test_a_member_change_behind_another_one_is_not_lost_while_a_large_write_is_a
 
 @pytest.mark.parametrize("prev_kv", [False, True])
 @pytest.mark.parametrize("early", [False, True])
-def test_watchers_hear_of_all_of_it_at_once(early: bool, prev_kv: bool) -> None:
+def test_watchers_receive_all_events_of_a_long_write_in_one_response(early: bool, prev_kv: bool) -> None:
     node = filled()
     sink = Sink()
 
@@ -178,22 +178,22 @@ def test_watchers_hear_of_all_of_it_at_once(early: bool, prev_kv: bool) -> None:
     assert sum(len(call[2]) for call in past.calls) == 2 * KEYS
 
 
-def test_who_renews_a_lease_that_is_being_revoked_hears_when_it_is() -> None:
+def test_renewal_during_lease_revocation_returns_ttl_0_after_the_revocation() -> None:
     node = filled(lease=7, fast_keep_alive=False)
     answer = begin(node, LeaseRevokeRequest(ID=7))
-    heard: list[tuple[int, RpcError | None]] = []
-    node.server.leasing.renew(7, lambda ttl, error: heard.append((ttl, error)))
-    node.loop.run_until(lambda: bool(heard))
+    renewals: list[tuple[int, RpcError | None]] = []
+    node.server.leasing.renew(7, lambda ttl, error: renewals.append((ttl, error)))
+    node.loop.run_until(lambda: bool(renewals))
     assert answer.done
-    assert heard == [(0, None)]
+    assert renewals == [(0, None)]
     with pytest.raises(RpcError) as refused:
         node.call(node.server.leasing.revoke, LeaseRevokeRequest(ID=7))
     assert refused.value is LEASE_NOT_FOUND
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_the_size_of_the_parts_changes_nothing(seed: int) -> None:
-    """Two members do the same, one in small parts, with readers, compactions and hashes in between."""
+def test_write_results_do_not_depend_on_the_chunk_size(seed: int) -> None:
+    """Two members apply the same transactions and compactions, one in small chunks and the other in one step."""
     rng = random.Random(seed)
     small, whole = filled(rng.choice([1, 3, 10])), filled(1 << 30)
     for _ in range(30):
@@ -227,21 +227,23 @@ def test_the_size_of_the_parts_changes_nothing(seed: int) -> None:
     assert hashes[0] == hashes[1]
 
 
-def of_all(value: bytes, result: Compare.CompareResult.ValueType = Compare.CompareResult.NOT_EQUAL) -> Compare:
+def compare_all_values(
+    value: bytes, result: Compare.CompareResult.ValueType = Compare.CompareResult.NOT_EQUAL
+) -> Compare:
     return Compare(key=b"k", range_end=b"l", target=Compare.CompareTarget.VALUE, result=result, value=value)
 
 
 @pytest.mark.parametrize(("value", "succeeds"), [(b"none", True), (b"v97", False)])
-def test_a_compare_over_many_keys_is_made_in_parts_and_holds_up_no_commit(value: bytes, succeeds: bool) -> None:
+def test_compare_over_many_keys_runs_in_chunks_without_blocking_database_commits(value: bytes, succeeds: bool) -> None:
     node = filled()
     request = TxnRequest(
-        compare=[of_all(value), of_all(b"other")],
+        compare=[compare_all_values(value), compare_all_values(b"other")],
         success=[RequestOp(request_put=PutRequest(key=b"k000", value=b"all"))],
         failure=[RequestOp(request_put=PutRequest(key=b"k000", value=b"some"))],
     )
     commits = node.server.backend.commits
     answer = begin(node, request)
-    assert everything(node)[0] == (b"k000", b"v0")
+    assert all_pairs(node)[0] == (b"k000", b"v0")
     node.server.backend.commit()
     node.loop.run_until(lambda: answer.done)
     assert answer.response is not None
@@ -251,27 +253,31 @@ def test_a_compare_over_many_keys_is_made_in_parts_and_holds_up_no_commit(value:
     assert node.server.backend.commits > commits
 
 
-def test_a_transaction_that_is_refused_behind_its_compares_changes_nothing() -> None:
+def test_txn_that_fails_after_a_long_compare_changes_nothing() -> None:
     node = filled()
     rev = node.server.store.current_rev
     put = PutRequest(key=b"k000", value=b"x", lease=99)
-    answer = begin(node, TxnRequest(compare=[of_all(b"none")], success=[RequestOp(request_put=put)]))
+    answer = begin(node, TxnRequest(compare=[compare_all_values(b"none")], success=[RequestOp(request_put=put)]))
     node.loop.run_until(lambda: answer.done)
     assert answer.error is LEASE_NOT_FOUND
     assert node.server.store.current_rev == rev
     node.put(b"k001", b"after it")
-    assert everything(node)[:2] == [(b"k000", b"v0"), (b"k001", b"after it")]
+    assert all_pairs(node)[:2] == [(b"k000", b"v0"), (b"k001", b"after it")]
 
 
 def test_a_transaction_that_only_reads_sees_one_revision_from_its_first_compare_on() -> None:
     node = filled()
     node.config.range_part_rows = node.server.reads.part_rows = 3
     request = TxnRequest(
-        compare=[of_all(b"new"), of_all(b"newer"), of_all(b"v5", Compare.CompareResult.NOT_EQUAL)],
+        compare=[
+            compare_all_values(b"new"),
+            compare_all_values(b"newer"),
+            compare_all_values(b"v5", Compare.CompareResult.NOT_EQUAL),
+        ],
         success=[RequestOp(request_range=RangeRequest(key=b"k000"))],
         failure=[RequestOp(request_range=RangeRequest(key=b"k", range_end=b"l"))],
     )
-    before, rev = everything(node), node.server.store.current_rev
+    before, rev = all_pairs(node), node.server.store.current_rev
     answer = Answer()
     node.server.reads.txn(request, answer)
     for number in range(KEYS):
@@ -290,7 +296,7 @@ def test_a_transaction_that_only_reads_sees_one_revision_from_its_first_compare_
     assert len(node.server.store.pins) == 0
 
 
-def test_a_long_response_to_a_write_leaves_in_parts() -> None:
+def test_large_write_response_is_sent_in_chunks() -> None:
     node = filled()
     for number in range(KEYS):
         node.put(b"k%03d" % number, b"%03d" % number * 10_000)
@@ -304,8 +310,8 @@ def test_a_long_response_to_a_write_leaves_in_parts() -> None:
         node.loop.advance(MS)
         assert reader.waiting < 2 << 20
         reader.read()
-    assert reader.length == len(reader.got) > 6_000_000
-    response = TxnResponse.FromString(reader.got)
+    assert reader.length == len(reader.received) > 6_000_000
+    response = TxnResponse.FromString(reader.received)
     assert response.succeeded
     listed, deleted = response.responses[0].response_range.kvs, response.responses[1].response_delete_range.prev_kvs
     assert list(listed) == list(deleted)
@@ -316,7 +322,7 @@ def test_a_long_response_to_a_write_leaves_in_parts() -> None:
     assert node.server.reads.responses.memory.used == 0
 
 
-def test_a_write_is_done_although_its_response_takes_too_much_memory() -> None:
+def test_write_is_applied_even_if_its_response_exceeds_the_memory_budget() -> None:
     node = Node(config=ServerConfig(max_response_memory_bytes=2 << 20)).start()
     node.put(b"k", b"v" * 300_000)
     reads = [RequestOp(request_range=RangeRequest(key=b"k", range_end=b"l"))] * 100
@@ -330,8 +336,8 @@ def test_a_write_is_done_although_its_response_takes_too_much_memory() -> None:
     assert node.get(b"x") == b"y"
 
 
-@pytest.mark.parametrize("part", [1, 2_000])  # keys: each transaction is applied in parts, or at once
-def test_no_more_is_applied_than_the_databases_disk_can_take(part: int) -> None:
+@pytest.mark.parametrize("part", [1, 2_000])  # Keys per time slice: many slices per txn, or only one.
+def test_apply_is_throttled_when_database_commits_are_slow(part: int) -> None:
     node = Node(config=ServerConfig(write_part_keys=part)).start()
     node.loop.work_ns = 200 * MS
 
@@ -339,7 +345,7 @@ def test_no_more_is_applied_than_the_databases_disk_can_take(part: int) -> None:
         node.loop.later(MS, lambda: done(job(), None))
 
     node.loop.sync = sync  # the WAL is on a fast disk
-    backend, answers, most = node.server.backend, [Answer() for _ in range(100)], 0
+    backend, answers, peak = node.server.backend, [Answer() for _ in range(100)], 0
     for number, answer in enumerate(answers):
         puts = [PutRequest(key=b"%d/%d" % (number, place), value=bytes(1 << 19)) for place in range(2)]
         request = TxnRequest(success=[RequestOp(request_put=put) for put in puts])
@@ -347,13 +353,13 @@ def test_no_more_is_applied_than_the_databases_disk_can_take(part: int) -> None:
     while not all(answer.done for answer in answers):
         assert node.loop.step()
         waiting = sum(len(value or b"") for batch in backend.uncommitted() for value in batch.revisions.values())
-        most = max(most, waiting >> 20)
-    assert 16 <= most <= 2 * 17
+        peak = max(peak, waiting >> 20)
+    assert 16 <= peak <= 2 * 17
     assert all(answer.error is None for answer in answers)
 
 
-def parts_of(node: Node, answer: Answer) -> int:
-    """Have a write done that has begun; return in how many parts."""
+def count_slices(node: Node, answer: Answer) -> int:
+    """Finish a partly applied write, and return the number of loop steps that it needed."""
     parts = 0
     while not answer.done:
         parts += node.server.applier.unfinished()
@@ -362,56 +368,56 @@ def parts_of(node: Node, answer: Answer) -> int:
     return parts
 
 
-def test_counts_at_an_older_revision_are_work_too() -> None:
+def test_counting_keys_at_an_old_revision_in_a_txn_is_time_sliced() -> None:
     node = filled()
     old = RangeRequest(key=b"k", range_end=b"l", revision=3, limit=1)
     put = RequestOp(request_put=PutRequest(key=b"k000"))
     answer = begin(node, TxnRequest(success=[put, *[RequestOp(request_range=old)] * 20]))
-    assert parts_of(node, answer) > 14
+    assert count_slices(node, answer) > 14
     assert answer.response is not None
     ranges = TxnResponse.FromString(answer.response).responses[1:]
     assert [op.response_range.count for op in ranges] == [2] * 20
 
 
-LARGE = [b"%02d" % number * 50_000 for number in range(20)]
-AGAIN = [RequestOp(request_put=PutRequest(key=b"l%02d" % number, ignore_value=True)) for number in range(20)]
-MANY = [Compare(key=b"l%02d" % number, target=Compare.VERSION, version=1) for number in range(20)]
+LARGE_VALUES = [b"%02d" % number * 50_000 for number in range(20)]
+REWRITES = [RequestOp(request_put=PutRequest(key=b"l%02d" % number, ignore_value=True)) for number in range(20)]
+COMPARES = [Compare(key=b"l%02d" % number, target=Compare.VERSION, version=1) for number in range(20)]
 KEYS_ONLY = [RequestOp(request_range=RangeRequest(key=b"l%02d" % number, keys_only=True)) for number in range(20)]
 
 
 @pytest.mark.parametrize(
     "request_",
     [
-        TxnRequest(success=AGAIN),
-        TxnRequest(compare=MANY, success=AGAIN[:1]),
-        TxnRequest(success=AGAIN[:1] + KEYS_ONLY),
+        TxnRequest(success=REWRITES),
+        TxnRequest(compare=COMPARES, success=REWRITES[:1]),
+        TxnRequest(success=REWRITES[:1] + KEYS_ONLY),
         TxnRequest(
             success=[RequestOp(request_delete_range=DeleteRangeRequest(key=b"l", range_end=b"m", prev_kv=True))]
         ),
     ],
     ids=["puts", "compares", "ranges", "deletion"],
 )
-def test_large_values_are_more_work_than_small_ones(request_: TxnRequest) -> None:
+def test_txn_on_few_but_large_values_is_time_sliced(request_: TxnRequest) -> None:
     node = Node().start()
     node.grant(7, 100_000)
-    for number, value in enumerate(LARGE):
+    for number, value in enumerate(LARGE_VALUES):
         node.put(b"l%02d" % number, value, lease=7)
     sink = Sink()
     WatchStream(node.server.watch_hub, sink, "client").watch(b"l", b"m", 0, 1, (), True)
     node.server.applier.machine.part_keys = 30
-    assert parts_of(node, begin(node, request_)) >= 3
+    assert count_slices(node, begin(node, request_)) >= 3
 
 
 @pytest.mark.parametrize("request_", [DeleteRangeRequest(key=b"l", range_end=b"m"), LeaseRevokeRequest(ID=7)])
-def test_watchers_get_the_large_values_of_a_deletion_in_parts(request_: DeleteRangeRequest) -> None:
+def test_delete_of_large_watched_values_is_time_sliced_and_delivers_prev_kv(request_: DeleteRangeRequest) -> None:
     node = Node().start()
     node.grant(7, 100_000)
-    for number, value in enumerate(LARGE):
+    for number, value in enumerate(LARGE_VALUES):
         node.put(b"l%02d" % number, value, lease=7)
     sink = Sink()
     WatchStream(node.server.watch_hub, sink, "client").watch(b"l", b"m", 0, 1, (), True)
     node.server.applier.machine.part_keys = 1
-    assert parts_of(node, begin(node, request_)) >= 3
+    assert count_slices(node, begin(node, request_)) >= 3
     node.loop.advance(SECOND)
-    assert [Event.FromString(event).prev_kv.value for event in sink.calls[0][2]] == LARGE
+    assert [Event.FromString(event).prev_kv.value for event in sink.calls[0][2]] == LARGE_VALUES
     assert node.range(b"l", b"m").count == 0

@@ -47,7 +47,7 @@ from quorate.storage.view import ReadView
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.fakes.disk import SimDisk
-from tests.unit.server.test_behind import log_of
+from tests.unit.server.test_consistent_index import log_of
 from tests.unit.server.world import MS, SECOND, Answer, Node
 
 
@@ -67,7 +67,7 @@ def fails(error: RpcError, call: object, *args: object, **fields: object) -> Non
     assert caught.value is error
 
 
-def test_put_range_delete() -> None:
+def test_put_range_and_delete_return_expected_values_and_revisions() -> None:
     node = Node().start()
     server = node.server
     response = PutResponse.FromString(node.put(b"k", b"v"))
@@ -85,7 +85,7 @@ def test_put_range_delete() -> None:
     assert node.get(b"k") is None
 
 
-def test_a_batch_is_one_entry_write_and_answers_in_order() -> None:
+def test_concurrent_puts_are_batched_and_applied_in_order() -> None:
     node = Node().start()
     answers = [Answer() for _ in range(200)]
     turns = node.server.stats.turns_total
@@ -99,10 +99,10 @@ def test_a_batch_is_one_entry_write_and_answers_in_order() -> None:
     assert node.server.stats.turns_total - turns <= 3
 
 
-def test_nothing_is_answered_before_the_sync() -> None:
-    config = ServerConfig(sync_inline_ns=0)  # every sync goes to the storage thread
+def test_write_is_not_acknowledged_before_the_wal_fsync() -> None:
+    config = ServerConfig(sync_inline_ns=0)  # Every fsync runs on the storage thread.
     node = Node(config=config).start()
-    inline = node.server.stats.syncs_inline_total  # of the first configuration
+    inline = node.server.stats.syncs_inline_total  # Startup has already done some inline fsyncs.
     answer = Answer()
     request = PutRequest(key=b"k", value=b"v")
     node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
@@ -130,7 +130,7 @@ def test_reads_before_the_first_entry_of_the_term_wait() -> None:
     assert early.response is not None
 
 
-def test_a_transaction_that_only_reads_needs_no_entry() -> None:
+def test_read_only_txn_creates_no_raft_entry() -> None:
     node = Node().start()
     node.put(b"a", b"1")
     index = node.server.applier.applied_index
@@ -141,7 +141,7 @@ def test_a_transaction_that_only_reads_needs_no_entry() -> None:
     assert node.server.applier.applied_index == index
 
 
-def test_limits() -> None:
+def test_oversized_requests_and_requests_during_apply_backlog_are_rejected() -> None:
     node = Node(config=ServerConfig(max_request_bytes=1000)).start()
     node.put(b"k", b"x" * 900)
     fails(errors.REQUEST_TOO_LARGE, node.put, b"k", b"x" * 1000)
@@ -149,11 +149,11 @@ def test_limits() -> None:
     fails(errors.TOO_MANY_REQUESTS, node.put, b"k", b"x")
 
 
-def test_large_requests_do_not_pile_up_while_nobody_leads() -> None:
+def test_queued_proposals_use_bounded_memory_without_a_leader() -> None:
     node = Node()
     node.server.budgets.proposals.limit = 10_000
 
-    def ask() -> list[Answer]:
+    def submit_puts() -> list[Answer]:
         answers = [Answer() for _ in range(30)]
         for answer in answers:
             request = PutRequest(key=b"k", value=bytes(1000))
@@ -161,18 +161,18 @@ def test_large_requests_do_not_pile_up_while_nobody_leads() -> None:
         return answers
 
     for _ in range(2):
-        answers = ask()
+        answers = submit_puts()
         assert [answer.error for answer in answers] == [None] * 10 + [errors.TOO_MANY_REQUESTS] * 20
         for _ in range(100):
             node.server.raft.pass_tick()
         assert all(answer.done for answer in answers)
-    answers = ask()
+    answers = submit_puts()
     node.start()
     assert answers[9].response is not None
     assert node.server.raft.proposals.budget.used == 0
 
 
-def test_publication_and_versions() -> None:
+def test_member_publishes_its_attributes_and_stores_versions_at_startup() -> None:
     node = Node().start()
     member = node.server.cluster.member_list()[0]
     assert (member.name, member.client_urls) == ("m1", ["http://127.0.0.1:2379"])
@@ -184,7 +184,7 @@ def test_publication_and_versions() -> None:
     assert schema.decode_u64(backend.get(schema.META, schema.CONSISTENT_INDEX)) == node.server.applier.applied_index
 
 
-def test_compaction() -> None:
+def test_compaction_removes_old_revisions_and_rejects_invalid_ones() -> None:
     node = Node().start()
     for number in range(10):
         node.put(b"k", b"%d" % number)
@@ -203,7 +203,7 @@ def test_compaction() -> None:
 
 
 @pytest.mark.parametrize("mode", ["periodic", "revision"])
-def test_auto_compaction(mode: str) -> None:
+def test_auto_compaction_honours_periodic_and_revision_retention(mode: str) -> None:
     retention = 10 * SECOND if mode == "periodic" else 5
     node = Node(config=ServerConfig(auto_compaction_mode=mode, auto_compaction_retention=retention)).start()
     for number in range(20):
@@ -240,7 +240,7 @@ def test_client_gets_no_space_only_after_the_alarm_is_raised(checked_first: bool
     assert seen == [(errors.NO_SPACE, True)]
 
 
-def test_no_space_and_disarm() -> None:
+def test_nospace_alarm_rejects_writes_and_returns_if_disarmed_over_quota() -> None:
     node = Node(config=ServerConfig(quota_bytes=1)).start()
     server = node.server
     node.loop.advance(SECOND)
@@ -259,7 +259,7 @@ def test_no_space_and_disarm() -> None:
     assert alarm(node, 0, 0) == [(server.member_id, 1)]
     assert alarm(node, 2, 1, 0) == []
     assert alarm(node, 2, 1, server.member_id) == [(server.member_id, 1)]
-    # Without the alarm a write is executed, and then reported as one too many.
+    # After the alarm is disarmed, the next write is applied, but returns NOSPACE and raises the alarm again.
     rev = server.store.current_rev
     fails(errors.NO_SPACE, node.put, b"k", b"v")
     assert server.store.current_rev == rev + 1
@@ -282,7 +282,7 @@ def test_corrupt_alarm_stops_writes() -> None:
     node.put(b"k", b"v")
 
 
-def test_lease_life() -> None:
+def test_lease_lives_while_renewed_and_deletes_its_keys_on_expiry() -> None:
     node = Node().start()
     server = node.server
     granted = LeaseGrantResponse.FromString(node.grant(0, 10))
@@ -305,12 +305,12 @@ def test_lease_life() -> None:
     assert not server.lessor.exists(5)
     assert server.store.current_rev == rev + 1
     assert server.stats.lease_expired_total == 1
-    looks: list[tuple[LeaseView | None, RpcError | None]] = []
-    server.leasing.time_to_live(granted.ID, False, "", lambda *look: looks.append(look))
-    server.leasing.time_to_live(5, False, "", lambda *look: looks.append(look))
-    assert looks[0][0] is not None
-    assert looks[0][0].remaining_s == 2
-    assert looks[1] == (None, None)
+    lookups: list[tuple[LeaseView | None, RpcError | None]] = []
+    server.leasing.time_to_live(granted.ID, False, "", lambda *lookup: lookups.append(lookup))
+    server.leasing.time_to_live(5, False, "", lambda *lookup: lookups.append(lookup))
+    assert lookups[0][0] is not None
+    assert lookups[0][0].remaining_s == 2
+    assert lookups[1] == (None, None)
     server.leasing.renew(5, lambda ttl, error: renewed.append((ttl, error)))
     assert renewed[-1] == (0, None)
 
@@ -334,8 +334,8 @@ def test_checkpoints_are_stored_from_version_3_6_on() -> None:
     assert stored() == 700
 
 
-def test_a_renewal_clears_the_checkpoint_everywhere() -> None:
-    """Checkpoints are off here; another member, or this one before, had them on."""
+def test_renewal_clears_a_persisted_lease_checkpoint() -> None:
+    """Checkpointing is disabled, but a checkpoint remains from an earlier run or from another leader."""
     node = Node().start()
     node.grant(5, 1000)
     node.server.lessor.checkpoint(5, 3, persist=True)
@@ -349,7 +349,7 @@ def test_a_renewal_clears_the_checkpoint_everywhere() -> None:
     assert again.server.lessor.exists(5)
 
 
-def test_revoking_deletes_in_one_revision() -> None:
+def test_lease_revocation_deletes_all_keys_in_one_revision() -> None:
     node = Node().start()
     node.grant(5, 100)
     rev = node.server.store.current_rev
@@ -363,7 +363,7 @@ def test_revoking_deletes_in_one_revision() -> None:
     assert node.range(b"k0", b"k9").count == 0
 
 
-def test_renewing_an_expired_lease_waits_for_its_end() -> None:
+def test_renewing_an_expired_lease_waits_for_its_revocation() -> None:
     node = Node().start()
     server = node.server
     node.grant(5, 2)
@@ -378,20 +378,20 @@ def test_renewing_an_expired_lease_waits_for_its_end() -> None:
     assert not server.lessor.exists(5)
 
 
-def test_many_leases_end_together() -> None:
+def test_mass_lease_expiry_runs_at_most_16_revocations_at_a_time() -> None:
     node = Node().start()
     for lease_id in range(1, 101):
         node.grant(lease_id, 5)
         node.put(b"k%d" % lease_id, b"", lease=lease_id)
-    most = 0
+    peak = 0
 
     def watch() -> bool:
-        nonlocal most
-        most = max(most, node.server.leasing._revoking)
+        nonlocal peak
+        peak = max(peak, node.server.leasing._revoking)
         return not node.server.lessor.leases()
 
     node.loop.run_until(watch)
-    assert most == 16
+    assert peak == 16
     assert node.range(b"k", b"l").count == 0
     assert node.server.stats.lease_expired_total == 100
 
@@ -404,14 +404,14 @@ def test_leases_outlive_a_restart() -> None:
     node.stop()
     again = Node(disk=node.disk, loop=node.loop).start()
     assert set(again.server.lessor.lookup(5).keys) == {b"k"}  # type: ignore[union-attr]
-    # The new leader extends it: its whole TTL and an election timeout.
+    # The new leader extends the lease to its full TTL plus an election timeout.
     again.loop.advance(10 * SECOND)
     assert again.get(b"k") == b"v"
     again.loop.advance(3 * SECOND)
     assert again.get(b"k") is None
 
 
-def test_snapshots_cut_the_log_and_a_restart_begins_there() -> None:
+def test_snapshots_compact_the_raft_log_and_restart_uses_the_latest() -> None:
     config = ServerConfig(snapshot_count=100, snapshot_catchup_entries=20)
     node = Node(config=config).start()
     for number in range(350):
@@ -435,7 +435,7 @@ def test_snapshots_cut_the_log_and_a_restart_begins_there() -> None:
     assert again.server.cluster.member_list()[0].name == "m1"
 
 
-def test_the_log_is_cut_between_snapshots_to_a_follower_that_can_take_none() -> None:
+def test_raft_log_is_compacted_despite_repeated_failed_snapshot_transfers() -> None:
     node = Node(config=ServerConfig(snapshot_count=10, snapshot_catchup_entries=5)).start()
     storage = node.parts.raft_storage
     for attempt in range(4):
@@ -458,7 +458,7 @@ def test_the_log_in_memory_is_trimmed_without_a_snapshot_on_disk() -> None:
     assert storage.last_index() - storage.first_index() + 1 == 20
     assert not [name for name in node.disk.list_dir("d/member/snap") if name.endswith(".snap")]
     node.server.snapshots.wanted = True
-    node.server.snapshots.applied()  # at the index of the trim
+    node.server.snapshots.applied()  # Save a snapshot at the index where the log was just trimmed.
     node.loop.advance(SECOND)
     value = node.get(b"k")
     node.stop()
@@ -471,13 +471,13 @@ def test_large_entries_do_not_pile_up_in_memory() -> None:
     limit = 100_000
     node = Node(config=ServerConfig(snapshot_log_bytes=limit)).start()
     storage = node.parts.raft_storage
-    most = 0
+    peak = 0
     for _ in range(300):
         node.put(b"k", b"x" * 5_000)
         node.loop.advance(MS)
         entries = storage.entries(storage.first_index(), storage.last_index() + 1, NO_LIMIT)
-        most = max(most, sum(len(entry.data or b"") for entry in entries))
-    assert limit < most < 3 * limit
+        peak = max(peak, sum(len(entry.data or b"") for entry in entries))
+    assert limit < peak < 3 * limit
     assert storage.snapshot().index >= storage.last_index() - limit // 5_000
 
 
@@ -494,7 +494,7 @@ def test_old_files_are_purged() -> None:
 
 def test_a_second_process_waits_for_the_lock_before_it_touches_anything() -> None:
     node = Node().start()
-    names = ["db.tmp.7", "tmp0001"]  # a defragmentation and a download under way
+    names = ["db.tmp.7", "tmp0001"]  # Temporary files of a running defragmentation and a snapshot download.
     for name in names:
         node.disk.write(f"d/member/snap/{name}", b"x")
     with pytest.raises(AssertionError, match="deadlock on a file lock"):
@@ -502,8 +502,8 @@ def test_a_second_process_waits_for_the_lock_before_it_touches_anything() -> Non
     assert all(node.disk.exists(f"d/member/snap/{name}") for name in names)
 
 
-class SlowLock(SimDisk):
-    """Somebody has the database until `wait` returns."""
+class LockedDatabaseDisk(SimDisk):
+    """A disk on which another process holds the database lock until `wait` returns."""
 
     wait: Callable[[], None] | None = None
 
@@ -514,9 +514,11 @@ class SlowLock(SimDisk):
         return super().open(path, create, read_only, mode)
 
 
-def test_a_successor_goes_by_what_its_predecessor_left(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_successor_process_reads_the_data_directory_only_after_getting_the_lock(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(Bootstrap, "_wal_options", lambda _: WalOptions(segment_bytes=1 << 12))
-    disk = SlowLock()
+    disk = LockedDatabaseDisk()
     config = ServerConfig(snapshot_count=10, snapshot_catchup_entries=5, max_snapshots=1, max_wals=1)
     node = Node(disk=disk, config=config).start()
     for number in range(15):
@@ -534,7 +536,7 @@ def test_a_successor_goes_by_what_its_predecessor_left(monkeypatch: pytest.Monke
     assert Node(disk=disk, config=config).start().get(b"k") == b"last"
 
 
-def test_a_state_is_replaced_between_syncs_and_until_then_slow_ones_keep_to_their_thread() -> None:
+def test_snapshot_install_waits_for_background_fsync_and_then_fsyncs_inline() -> None:
     node = Node(config=ServerConfig(sync_inline_ns=0)).start()
     node.loop.settle()
     log = DurableLog(node.parts)
@@ -550,7 +552,7 @@ def test_a_state_is_replaced_between_syncs_and_until_then_slow_ones_keep_to_thei
     assert not log.is_short([])
 
 
-def test_a_log_directory_that_takes_no_new_segments_is_no_surprise_for_later() -> None:
+def test_unwritable_wal_directory_fails_at_startup() -> None:
     node = Node().start()
     node.put(b"k", b"v")
     node.disk.kill()  # type: ignore[attr-defined]
@@ -559,7 +561,7 @@ def test_a_log_directory_that_takes_no_new_segments_is_no_surprise_for_later() -
         Node(disk=node.disk)
 
 
-def test_a_start_makes_room_before_it_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_startup_purges_old_wal_segments_before_writing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Bootstrap, "_wal_options", lambda _: WalOptions(segment_bytes=1 << 10))
     node = Node(config=ServerConfig(snapshot_count=5)).start()
     for _ in range(20):
@@ -573,7 +575,7 @@ def test_a_start_makes_room_before_it_writes(monkeypatch: pytest.MonkeyPatch) ->
     assert set(after) <= set(before)
 
 
-def test_nobody_is_new_where_a_restore_was_cut_short() -> None:
+def test_startup_refuses_the_directory_of_an_interrupted_restore() -> None:
     disk = SimDisk()
     disk.make_dirs("d/member.tmp/snap")
     with pytest.raises(StartError, match="restore into d was interrupted; remove that directory and restore again"):
@@ -589,7 +591,7 @@ def test_received_databases_that_were_never_installed_are_removed_at_the_start()
     assert node.disk.list_dir("d/member/snap") == ["db"]
 
 
-def test_a_snapshot_that_was_stored_by_half_may_come_into_force_later() -> None:
+def test_partly_installed_snapshot_is_used_once_its_index_is_committed() -> None:
     node = Node().start()
     node.put(b"k", b"early")
     node.stop()
@@ -606,7 +608,7 @@ def test_a_snapshot_that_was_stored_by_half_may_come_into_force_later() -> None:
     snapshot = Snapshot(late.server.cluster.snapshot_data(), last.index, last.term, conf_state)
     late.stop()
 
-    # Killed between the record of a snapshot from the leader and the hard state that commits it ...
+    # The member is killed after writing the leader's snapshot record, but before the hard state that commits it.
     snapfile.save(early, snap_dir, snapshot, NullLog())
     early.write(f"{snap_dir}/{snap_db_name(last.index)}", late.disk.content(f"{snap_dir}/db"))  # type: ignore[attr-defined]
     wal, contents = Wal.open(early, wal_dir, WalSnapshot(), NullLog())
@@ -614,7 +616,7 @@ def test_a_snapshot_that_was_stored_by_half_may_come_into_force_later() -> None:
     wal.close()
     Node(disk=early)
     early.kill()
-    # ... and once more after another leader has sent the entries, which the database has not seen yet.
+    # The member is killed again after a new leader has sent the entries, but before they are applied.
     wal, _ = Wal.open(early, wal_dir, WalSnapshot(), NullLog())
     new = [entry for entry in entries if entry.index > contents.entries[-1].index]
     wal.save(HardState(last.term, 0, last.index), new)
@@ -622,7 +624,7 @@ def test_a_snapshot_that_was_stored_by_half_may_come_into_force_later() -> None:
     assert Node(disk=early).start().get(b"k") == b"late"
 
 
-def test_stop_finishes_what_is_under_way() -> None:
+def test_shutdown_finishes_in_flight_writes_and_rejects_new_ones() -> None:
     node = Node(config=ServerConfig(sync_inline_ns=0)).start()
     answer = Answer()
     request = PutRequest(key=b"k", value=b"v")
@@ -639,7 +641,7 @@ def test_stop_finishes_what_is_under_way() -> None:
     assert again.get(b"k") == b"v"
 
 
-def test_a_failed_sync_is_fatal() -> None:
+def test_failed_wal_fsync_is_fatal() -> None:
     for inline in (0, 10**12):
         node = Node(config=ServerConfig(sync_inline_ns=inline)).start()
         node.disk.fail("sync", errno.EIO, 0, "member/wal")
@@ -674,7 +676,7 @@ def test_without_a_leader_requests_time_out() -> None:
 
 
 def set_cluster_version(node: Node, version: str) -> None:
-    """As long as an older member is in the cluster: until the next look at the versions."""
+    """Set the cluster version, as if an older member were present. The next version check raises it again."""
     request = ClusterVersionSetRequest(ver=version)
     outcomes: list[RpcError | None] = []
     node.server.proposer.propose(CLUSTER_VERSION_SET, request, outcomes.append)
@@ -684,7 +686,7 @@ def set_cluster_version(node: Node, version: str) -> None:
     assert stored == (None if version == "3.5.0" else version.encode())
 
 
-def test_reserved_requests_of_services() -> None:
+def test_single_member_handles_move_leader_downgrade_and_membership_requests() -> None:
     node = Node().start()
     outcomes: list[object] = []
     node.server.transfers.move(node.server.member_id, outcomes.append)
@@ -707,12 +709,12 @@ def test_reserved_requests_of_services() -> None:
     assert node.server.cluster.member_list()[0].peer_urls == ["http://127.0.0.1:9999"]
     node.server.members.promote(77, outcomes.append)
     assert outcomes[-1] is errors.MEMBER_NOT_FOUND
-    nobody: list[object] = []
-    node.server.members.remove(0, nobody.append)
-    node.loop.run_until(lambda: len(nobody) == 1)
-    node.server.members.update(0, ["http://127.0.0.1:9998"], nobody.append)
-    node.loop.run_until(lambda: len(nobody) == 2)
-    assert nobody == [errors.MEMBER_NOT_FOUND] * 2
+    id_zero_errors: list[object] = []
+    node.server.members.remove(0, id_zero_errors.append)
+    node.loop.run_until(lambda: len(id_zero_errors) == 1)
+    node.server.members.update(0, ["http://127.0.0.1:9998"], id_zero_errors.append)
+    node.loop.run_until(lambda: len(id_zero_errors) == 2)
+    assert id_zero_errors == [errors.MEMBER_NOT_FOUND] * 2
     assert node.server.cluster.downgrade.enabled is False
     node.server.versions.downgrade(1, "3.6", outcomes.append)
     node.loop.run_until(lambda: len(outcomes) == 9)
@@ -728,7 +730,7 @@ def test_reserved_requests_of_services() -> None:
     assert str(node.server.cluster.version) == "3.7.0"
 
 
-class Lines(NullLog):
+class RaftLogLines(NullLog):
     def __init__(self) -> None:
         self.raft: list[str] = []
 
@@ -737,22 +739,22 @@ class Lines(NullLog):
             self.raft.append(msg)
 
 
-def test_a_change_of_leader_is_said_as_etcd_says_it() -> None:
-    log = Lines()
+def test_leader_changes_are_logged_in_etcd_wording() -> None:
+    log = RaftLogLines()
     node = Node(log=log).start()
-    mine = f"{node.server.member_id:x}"
-    assert f"raft.node: {mine} elected leader {mine} at term 2" in log.raft
+    own_id = f"{node.server.member_id:x}"
+    assert f"raft.node: {own_id} elected leader {own_id} at term 2" in log.raft
     node.server.raft._note_leader(0)
     node.server.raft._note_leader(7)
     node.server.raft._note_leader(10)
     assert log.raft[-3:] == [
-        f"raft.node: {mine} lost leader {mine} at term 2",
-        f"raft.node: {mine} elected leader 7 at term 2",
-        f"raft.node: {mine} changed leader from 7 to a at term 2",
+        f"raft.node: {own_id} lost leader {own_id} at term 2",
+        f"raft.node: {own_id} elected leader 7 at term 2",
+        f"raft.node: {own_id} changed leader from 7 to a at term 2",
     ]
 
 
-def test_reads_that_take_long_leave_the_rest_for_the_next_turn() -> None:
+def test_batch_of_slow_reads_yields_to_the_event_loop() -> None:
     node = Node().start()
     node.put(b"k", b"v")
     ran: list[tuple[int, int]] = []
@@ -777,7 +779,7 @@ def test_reads_that_take_long_leave_the_rest_for_the_next_turn() -> None:
     node.stop()
 
 
-def test_an_expired_lease_that_was_granted_anew_is_not_revoked() -> None:
+def test_lease_regranted_with_the_id_of_an_expired_lease_is_not_revoked() -> None:
     node = Node().start()
     for lease_id in range(1, 101):
         node.grant(lease_id, 5)
@@ -792,7 +794,7 @@ def test_an_expired_lease_that_was_granted_anew_is_not_revoked() -> None:
     assert [lease.id for lease in node.server.lessor.leases()] == [last]
 
 
-def test_a_renewal_counts_although_a_checkpoint_is_on_its_way() -> None:
+def test_renewal_overrides_an_in_flight_lease_checkpoint() -> None:
     node = Node(config=ServerConfig(lease_checkpoint=True, lease_checkpoint_persist=True)).start()
     node.grant(5, 1000)
     proposals = node.server.raft.proposals

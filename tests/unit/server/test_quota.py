@@ -29,7 +29,7 @@ TXNS = st.recursive(
 
 
 class Sized(Backend):
-    """A backend of a size."""
+    """A fake backend that reports a fixed database size."""
 
     def __init__(self, size_bytes: int) -> None:
         self.size_bytes = size_bytes
@@ -39,7 +39,7 @@ class Sized(Backend):
 
 
 def naive_cost(ops: Iterable[RequestOp]) -> int:
-    """Return the cost of a branch."""
+    """Return the bytes that a transaction branch is charged against the quota."""
     cost = 0
     for op in ops:
         if op.HasField("request_put"):
@@ -50,7 +50,7 @@ def naive_cost(ops: Iterable[RequestOp]) -> int:
 
 
 @given(TXNS, st.integers(-1, 1) | st.integers(1, 1 << 20))
-def test_a_transaction_fits_when_its_cost_does(txn: TxnRequest, spare: int) -> None:
+def test_txn_passes_quota_check_only_if_its_larger_branch_fits(txn: TxnRequest, spare: int) -> None:
     cost = cost_of_txn(txn)
     assert cost == max(naive_cost(txn.success), naive_cost(txn.failure))
     quota = Quota(Sized(1_000), 1_000 + cost + spare)

@@ -25,8 +25,8 @@ from tests.unit.server.world import MS, SECOND, Node, interpreted_only
 ALL = RangeRequest(key=b"k", range_end=b"l")
 
 
-class Listener(Reader):
-    """A client that takes one message after another."""
+class StreamReader(Reader):
+    """A fake client that records the messages of a RangeStream."""
 
     def __init__(self, name: str = "a:1") -> None:
         super().__init__(name=name)
@@ -38,7 +38,7 @@ class Listener(Reader):
         self.waiting += len(message)
 
     def start_response(self, length: int) -> None:
-        assert self.length in (-1, len(self.messages[-1]) if self.messages else 0), "the message before is complete"
+        assert self.length in (-1, len(self.messages[-1]) if self.messages else 0), "previous message is incomplete"
         super().start_response(length)
         self.messages.append(b"")
 
@@ -59,11 +59,11 @@ def response(node: Node, request: RangeRequest) -> RangeResponse:
 
 
 @pytest.mark.parametrize("fields", [{}, {"keys_only": True}, {"limit": 250}, {"count_only": True}, {"revision": 200}])
-def test_all_messages_are_of_one_revision_whatever_happens(fields: dict[str, int]) -> None:
+def test_range_stream_sees_one_revision_despite_writes_and_compactions(fields: dict[str, int]) -> None:
     node = filled()
     request = RangeRequest(key=b"k", range_end=b"l", **fields)  # type: ignore[arg-type]
-    at_once = response(node, request)
-    reader = Listener()
+    expected = response(node, request)
+    reader = StreamReader()
     RangeStream(node.server.reads, request, reader, node.config.max_request_bytes).start()
     rng = random.Random(7)
     while not reader.ended:
@@ -76,15 +76,15 @@ def test_all_messages_are_of_one_revision_whatever_happens(fields: dict[str, int
             node.server.store.compact(node.server.store.current_rev, None)
         reader.read()
     assert reader.error is None
-    assert reader.merged() == at_once
+    assert reader.merged() == expected
     node.loop.advance(SECOND)
-    assert not node.server.store.compactor.busy(), "the compaction waited for the reader, and went on"
+    assert not node.server.store.compactor.busy(), "the compaction must finish once the read has ended"
 
 
 @interpreted_only
 @pytest.mark.parametrize("stream", [False, True])
 @pytest.mark.parametrize("since", ["created", "deleted"])
-def test_a_page_ends_soon_where_all_keys_behind_it_are_of_another_time(since: str, stream: bool) -> None:
+def test_page_ends_early_if_no_later_key_exists_at_the_requested_revision(since: str, stream: bool) -> None:
     node = filled()
     store = node.server.store
     rev = 21
@@ -93,28 +93,30 @@ def test_a_page_ends_soon_where_all_keys_behind_it_are_of_another_time(since: st
         rev = store.current_rev
         node.put(b"k0000", b"again")
     request = RangeRequest(key=b"k", range_end=b"l", revision=rev, limit=20)
-    at_once, page_at, parts = response(node, request), store.page_at, list[int]()
+    expected, page_at, parts = response(node, request), store.page_at, list[int]()
 
-    def counted(start: bytes, end: bytes, rev: int, limit: int, *looks: int) -> tuple[list[bytes], bytes]:
+    def counted(start: bytes, end: bytes, rev: int, limit: int, *rest: int) -> tuple[list[bytes], bytes]:
         parts.append(limit)
-        return page_at(start, end, rev, limit, *looks)
+        return page_at(start, end, rev, limit, *rest)
 
     store.page_at = counted  # type: ignore[method-assign]
-    reader = Listener()
+    reader = StreamReader()
     if stream:
         RangeStream(node.server.reads, request, reader, node.config.max_request_bytes).start()
     else:
         node.server.reads.range(request, reader)
     reader.read_all(node)
-    answer = reader.merged() if stream else RangeResponse.FromString(reader.got)
-    assert answer == at_once
+    answer = reader.merged() if stream else RangeResponse.FromString(reader.received)
+    assert answer == expected
     assert (len(answer.kvs), answer.count, answer.more) == (20, 20, False)
     assert len(parts) < 10
 
 
 @interpreted_only
 @pytest.mark.parametrize("target", [KEY, MOD, VALUE])
-def test_however_long_a_message_is_it_is_made_in_short_steps(target: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_stream_message_is_sorted_and_encoded_in_small_chunks(
+    target: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     node = Node().start()
     for part in range(4):
         puts = [PutRequest(key=b"k%04d" % key, value=b"%04d" % (-key % 4000)) for key in range(part, 4000, 4)]
@@ -126,47 +128,47 @@ def test_however_long_a_message_is_it_is_made_in_short_steps(target: int, monkey
         return sort(selection, rows, kvs)
 
     request = RangeRequest(key=b"k", range_end=b"l", limit=-1, sort_target=target)  # type: ignore[arg-type]
-    at_once = response(node, request)
+    expected = response(node, request)
     monkeypatch.setattr(Selection, "sort", counted)
-    reader = Listener()
+    reader = StreamReader()
     RangeStream(node.server.reads, request, reader, node.config.max_request_bytes).start()
     reader.read_all(node)
     assert len(reader.messages) == 1
-    assert reader.merged() == at_once
+    assert reader.merged() == expected
     assert max(sorted_rows) <= PART_ROWS
-    assert max(reader.pieces) <= PART_ROWS * (at_once.ByteSize() // 4000 + 1)
+    assert max(reader.pieces) <= PART_ROWS * (expected.ByteSize() // 4000 + 1)
     assert reader.length == sum(reader.pieces)
 
 
-def test_who_does_not_read_gets_one_message_and_no_memory() -> None:
+def test_client_that_does_not_read_gets_one_message_and_uses_bounded_memory() -> None:
     node = filled(keys=3)
     for number in range(200):
         node.put(b"k%04d" % number, b"v" * 100_000)
-    reader = Listener()
+    reader = StreamReader()
     RangeStream(node.server.reads, ALL, reader, node.config.max_request_bytes).start()
     node.loop.advance(5 * SECOND)
     assert len(reader.messages) == 1
-    assert 0 < node.server.reads.responses.memory.used < 5 * SHORT_RESPONSE_BYTES, "one more message is ready"
+    assert 0 < node.server.reads.responses.memory.used < 5 * SHORT_RESPONSE_BYTES, "only one message is buffered"
     assert node.server.loop.scheduler.waiting() == 0
     reader.read_all(node)
     assert reader.merged() == response(node, ALL)
     assert node.server.reads.responses.memory.used == 0
 
 
-def test_a_message_ends_early_where_there_is_no_memory() -> None:
+def test_stream_messages_are_smaller_when_the_memory_budget_is_low() -> None:
     node = filled(keys=3, max_response_memory_bytes=300_000)
     for number in range(30):
         node.put(b"k%04d" % number, b"v" * 100_000)
-    reader = Listener()
+    reader = StreamReader()
     RangeStream(node.server.reads, ALL, reader, node.config.max_request_bytes).start()
     reader.read_all(node)
     assert reader.merged() == response(node, ALL)
     assert max(map(len, reader.messages)) < 800_000, "ten records would be a megabyte"
 
 
-def test_who_stands_still_holds_up_compaction_for_a_while_only() -> None:
+def test_stalled_stream_delays_compaction_only_for_a_limited_time() -> None:
     node = filled()
-    reader = Listener()
+    reader = StreamReader()
     RangeStream(node.server.reads, ALL, reader, node.config.max_request_bytes).start()
     node.put(b"k0299", b"new")
     node.server.store.compact(node.server.store.current_rev, None)
@@ -178,9 +180,9 @@ def test_who_stands_still_holds_up_compaction_for_a_while_only() -> None:
     assert reader.error is COMPACTED
 
 
-def test_who_has_gone_leaves_nothing_behind() -> None:
+def test_disconnected_stream_releases_memory_and_unblocks_compaction() -> None:
     node = filled()
-    reader = Listener()
+    reader = StreamReader()
     RangeStream(node.server.reads, ALL, reader, node.config.max_request_bytes).start()
     node.loop.advance(SECOND)
     reader.ended = True

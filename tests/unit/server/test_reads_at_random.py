@@ -15,17 +15,17 @@ from tests.unit.server.world import MS, SECOND, Node
 
 
 class Client(Reader):
-    """A reader with a way of its own: how often it reads, when it goes away, and how much it is sent at once."""
+    """A fake client with a random read rate, chunk size, and probability of disconnecting."""
 
     def __init__(self, rng: random.Random) -> None:
         super().__init__(rng.random() < 0.6, f"c:{rng.randrange(3)}")
         self.rng = rng
         self.size = rng.choice([0, 30, 200, 2_000])
-        self.pace = rng.choice([0.1, 0.5, 1.0])
-        self.lost = rng.choice([0, 0, 0, 0.1])
+        self.read_rate = rng.choice([0.1, 0.5, 1.0])
+        self.disconnect_rate = rng.choice([0, 0, 0, 0.1])
         self.breaks = rng.random() < 0.1
         self.broken = False
-        self.vanished = False
+        self.disconnected = False
 
     def portion(self) -> int:
         return self.size
@@ -39,14 +39,14 @@ class Client(Reader):
         super().send_part(fields)
 
     def complete(self, response: bytes) -> None:
-        if self.vanished:
+        if self.disconnected:
             return
         assert not self.ended, "answered twice"
-        assert self.length < 0, "complete within a response"
+        assert self.length < 0, "complete() was called during a chunked response"
         super().complete(response)
 
     def fail(self, error: RpcError) -> None:
-        if self.vanished:
+        if self.disconnected:
             return
         assert not self.ended, "answered twice"
         super().fail(error)
@@ -59,16 +59,16 @@ class Client(Reader):
     def turn(self) -> None:
         if self.ended:
             return
-        if self.rng.random() < self.lost:
-            self.vanished = True
+        if self.rng.random() < self.disconnect_rate:
+            self.disconnected = True
             self.ended = True
             if self.on_end is not None:
                 self.on_end()
-        elif self.rng.random() < self.pace:
+        elif self.rng.random() < self.read_rate:
             self.read()
 
 
-def a_range(rng: random.Random, node: Node) -> RangeRequest:
+def random_range(rng: random.Random, node: Node) -> RangeRequest:
     def key() -> bytes:
         return b"k%03d" % rng.randrange(140)
 
@@ -99,7 +99,7 @@ def txn_at_once(executor: StateMachine, request: TxnRequest) -> bytes:
 
 
 @pytest.mark.parametrize("seed", range(24))
-def test_every_read_gives_what_it_would_have_given_at_once(seed: int) -> None:
+def test_reads_interleaved_with_writes_match_uninterrupted_reads(seed: int) -> None:
     rng = random.Random(seed)
     page_bytes = rng.choice([50, 500, 1 << 20])
     config = ServerConfig(
@@ -110,18 +110,18 @@ def test_every_read_gives_what_it_would_have_given_at_once(seed: int) -> None:
     for number in range(120):
         node.put(b"k%03d" % number, bytes(rng.randrange(60)))
     server = node.server
-    asked: list[tuple[Client, bytes, object]] = []
+    reads: list[tuple[Client, bytes, object]] = []
     for _ in range(60):
         for _ in range(rng.randrange(4)):
             client = Client(rng)
             if rng.random() < 0.7:
-                request = a_range(rng, node)
-                asked.append((client, server.applier.machine.range(request), request))
+                request = random_range(rng, node)
+                reads.append((client, server.applier.machine.range(request), request))
                 server.reads.range(request, client)
             else:
-                ops = [RequestOp(request_range=a_range(rng, node)) for _ in range(rng.randrange(4))]
+                ops = [RequestOp(request_range=random_range(rng, node)) for _ in range(rng.randrange(4))]
                 txn = TxnRequest(success=ops)
-                asked.append((client, txn_at_once(server.applier.machine, txn), txn))
+                reads.append((client, txn_at_once(server.applier.machine, txn), txn))
                 server.reads.txn(txn, client)
         for _ in range(rng.randrange(3)):
             if rng.random() < 0.4:
@@ -133,30 +133,30 @@ def test_every_read_gives_what_it_would_have_given_at_once(seed: int) -> None:
             server.store.compact(rng.randint(compacted + 1, current), None)
         for _ in range(rng.randrange(20)):
             node.loop.step()
-        for client, _, _ in asked:
+        for client, _, _ in reads:
             client.turn()
     for _ in range(20_000):
-        if all(client.ended for client, _, _ in asked):
+        if all(client.ended for client, _, _ in reads):
             break
-        for client, _, _ in asked:
+        for client, _, _ in reads:
             if not client.ended:
                 client.read()
         node.loop.advance(MS)
     node.loop.advance(SECOND)
-    for client, at_once, what in asked:
-        assert client.ended, what
+    for client, expected, sent in reads:
+        assert client.ended, sent
         if client.error is COMPACTED:
-            # Until a transaction has compared it is not known which old revisions it reads.
-            assert any(op.request_range.revision for op in getattr(what, "success", [])), what
+            # Until its compares finish, a txn cannot protect the old revisions that it will read from compaction.
+            assert any(op.request_range.revision for op in getattr(sent, "success", [])), sent
         elif client.error is not None:
-            assert client.error.code == RESOURCE_EXHAUSTED, (client.error, what)
-            assert client.length < 0, what
-        elif client.vanished or client.broken:
-            assert at_once.startswith(client.got), what
+            assert client.error.code == RESOURCE_EXHAUSTED, (client.error, sent)
+            assert client.length < 0, sent
+        elif client.disconnected or client.broken:
+            assert expected.startswith(client.received), sent
         else:
-            assert client.got == at_once, what
-            assert not client.measured or client.length in (-1, len(at_once)), what
-    assert any(client.error is None and client.got for client, _, _ in asked)
+            assert client.received == expected, sent
+            assert not client.needs_length or client.length in (-1, len(expected)), sent
+    assert any(client.error is None and client.received for client, _, _ in reads)
     assert server.loop.scheduler.waiting() == 0
     assert len(server.store.pins) == 0
     assert server.reads.responses.memory.used == 0

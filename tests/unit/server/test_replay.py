@@ -59,7 +59,7 @@ def buckets(node: Node) -> dict[bytes, list[tuple[bytes, bytes]]]:
     return out
 
 
-def test_two_members_agree() -> None:
+def test_members_that_apply_the_same_entries_have_identical_databases() -> None:
     hashes = set()
     contents = []
     for seed in (1, 2):
@@ -73,14 +73,14 @@ def test_two_members_agree() -> None:
 
 
 @pytest.mark.parametrize("seen", [1, 4, 10, 30, len(ENTRIES)])
-def test_replay_behind_the_consistent_index(seen: int) -> None:
+def test_replay_skips_entries_up_to_the_consistent_index(seen: int) -> None:
     node = Node()
     node.server.applier.apply(ENTRIES[:seen])
     node.server.backend.commit()
     node.loop.advance(2 * SECOND)
     node.disk.sync_dir("d/member/snap")
     node.server.applier.apply(ENTRIES[seen : seen + 5])
-    # The power goes before the next commit; the log is delivered from the start.
+    # Power fails before the next database commit. After the restart, the whole Raft log is replayed.
     node.disk.crash()
     again = Node(disk=node.disk)
     applier = again.server.applier
@@ -97,7 +97,7 @@ def normal(index: int, data: bytes) -> Entry:
     return Entry(0, 1, index, data)
 
 
-def test_entries_of_older_members() -> None:
+def test_raft_entries_from_older_etcd_versions_are_applied() -> None:
     node = Node()
     applier = node.server.applier
     applier.apply(ENTRIES[:1])
@@ -120,8 +120,8 @@ def test_entries_of_older_members() -> None:
     assert applier.consistent_index == 6
 
 
-def test_a_foreign_transaction_is_checked_like_our_own() -> None:
-    # Members that skip the ranges of others' transactions must still refuse what a range refuses (etcd issue 18667).
+def test_txn_proposed_by_another_member_is_validated_like_a_local_one() -> None:
+    # A member skips the ranges in another member's txn, but must still fail it on an invalid range (etcd issue 18667).
     node = Node()
     applier = node.server.applier
     applier.apply(ENTRIES[:1])
@@ -145,7 +145,7 @@ def test_a_transaction_is_executed_however_deep_it_nests() -> None:
     node = Node(log=lines)
     applier = node.server.applier
     applier.apply(ENTRIES[:1])
-    levels = 4_999  # as many as real etcd 3.7 takes from its clients, if --max-txn-ops allows them
+    levels = 4_999  # The deepest nesting that etcd 3.7 accepts, given a large enough --max-txn-ops.
     suffix = RequestIds(1, SECOND).next_suffix()
     applier.apply([normal(2, entry_data(TXN, deep_txn(levels), suffix))])
     finish(applier)
@@ -154,8 +154,8 @@ def test_a_transaction_is_executed_however_deep_it_nests() -> None:
     applier.apply([normal(3, entry_data(TXN, refused, suffix))])
     finish(applier)
     assert node.server.store.current_rev == 2
-    said = [fields for _, text, fields in lines.lines if text == "failed to apply request"]
-    assert [fields["request"].endswith("compare:<...>") for fields in said] == [True]
+    logged = [fields for _, text, fields in lines.lines if text == "failed to apply request"]
+    assert [fields["request"].endswith("compare:<...>") for fields in logged] == [True]
     for request in (
         InternalRaftRequest(ID=4, auth_role_add=AuthRoleAddRequest(name="root")),
         InternalRaftRequest(
@@ -165,20 +165,20 @@ def test_a_transaction_is_executed_however_deep_it_nests() -> None:
         InternalRaftRequest(ID=7, auth_enable=AuthEnableRequest()),
     ):
         applier.apply([normal(request.ID, request.SerializeToString())])
-    asker = RequestHeader(username="root", auth_revision=node.server.auth.revision)
-    header = InternalRaftRequest(header=asker).SerializeToString()
+    caller = RequestHeader(username="root", auth_revision=node.server.auth.revision)
+    header = InternalRaftRequest(header=caller).SerializeToString()
     applier.apply([normal(8, entry_data(TXN, deep_txn(levels), header + suffix))])
     finish(applier)
     assert node.server.store.current_rev == 3
 
 
 def attributes(val: str) -> bytes:
-    """Return what a member of etcd up to 3.4 publishes of the only member."""
+    """Return the v2 request with which etcd 3.4 and older publish a member's attributes."""
     path = f"/0/members/{ORIGINAL.server.member_id:x}/attributes"
     return Request(ID=1, Method="PUT", Path=path, Val=val).SerializeToString()
 
 
-def test_what_cannot_be_applied_stops_the_member() -> None:
+def test_invalid_raft_entry_stops_the_member() -> None:
     for data in (
         entry_data(CLUSTER_VERSION_SET, b"\x0a\x01x", b""),
         entry_data(500, b"", b""),
@@ -198,20 +198,20 @@ def test_what_cannot_be_applied_stops_the_member() -> None:
         Node().server.applier.apply(ENTRIES[1:])
 
 
-def test_another_members_entry_cannot_answer_for_ours() -> None:
+def test_entry_with_colliding_request_id_does_not_complete_a_local_proposal() -> None:
     node = Node()
     answer = Answer()
-    request = PutRequest(key=b"k", value=b"ours")
+    request = PutRequest(key=b"k", value=b"local")
     proposals = node.server.raft.proposals
     proposals.add(PUT, request, request.SerializeToString(), answer, 1 << 20, NOBODY, 0)
-    ours = proposals.queue[0]
+    local_entry = proposals.queue[0]
     forged = entry_data(
-        PUT, PutRequest(key=b"k", value=b"theirs").SerializeToString(), ours[-proposals._suffix_bytes :]
+        PUT, PutRequest(key=b"k", value=b"remote").SerializeToString(), local_entry[-proposals._suffix_bytes :]
     )
     applier = node.server.applier
     applier.apply([ENTRIES[0], normal(2, forged)])
     applier.answer()
     assert not answer.done
-    applier.apply([normal(3, ours)])
+    applier.apply([normal(3, local_entry)])
     applier.answer()
     assert answer.response is not None

@@ -31,7 +31,7 @@ def make() -> tuple[SlowLog, Lines, ServerStats, FakeLoop]:
     return SlowLog(loop, log, 100 * MS, stats), log, stats, loop
 
 
-def test_the_text_of_messages_is_go_s() -> None:
+def test_requests_are_logged_in_etcd_text_format_without_values() -> None:
     put = PutRequest(key=b'a"\n\x00\xff', value=b"secret", lease=-1, prev_kv=True)
     assert loggable(put) == 'key:"a\\"\\n\\000\\377" value_size:6 lease:-1 prev_kv:true '
     txn = TxnRequest(
@@ -45,8 +45,8 @@ def test_the_text_of_messages_is_go_s() -> None:
     )
 
 
-def test_who_is_refused_does_not_decide_how_long_the_text_is() -> None:
-    """Every member writes it when it applies the entry, and does nothing else meanwhile."""
+def test_log_text_of_a_huge_request_is_truncated() -> None:
+    """Every member formats this text while it applies the entry, which blocks its event loop."""
     long = b"\xc3\xa9" * 700_000
     octal, quoted = "\\303\\251" * 512, "é" * 512
     assert loggable(PutRequest(key=long, lease=5)) == f'key:"{octal}"... (1400000 bytes) lease:5 '
@@ -67,7 +67,7 @@ def test_who_is_refused_does_not_decide_how_long_the_text_is() -> None:
     assert [len(str(fields)) < 3000 for _, _, fields in log.lines] == [True, True]
 
 
-def test_a_slow_entry_and_a_refused_one() -> None:
+def test_slow_and_failed_applies_are_logged_as_warnings() -> None:
     slow, log, stats, _ = make()
     request = PutRequest(key=b"k", value=b"v")
     data = kinds.entry_data(kinds.PUT, request.SerializeToString(), b"\xa2\x06\x02\x08\x05")
@@ -89,7 +89,7 @@ def test_a_slow_entry_and_a_refused_one() -> None:
     assert stats.slow_apply_total == 1
 
 
-def test_the_trace_of_a_write_and_of_a_read() -> None:
+def test_slow_write_and_slow_read_log_a_trace() -> None:
     slow, log, _, loop = make()
     slow.write(kinds.PUT, PutRequest(key=b"k", value=b"v"), b"1234", SECOND, SECOND + 140 * MS, SECOND + 150 * MS)
     level, message, fields = log.lines.pop()

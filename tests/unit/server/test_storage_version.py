@@ -54,13 +54,13 @@ def test_a_database_of_a_later_version_is_refused(stored: str, name: str) -> Non
         Node(disk=node.disk)
 
 
-def test_the_newest_record_with_a_snap_file_counts() -> None:
+def test_startup_picks_the_newest_wal_snapshot_record_that_has_a_snap_file() -> None:
     first = WalSnapshot()
     names = [snap_name(2, 10), snap_name(2, 20)]
     found = newest_recorded([first, *RECORDS], names, 40)
     assert found is not None
     assert (found.index, found.term, found.data) == (20, 2, None)
-    assert newest_recorded([first, *RECORDS], [], 40) is None  # the log goes back to its beginning
+    assert newest_recorded([first, *RECORDS], [], 40) is None  # The WAL is complete, so no snapshot is needed.
     found = newest_recorded(RECORDS, [], 25)
     assert found is not None
     assert found.index == 20

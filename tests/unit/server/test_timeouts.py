@@ -15,7 +15,7 @@ OWN, OTHER, THIRD = 1, 2, 3
 
 
 class Connections(Transport):
-    """Connections that stand since some tick of 100 ms."""
+    """A fake transport. `since` maps each connected peer to the tick (100 ms) at which it connected."""
 
     def __init__(self, since: dict[int, int]) -> None:
         self.since = since
@@ -28,11 +28,11 @@ class Connections(Transport):
     ("leader", "led_since", "connected", "error"),
     [
         (OTHER, 945, {OTHER: 1}, TIMEOUT_DUE_TO_LEADER_FAIL),
-        (OTHER, 951, {OTHER: 1}, TIMEOUT),  # elected before its two election timeouts began
-        (OTHER, 930, {OTHER: 1}, TIMEOUT),  # had led for long
+        (OTHER, 951, {OTHER: 1}, TIMEOUT),  # elected over two election timeouts after the request
+        (OTHER, 930, {OTHER: 1}, TIMEOUT),  # already the leader when the request arrived
         (OTHER, 5, {OTHER: 1}, TIMEOUT),
         (OTHER, 5, {}, TIMEOUT_DUE_TO_CONNECTION_LOST),
-        (OTHER, 5, {OTHER: 940}, TIMEOUT_DUE_TO_CONNECTION_LOST),  # lost, and found again
+        (OTHER, 5, {OTHER: 940}, TIMEOUT_DUE_TO_CONNECTION_LOST),  # reconnected after the request arrived
         (0, 5, {}, TIMEOUT),
         (OWN, 5, {OTHER: 1}, TIMEOUT),
         (OWN, 5, {}, TIMEOUT_DUE_TO_CONNECTION_LOST),
@@ -40,7 +40,9 @@ class Connections(Transport):
         (OWN, 945, {}, TIMEOUT_DUE_TO_LEADER_FAIL),
     ],
 )
-def test_reasons(leader: int, led_since: int, connected: dict[int, int], error: RpcError) -> None:
+def test_timeout_error_distinguishes_leader_failure_from_connection_loss(
+    leader: int, led_since: int, connected: dict[int, int], error: RpcError
+) -> None:
     ticks = Ticks()
     ticks.now = 1000
     timeouts = Timeouts(OWN, 10, TICK_NS, Connections(connected), ticks)

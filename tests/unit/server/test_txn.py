@@ -98,19 +98,19 @@ def node() -> Node:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_against_the_naive_twin(seed: int) -> None:
+def test_random_transactions_match_the_reference_model(seed: int) -> None:
     rng = random.Random(seed)
     parts = ServerConfig(range_part_rows=seed % 3 + 1, write_part_keys=(1, 2, 5, 2_000)[seed % 4])
     node = Node(config=parts).start()
     node.grant(7, 100_000)
     node.grant(8, 100_000)
     executor = node.server.applier.machine
-    twin = NaiveStore({7, 8})
+    model = NaiveStore({7, 8})
     for number in range(150):
-        request = random_txn(rng, twin.rev)
+        request = random_txn(rng, model.rev)
         want: TxnResponse | RpcError
         try:
-            want = twin.txn(request)
+            want = model.txn(request)
         except Refused as refused:
             want = refused.error
         got: TxnResponse | RpcError
@@ -125,27 +125,27 @@ def test_against_the_naive_twin(seed: int) -> None:
         except RpcError as error:
             got = error
         assert got == want, f"seed {seed}, step {number}: {request}"
-        plain = random_range(rng, twin.rev)
-        check_range(node, twin, plain)
+        plain = random_range(rng, model.rev)
+        check_range(node, model, plain)
         if number % 40 == 39:
-            rev = rng.randrange(max(2, twin.compact_rev + 1), twin.rev + 1)
+            rev = rng.randrange(max(2, model.compact_rev + 1), model.rev + 1)
             node.server.store.compact(rev, None)
-            twin.compact_rev = rev
-    for key, kv in twin.state.items():
+            model.compact_rev = rev
+    for key, kv in model.state.items():
         assert node.server.lessor.lease_of(key) == kv.lease
         assert not kv.lease or key in node.server.lessor.lookup(kv.lease).keys  # type: ignore[union-attr]
 
 
-def check_range(node: Node, twin: NaiveStore, request: RangeRequest) -> None:
+def check_range(node: Node, model: NaiveStore, request: RangeRequest) -> None:
     try:
-        want = twin.range(request, twin.state, twin.rev)
+        want = model.range(request, model.state, model.rev)
     except Refused as refused:
         with pytest.raises(RpcError, match=refused.error.text):
             run_range(node.server.store, request)
         return
     answer = run_range(node.server.store, request)
     want.ClearField("header")
-    assert answer.rev == twin.rev
+    assert answer.rev == model.rev
     assert type(want).FromString(answer.fields) == want, request
 
 
@@ -167,13 +167,13 @@ def error_of(node: Node, request: TxnRequest) -> RpcError:
     return caught.value
 
 
-def test_what_fails_changes_nothing(node: Node) -> None:
+def test_failed_txn_changes_nothing(node: Node) -> None:
     node.put(b"k", b"before")
     rev = node.server.store.current_rev
     assert error_of(node, txn(put_op(b"k", b"after"), put_op(b"other", lease=99))) is errors.LEASE_NOT_FOUND
     assert error_of(node, txn(put_op(b"k", b"x"), put_op(b"absent", ignore_value=True))) is errors.KEY_NOT_FOUND
     assert error_of(node, txn(put_op(b"k", b"x"), range_op(b"k", revision=10**6))) is errors.FUTURE_REV
-    # The lease comes before the previous value.
+    # A missing lease is reported before a missing key.
     both = put_op(b"absent", ignore_value=True, lease=99)
     assert error_of(node, txn(both)) is errors.LEASE_NOT_FOUND
     with pytest.raises(RpcError) as caught:
@@ -183,7 +183,7 @@ def test_what_fails_changes_nothing(node: Node) -> None:
     assert node.get(b"k") == b"before"
 
 
-def test_unknown_enums_and_absent_values(node: Node) -> None:
+def test_compare_handles_unknown_enums_and_missing_keys_like_etcd(node: Node) -> None:
     def succeeded(compare: Compare) -> bool:
         return TxnResponse.FromString(node.txn(txn(put_op(b"enum"), compare=(compare,)))).succeeded
 
@@ -193,11 +193,11 @@ def test_unknown_enums_and_absent_values(node: Node) -> None:
     assert succeeded(Compare(key=b"present", target=Compare.VERSION, result=9, version=77))
     assert not succeeded(Compare(key=b"nope", target=Compare.VALUE, result=Compare.NOT_EQUAL, value=b"x"))
     assert succeeded(Compare(key=b"nope", target=Compare.LEASE, result=Compare.EQUAL, lease=0))
-    # A union of another type counts as zero.
+    # If the compare's value field does not match its target, the value is treated as zero.
     assert succeeded(Compare(key=b"present", target=Compare.MOD, result=Compare.GREATER, value=b"zzz"))
 
 
-def test_nested_headers(node: Node) -> None:
+def test_nested_txn_response_headers_match_etcd(node: Node) -> None:
     inner = txn(put_op(b"n1"))
     response = TxnResponse.FromString(node.txn(txn(RequestOp(request_txn=inner), range_op(b"n1"))))
     rev = response.header.revision
@@ -209,7 +209,7 @@ def test_nested_headers(node: Node) -> None:
     assert response.header.member_id == node.server.member_id
 
 
-def test_which_transactions_only_read() -> None:
+def test_transactions_are_classified_as_read_only_and_serializable() -> None:
     assert is_read_only(TxnRequest())
     assert is_serializable(TxnRequest())
     assert is_read_only(txn(range_op(b"a")))
@@ -232,7 +232,7 @@ def test_a_compare_looks_at_every_key_of_its_range(node: Node, count: int) -> No
 
 
 @pytest.mark.parametrize("seed", range(200))
-def test_what_is_deleted_at_any_moment(seed: int) -> None:
+def test_tracking_of_keys_deleted_within_a_txn_matches_a_set(seed: int) -> None:
     rng = random.Random(seed)
     keys = [bytes([byte]) * length for byte in b"abc\xff" for length in (1, 2, 70)]
     deleted, gone = DeletedKeys(), set[bytes]()

@@ -45,7 +45,7 @@ class FakeTimer(Timer):
 
 
 class FakeLoop(Loop):
-    """Virtual time. A job of the storage thread takes `work_ns`; `fatal` ends the world."""
+    """An event loop with virtual time. Each storage thread job takes `work_ns`, and `fatal` stops the loop."""
 
     def __init__(self, seed: int = 0, work_ns: int = MS) -> None:
         super().__init__()
@@ -84,8 +84,8 @@ class FakeLoop(Loop):
         error: BaseException | None = None
         try:
             result = job()
-        except Exception as trouble:
-            error = trouble
+        except Exception as raised:
+            error = raised
         self.jobs.popleft()
         if self.jobs:
             self.later(self.work_ns, self._finish_job)
@@ -97,18 +97,18 @@ class FakeLoop(Loop):
     def fatal(self, error: BaseException) -> None:
         self.dead = error
 
-    # -- driving
+    # -- methods with which tests run the loop
 
     def settle(self) -> None:
-        """Run what is ready now, and nothing that needs time."""
+        """Run all ready callbacks without advancing the clock."""
         for _ in range(100_000):
             if not self.ready or self.dead is not None:
                 return
             self.ready.popleft()()
-        raise AssertionError("the loop never comes to rest")
+        raise AssertionError("the loop never becomes idle")
 
     def step(self) -> bool:
-        """Run what is ready, else go to the next timer."""
+        """Run one ready callback or, if there is none, advance to the next timer."""
         if self.dead is not None:
             return False
         if self.ready:
@@ -123,7 +123,7 @@ class FakeLoop(Loop):
         return True
 
     def advance(self, duration_ns: int) -> None:
-        """Let time pass."""
+        """Advance the virtual clock, and run all callbacks and timers that become due."""
         end = self.now_ns + duration_ns
         while self.dead is None and (self.ready or (self.timers and self.timers[0][0] <= end)):
             self.step()
@@ -133,12 +133,12 @@ class FakeLoop(Loop):
         end = self.now_ns + limit_ns
         while not condition():
             assert self.dead is None, self.dead
-            assert self.now_ns < end, "nothing happened"
-            assert self.step(), "nothing is left to happen"
+            assert self.now_ns < end, "timed out waiting for the condition"
+            assert self.step(), "the condition is false, and no callbacks or timers are left"
 
 
 class Answer(Completion):
-    """Keeps the outcome."""
+    """Records the response or error of a request."""
 
     def __init__(self) -> None:
         self.response: bytes | None = None
@@ -158,7 +158,7 @@ class Answer(Completion):
 
 
 def new_disk(seed: int = 0) -> SimDisk:
-    """Return a disk on which the directories are there, and durable: making them is not this test's business."""
+    """Return a simulated disk on which the data directory already exists and is fsynced."""
     disk = SimDisk(seed)
     disk.make_dirs("d/member/snap")
     for path in ("", "d", "d/member"):
@@ -167,7 +167,7 @@ def new_disk(seed: int = 0) -> SimDisk:
 
 
 class Node:
-    """A single member on a disk; `restart` makes another one of the same data."""
+    """A single-member cluster on a simulated disk. To restart it, create another `Node` with the same disk."""
 
     def __init__(
         self,
@@ -199,7 +199,7 @@ class Node:
         self.server.stop(lambda: stopped.append(True))
         self.loop.run_until(lambda: bool(stopped))
 
-    # -- requests that wait
+    # -- requests that run the loop until the response arrives
 
     def call(self, method: Callable[[object, bytes, Completion], None], request: object) -> bytes:
         answer = Answer()

@@ -43,7 +43,7 @@ STREAMS_OF_REQUESTS = ("/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKe
 
 
 @pytest.mark.parametrize("path", CALLS)
-def test_a_client_that_hangs_up(path):
+def test_calls_of_disconnected_client_are_freed_without_garbage_collection(path):
     bench = Bench()
     for lease in (7, 8):
         bench.call("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=600))
@@ -74,7 +74,7 @@ def test_a_client_that_hangs_up(path):
         gc.enable()
 
 
-def test_calls_that_need_a_leader_are_forgotten_soon():
+def test_canceled_require_leader_watches_are_released_promptly():
     bench = Bench()
     for _ in range(100):
         bench.stream("/etcdserverpb.Watch/Watch", create(), metadata={b"hasleader": b"true"}).reset()

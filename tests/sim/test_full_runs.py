@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 
 
 @pytest.mark.parametrize("seed", [2, 3, 5, 6, 7])
-def test_a_history_with_faults_is_clean(seed: int) -> None:
+def test_simulation_with_random_faults_violates_no_invariant(seed: int) -> None:
     world = Run(Plan(seed))
     world.run()
     assert world.model.index > 50
@@ -26,7 +26,7 @@ def test_a_history_with_faults_is_clean(seed: int) -> None:
 
 
 @pytest.mark.parametrize("fault", NEMESES)
-def test_each_kind_of_fault_alone(fault: str) -> None:
+def test_simulation_passes_with_each_single_fault_type(fault: str) -> None:
     plan = Plan(1, 3, 4 * SECOND)
     plan.faults = [fault]
     world = Run(plan)
@@ -34,8 +34,8 @@ def test_each_kind_of_fault_alone(fault: str) -> None:
     assert world.nemesis.counts[fault] > 0
 
 
-def test_a_seed_is_the_same_history_whatever_the_hash_seed() -> None:
-    # Order that comes from sets or from the hash of strings would show.
+def test_simulation_is_deterministic_regardless_of_pythonhashseed() -> None:
+    # This detects any dependence on the iteration order of sets or on string hashes.
     code = (
         "from quorate.sim.plan import Plan; from quorate.sim.run import Run;"
         "plan = Plan(7, 3, 4_000_000_000); world = Run(plan); world.run(); print(world.summary())"
@@ -51,7 +51,7 @@ def test_a_seed_is_the_same_history_whatever_the_hash_seed() -> None:
     assert "trace" in summaries[0]
 
 
-def test_the_command_prints_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
+def test_simulator_command_prints_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seed", "3", "--members", "3"]) == 0
     printed = capsys.readouterr().out
     assert "seed 3 passed: trace " in printed

@@ -57,7 +57,7 @@ def log_of(node: Node) -> list[Entry]:
 
 
 def killed(snapshot_count: int = 10_000, padding: bytes = b"") -> tuple[Node, list[Entry]]:
-    """Return a member that is not started yet after a kill, and the entries of its log; its database has them all."""
+    """Kill a member that has applied its whole log. Return it, reopened but not started, and the log entries."""
     node = Node().start()
     for number in range(PUTS):
         node.put(b"k", b"%d" % number + padding)
@@ -70,15 +70,15 @@ def killed(snapshot_count: int = 10_000, padding: bytes = b"") -> tuple[Node, li
     return again, entries
 
 
-def test_what_the_database_has_seen_is_committed() -> None:
-    # The commit index of the last entries was still in memory.
+def test_entries_applied_to_the_database_count_as_committed_after_restart() -> None:
+    # The member was killed before it wrote the latest commit index to the WAL.
     node, entries = killed()
     assert node.parts.raft_storage.hard_state().commit == entries[-1].index
     node.server.raft.run()
     assert node.server.applier.applied_index == entries[-1].index
 
 
-def test_a_change_of_the_configuration_is_known_as_committed_before_it_is_in_force() -> None:
+def test_commit_index_of_a_conf_change_is_durable_before_the_change_is_applied() -> None:
     node = Node().start()
     node.loop.advance(SECOND)
     assert add_learner(node, "http://x:1") is None
@@ -89,8 +89,8 @@ def test_a_change_of_the_configuration_is_known_as_committed_before_it_is_in_for
     assert again.parts.raft_storage.hard_state().commit == index
 
 
-def test_a_snapshot_before_anybody_leads_counts_at_the_next_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Else that start needs the segments before it, which may have been purged.
+def test_snapshot_taken_before_leader_election_is_used_at_the_next_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Otherwise the next start would need older WAL segments, which may have been purged.
     monkeypatch.setattr(Bootstrap, "_wal_options", lambda _: WalOptions(segment_bytes=1 << 10))
     node, entries = killed(snapshot_count=PUTS, padding=bytes(500))
     node.server.raft.run()
@@ -102,18 +102,19 @@ def test_a_snapshot_before_anybody_leads_counts_at_the_next_start(monkeypatch: p
     assert again.parts.raft_storage.snapshot().index == entries[-1].index
 
 
-def half_installed() -> tuple[SimDisk, Node]:
-    """Return the disk of a member that was killed when the record of the leader's snapshot was in the log, and the hard
-    state behind it was not; and the leader.
+def interrupted_snapshot_install() -> tuple[SimDisk, Node]:
+    """Return the disk of a member that was killed while installing a snapshot, and the leader.
+
+    The WAL has the snapshot record, but not the hard state that commits it.
     """
     node = Node().start()
     node.loop.advance(SECOND)
     node.disk.kill()  # type: ignore[attr-defined]
-    short = new_disk()
-    short.make_dirs(WAL)
+    lagging_disk = new_disk()
+    lagging_disk.make_dirs(WAL)
     for path in (SNAP, WAL):
         for name in node.disk.list_dir(path):
-            short.write(f"{path}/{name}", node.disk.content(f"{path}/{name}"))  # type: ignore[attr-defined]
+            lagging_disk.write(f"{path}/{name}", node.disk.content(f"{path}/{name}"))  # type: ignore[attr-defined]
     ahead = Node(disk=node.disk).start()
     for number in range(PUTS):
         ahead.put(b"k", b"%d" % number)
@@ -121,43 +122,43 @@ def half_installed() -> tuple[SimDisk, Node]:
     data = ahead.server.cluster.snapshot_data()
     last = log_of(ahead)[-1]
     snapshot = Snapshot(data, last.index, last.term, ConfState([ahead.server.member_id, 7]))
-    short.write(f"{SNAP}/{snap_db_name(last.index)}", ahead.disk.content(f"{SNAP}/db"))  # type: ignore[attr-defined]
-    save(short, SNAP, snapshot, NullLog())
-    wal, _ = Wal.open(short, WAL, WalSnapshot(), NullLog())
+    lagging_disk.write(f"{SNAP}/{snap_db_name(last.index)}", ahead.disk.content(f"{SNAP}/db"))  # type: ignore[attr-defined]
+    save(lagging_disk, SNAP, snapshot, NullLog())
+    wal, _ = Wal.open(lagging_disk, WAL, WalSnapshot(), NullLog())
     wal.save_snapshot(WalSnapshot(last.index, last.term, snapshot.conf_state))
     wal.close()
-    return short, ahead
+    return lagging_disk, ahead
 
 
-def test_a_received_database_is_kept_while_its_snapshot_may_come_to_count() -> None:
-    # The entries come from another leader, which still has them, and another kill before the database has them.
-    short, ahead = half_installed()
-    again = Node(disk=short)
+def test_received_database_is_kept_while_its_snapshot_can_still_be_committed() -> None:
+    # A new leader sends the entries instead of a snapshot, and the member is killed again before it applies them.
+    lagging_disk, ahead = interrupted_snapshot_install()
+    again = Node(disk=lagging_disk)
     known = again.parts.raft_storage.last_index()
     last = log_of(ahead)[-1]
     assert known < last.index
     again.parts.wal.save(HardState(last.term, 0, last.index), [entry for entry in log_of(ahead) if entry.index > known])
     again.parts.wal.sync()
-    short.kill()
-    assert Node(disk=short).server.store.current_rev == 1 + PUTS
+    lagging_disk.kill()
+    assert Node(disk=lagging_disk).server.store.current_rev == 1 + PUTS
 
 
-def test_a_snapshot_of_the_old_cluster_never_counts_in_a_forced_new_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    short, ahead = half_installed()
+def test_force_new_cluster_ignores_a_partly_installed_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    lagging_disk, ahead = interrupted_snapshot_install()
     with monkeypatch.context() as patch:
         patch.setattr(world, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
-        forced = Node(disk=short).start()
+        forced = Node(disk=lagging_disk).start()
     for number in range(2 * PUTS):
         forced.put(b"own", b"%d" % number)
     assert log_of(forced)[-1].index > log_of(ahead)[-1].index
-    short.kill()
-    again = Node(disk=short).start()
+    lagging_disk.kill()
+    again = Node(disk=lagging_disk).start()
     assert again.get(b"own") == b"%d" % (2 * PUTS - 1)
     assert again.get(b"k") is None
 
 
-def of_two(*own: int) -> tuple[SimDisk, int]:
-    """Return the disk of a member whose log has these changes of itself behind another member; and its id."""
+def two_member_disk(*own: int) -> tuple[SimDisk, int]:
+    """Return the disk and ID of a member whose WAL adds a peer, then has the given conf changes for the member."""
     other = Node()
     own_id, cluster_id = other.server.member_id, other.server.cluster.cluster_id
     changes = [ConfChange(1, ADD_NODE, 7, member_json(Member(7, ["http://x:1"])))]
@@ -173,16 +174,16 @@ def of_two(*own: int) -> tuple[SimDisk, int]:
     return disk, own_id
 
 
-def test_a_removed_member_is_not_forced_to_be_a_cluster_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
-    disk, _ = of_two(ADD_NODE, REMOVE_NODE)
+def test_force_new_cluster_is_refused_on_a_removed_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk, _ = two_member_disk(ADD_NODE, REMOVE_NODE)
     monkeypatch.setattr(world, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
     for _ in range(2):
         with pytest.raises(StartError, match="was removed from its cluster"):
             Node(disk=disk)
 
 
-def test_a_learner_that_is_forced_to_be_a_cluster_of_its_own_votes(monkeypatch: pytest.MonkeyPatch) -> None:
-    disk, own_id = of_two(ADD_LEARNER_NODE)
+def test_force_new_cluster_turns_a_learner_into_a_voter(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk, own_id = two_member_disk(ADD_LEARNER_NODE)
     with monkeypatch.context() as patch:
         patch.setattr(world, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
         forced = Node(disk=disk).start()
@@ -194,7 +195,7 @@ def test_a_learner_that_is_forced_to_be_a_cluster_of_its_own_votes(monkeypatch: 
     assert [(member.id, member.is_learner) for member in again.server.cluster.member_list()] == [(own_id, False)]
 
 
-def test_a_log_that_has_lost_its_end_does_not_lead() -> None:
+def test_member_stops_if_its_raft_log_lost_its_end() -> None:
     node = Node()
     node.server.applier.consistent_index = 100
     node.server.start()
@@ -204,7 +205,7 @@ def test_a_log_that_has_lost_its_end_does_not_lead() -> None:
 
 
 @pytest.mark.parametrize(("index", "term", "commit"), [(4, 2, 4), (5, 3, 5), (5, 2, 3), (6, 3, 3), (2, 1, 3)])
-def test_only_a_log_that_has_the_last_entry_of_the_database_is_committed_up_to_it(
+def test_commit_index_is_raised_to_consistent_index_only_if_the_wal_has_that_entry(
     index: int, term: int, commit: int
 ) -> None:
     entries = [Entry(0, entry_term, 2 + place, b"") for place, entry_term in enumerate([1, 1, 2, 3])]
@@ -213,8 +214,8 @@ def test_only_a_log_that_has_the_last_entry_of_the_database_is_committed_up_to_i
     assert (contents.hard_state.term, contents.hard_state.vote, contents.hard_state.commit) == (3, 1, commit)
 
 
-def test_no_own_proposal_is_executed_twice() -> None:
-    # It was forwarded; a snapshot came whose database has its effect, and then the entry itself.
+def test_own_proposal_already_included_in_a_snapshot_is_not_applied_twice() -> None:
+    # The member forwards a proposal, receives a snapshot that includes its effect, and then receives the entry.
     node, entries = killed()
     data = next(entry.data for entry in reversed(entries) if entry.data)
     answer = Answer()
@@ -223,7 +224,7 @@ def test_no_own_proposal_is_executed_twice() -> None:
     proposals._pending[suffix] = Pending(PUT, PutRequest(key=b"k", value=b"again"), answer, data, 0, NOBODY, 0)
     node.start()
     assert node.server.store.current_rev == 1 + PUTS
-    # What became of it is not known any more: it ends as one whose entry never came.
+    # The result of the proposal is no longer available, so the request times out.
     assert not answer.done
     node.loop.run_until(lambda: answer.done)
     assert answer.error is not None
@@ -231,7 +232,7 @@ def test_no_own_proposal_is_executed_twice() -> None:
     assert node.get(b"k") == b"%d" % (PUTS - 1)
 
 
-def test_a_snapshot_for_a_follower_is_of_one_state() -> None:
+def test_snapshot_metadata_and_database_sent_to_a_follower_describe_one_state() -> None:
     node, entries = killed()
     server = node.server
     made: list[tuple[Snapshot, ReadView]] = []
@@ -248,7 +249,7 @@ def test_a_snapshot_for_a_follower_is_of_one_state() -> None:
     view.close()
 
 
-def test_no_own_snapshot_while_the_database_is_further() -> None:
+def test_no_snapshot_is_taken_while_the_database_is_ahead_of_the_applied_index() -> None:
     node, entries = killed(snapshot_count=2)
     server = node.server
     for entry in entries:
@@ -277,7 +278,7 @@ def change_members(node: Node) -> tuple[int, int]:
 
 
 def follower_of(leader: Node) -> Node:
-    """Return a member that was sent the snapshot of the first addition with a database as far as the leader's log."""
+    """Return a follower whose snapshot index is at the first member add, but whose database is fully up to date."""
     leader.loop.advance(2 * SECOND)
     entries = log_of(leader)
     added = next(entry.index for entry in entries[1:] if entry.type == ENTRY_CONF_CHANGE)
@@ -298,8 +299,8 @@ def follower_of(leader: Node) -> Node:
     return follower
 
 
-def test_raft_has_the_members_behind_a_snapshot_whose_database_is_further() -> None:
-    # Its index lies before the removal, its membership and its database behind the last change.
+def test_raft_membership_is_correct_if_snapshot_database_is_ahead_of_snapshot_index() -> None:
+    # The snapshot's index is from before the member removal, but its database includes all membership changes.
     leader = Node().start()
     _, second = change_members(leader)
     follower = follower_of(leader)
@@ -307,7 +308,7 @@ def test_raft_has_the_members_behind_a_snapshot_whose_database_is_further() -> N
     assert sorted(follower.server.cluster.members) == sorted([leader.server.member_id, second])
 
 
-def test_a_change_that_waits_behind_a_long_write_does_not_outlive_a_newer_snapshot() -> None:
+def test_conf_change_queued_after_a_long_write_does_not_outlive_a_newer_snapshot() -> None:
     ahead = Node().start()
     for number in range(60):
         ahead.put(b"k%d" % number, b"")
@@ -325,23 +326,23 @@ def test_a_change_that_waits_behind_a_long_write_does_not_outlive_a_newer_snapsh
     )
     add = encode_conf_change(ConfChange(5, ADD_NODE, added, member_json(Member(added, ["http://x:1"]))))
     entries = [Entry(ENTRY_NORMAL, 50, tip.index + 1, delete), Entry(ENTRY_CONF_CHANGE, 50, tip.index + 2, add)]
-    me = server.member_id
-    server.raft.step(Message(MSG_APP, me, leader, 50, tip.term, tip.index, entries, tip.index + 2))
+    own_id = server.member_id
+    server.raft.step(Message(MSG_APP, own_id, leader, 50, tip.term, tip.index, entries, tip.index + 2))
     node.loop.run_until(server.applier.unfinished)
-    # The member that the change adds has been removed again when the leader sends its state.
-    now = ConfState([me, leader])
+    # By the time the leader sends its snapshot, the added member has been removed again.
+    now = ConfState([own_id, leader])
     node.disk.write(f"{SNAP}/{snap_db_name(last.index)}", ahead.disk.content(f"{SNAP}/db"))
     snapshot = Snapshot(ahead.server.cluster.snapshot_data(), last.index, 50, now)
-    server.raft.step(Message(MSG_SNAP, me, leader, 50, snapshot=snapshot))
+    server.raft.step(Message(MSG_SNAP, own_id, leader, 50, snapshot=snapshot))
     node.loop.run_until(lambda: server.applier.applied_index == tip.index + 2)
-    assert server.applier.membership.conf_state.voters == sorted([me, added])
+    assert server.applier.membership.conf_state.voters == sorted([own_id, added])
     node.loop.run_until(lambda: server.applier.applied_index >= last.index)
     node.loop.advance(SECOND)
     assert node.loop.dead is None
     assert node.parts.node.raft.tracker.config.voters == sorted(now.voters)
 
 
-def test_an_addition_stays_refused_although_its_url_is_free_in_the_database() -> None:
+def test_rejected_member_add_stays_rejected_on_replay_after_its_url_became_free() -> None:
     leader = Node().start()
     outcomes: list[object] = []
 
@@ -376,7 +377,7 @@ def add_learner(node: Node, url: str) -> RpcError | None:
 
 
 @pytest.mark.parametrize("limit", [0, 1, 9])
-def test_how_many_learners_there_may_be_is_said_by_the_member_that_was_asked(limit: int) -> None:
+def test_max_learners_of_the_proposing_member_applies_on_all_members(limit: int) -> None:
     node = Node(config=ServerConfig(max_learners=2)).start()
     assert [add_learner(node, f"http://x:{port}") for port in (1, 2, 3)] == [None, None, errors.TOO_MANY_LEARNERS]
     node.loop.advance(2 * SECOND)
@@ -391,7 +392,7 @@ def test_how_many_learners_there_may_be_is_said_by_the_member_that_was_asked(lim
         assert one.server.cluster.member_list() == node.server.cluster.member_list()
 
 
-def test_the_limit_of_learners_that_etcd_went_by_may_be_another_one_at_the_next_start() -> None:
+def test_rejected_learner_stays_rejected_on_replay_after_max_learners_is_raised() -> None:
     node = Node()
     applier = node.server.applier
     voter = Entry(ENTRY_CONF_CHANGE, 1, 1, encode_conf_change(ConfChange(1, ADD_NODE, 7, member_json(Member(7, [])))))
@@ -411,8 +412,8 @@ def test_the_limit_of_learners_that_etcd_went_by_may_be_another_one_at_the_next_
 
 
 @pytest.mark.parametrize("seen", range(6))
-def test_the_membership_of_etcd_3_4_is_what_its_log_says(seen: int) -> None:
-    # Its database has every change of the members, and neither what they published nor an index of the last entries.
+def test_membership_of_etcd_3_4_data_is_rebuilt_from_the_raft_log(seen: int) -> None:
+    # An etcd 3.4 database has all membership changes, but no member attributes, and its consistent index can lag.
     leader = Node().start()
     change_members(leader)
     leader.loop.advance(2 * SECOND)

@@ -9,8 +9,8 @@ from quorate.sim.run import Run
 from quorate.sim.world import World
 
 
-def quiet(plan: Plan) -> World:
-    """Return the members of a plan, which has no faults then, when they have a leader."""
+def start_without_faults(plan: Plan) -> World:
+    """Disable all faults of a plan, start its members, and return the cluster once it has a leader."""
     plan.faults = []
     plan.raft_over_connections = False
     plan.links.loss = plan.links.repeat = plan.links.reorder = plan.links.slow = 0.0

@@ -1,4 +1,4 @@
-"""The feature gates of 3.7 that change what a loaded member does."""
+"""The feature gates of etcd 3.7 that change how a member behaves with an apply backlog."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.unit.server.world import Answer, Node
 
 
 def renewals(node: Node, lease_id: int) -> list[tuple[int, RpcError | None]]:
-    """Renew a lease while one committed entry waits to be applied, and return what was answered at once."""
+    """Renew a lease while one committed entry is unapplied, and return the immediate responses."""
     outcomes: list[tuple[int, RpcError | None]] = []
     node.server.raft.committed_index += 1
     node.server.leasing.renew(lease_id, lambda ttl, error: outcomes.append((ttl, error)))
@@ -23,18 +23,18 @@ def renewals(node: Node, lease_id: int) -> list[tuple[int, RpcError | None]]:
     return found
 
 
-def test_a_known_lease_is_renewed_before_everything_is_applied() -> None:
+def test_fast_lease_keep_alive_renews_a_known_lease_despite_apply_backlog() -> None:
     node = Node().start()
     node.grant(5, 100)
     assert renewals(node, 5) == [(100, None)]
-    assert renewals(node, 6) == []  # its grant may be among what waits
-    patient = Node(config=ServerConfig(fast_lease_keep_alive=False)).start()
-    patient.grant(5, 100)
-    assert renewals(patient, 5) == []
+    assert renewals(node, 6) == []  # An unknown lease waits, because its grant may be in the backlog.
+    gate_off = Node(config=ServerConfig(fast_lease_keep_alive=False)).start()
+    gate_off.grant(5, 100)
+    assert renewals(gate_off, 5) == []
 
 
 def refused(node: Node) -> list[bool]:
-    """Put a key and revoke a lease behind a long backlog; tell which of both was refused."""
+    """Send a put and a lease revocation during a long apply backlog, and return whether each was rejected."""
     found = []
     node.server.raft.committed_index += APPLY_BACKLOG + 1
     for method, request in (
@@ -47,7 +47,7 @@ def refused(node: Node) -> list[bool]:
     return found
 
 
-def test_revocations_are_taken_when_other_requests_are_refused() -> None:
+def test_priority_request_gate_accepts_lease_revocations_under_overload() -> None:
     for priority, wanted in ((False, [True, True]), (True, [True, False])):
         node = Node(config=ServerConfig(priority_request=priority)).start()
         node.grant(5, 100)

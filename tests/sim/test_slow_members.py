@@ -14,8 +14,8 @@ from quorate.sim.run import Run
 from quorate.sim.world import World
 
 
-class Answers(Completion):
-    """Counts the writes that were done."""
+class WriteCounter(Completion):
+    """Counts acknowledged writes."""
 
     def __init__(self) -> None:
         self.done = 0
@@ -28,7 +28,7 @@ class Answers(Completion):
 
 
 def three_members(**settings: object) -> tuple[World, Node, Node]:
-    """Return a world without faults, its leader and a follower."""
+    """Return a simulated cluster without faults, its leader and a follower."""
     plan = Plan(1, members=3)
     plan.faults, plan.links, plan.stall, plan.raft_over_connections = [], LinkFaults(), 0.0, False
     plan.tick_ns, plan.election_ticks, plan.snapshot_counts_vary = 100 * MILLISECOND, 10, False
@@ -42,17 +42,17 @@ def three_members(**settings: object) -> tuple[World, Node, Node]:
     return world, leader, next(node for node in world.nodes.values() if node is not leader)
 
 
-def put(leader: Node, answers: Answers) -> None:
+def put(leader: Node, answers: WriteCounter) -> None:
     request = PutRequest(key=b"key", value=b"x")
     leader.loop.call(lambda: leader.server.proposer.submit(PUT, request, request.SerializeToString(), answers))
 
 
-def test_a_follower_stops_while_others_write() -> None:
+def test_follower_shuts_down_under_continuous_write_load() -> None:
     world, leader, follower = three_members(
         sync_ns=MILLISECOND // 10, sync_inline_ns=MILLISECOND, snapshot_count=10_000
     )
-    clock, answers, stopped = world.clock, Answers(), list[bool]()
-    follower.disk.sync_ns = 5 * MILLISECOND  # there is always a sync under way
+    clock, answers, stopped = world.clock, WriteCounter(), list[bool]()
+    follower.disk.sync_ns = 5 * MILLISECOND  # Slower than the writes, so an fsync is always in flight.
     for number in range(2_000):
         put(leader, answers)
         clock.run_until(clock.now_ns + 2 * MILLISECOND)
@@ -64,19 +64,19 @@ def test_a_follower_stops_while_others_write() -> None:
     assert answers.done > 500
 
 
-def test_who_comes_back_applies_what_it_has_missed_in_parts() -> None:
-    world, leader, late = three_members(snapshot_count=100_000, catchup_entries=100_000)
-    clock, answers, applied = world.clock, Answers(), list[int]()
-    late.kill()
+def test_restarted_follower_applies_its_backlog_in_small_batches() -> None:
+    world, leader, lagging = three_members(snapshot_count=100_000, catchup_entries=100_000)
+    clock, answers, applied = world.clock, WriteCounter(), list[int]()
+    lagging.kill()
     for _ in range(20 * WRITE_PART_KEYS):
         put(leader, answers)
     clock.run_until(clock.now_ns + 5 * SECOND)
     assert answers.done == 20 * WRITE_PART_KEYS
-    late.start()
-    before, end_ns = late.server.applier.applied_index, clock.now_ns + 5 * SECOND
+    lagging.start()
+    before, end_ns = lagging.server.applier.applied_index, clock.now_ns + 5 * SECOND
     while clock.now_ns < end_ns:
         clock.step()
-        applied.append(late.server.applier.applied_index - before)
+        applied.append(lagging.server.applier.applied_index - before)
         before += applied[-1]
-    assert late.server.applier.applied_index == leader.server.applier.applied_index
+    assert lagging.server.applier.applied_index == leader.server.applier.applied_index
     assert 0 < max(applied) <= 2 * WRITE_PART_KEYS

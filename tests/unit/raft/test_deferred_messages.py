@@ -1,4 +1,4 @@
-"""The messages that a thrifty group omits or defers, and what makes up for them."""
+"""Raft's `thrifty` option, which omits or defers redundant messages, and its fallbacks."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def commits(group):
 
 
 @pytest.mark.parametrize(("thrifty", "per_write", "per_read"), [(False, 8, 4), (True, 4, 2)])
-def test_messages_per_request(thrifty, per_write, per_read):
+def test_message_saving_mode_halves_the_messages_per_write_and_read(thrifty, per_write, per_read):
     group = busy(thrifty=thrifty)
     assert len(write(group, 1)) == per_write
     assert len(read(group, 1)) == per_read
@@ -84,7 +84,7 @@ def test_a_removed_member_learns_of_its_removal():
     assert group[3].raft.removed
 
 
-def test_a_read_is_confirmed_by_the_others_if_the_usual_quorum_is_gone():
+def test_read_index_falls_back_to_all_followers_if_the_preferred_one_is_down():
     group = busy()
     group.isolated = {2}
     read(group, 1)
@@ -106,7 +106,7 @@ def test_a_read_needs_no_heartbeat_only_if_its_sender_completes_a_quorum(count, 
     assert ("MsgHeartbeat" not in {MESSAGE_NAMES[message.type] for message in group.delivered}) is enough
 
 
-def test_a_deposed_leader_does_not_confirm_its_own_read_that_comes_back():
+def test_deposed_leader_does_not_confirm_its_own_read_index_forwarded_back_to_it():
     group = busy()
     group.isolated = {1}
     group[1].node.step(Message(MSG_READ_INDEX, to=1, frm=1, entries=[Entry(data=b"context")]))

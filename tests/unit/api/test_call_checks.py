@@ -14,7 +14,7 @@ LEASE = "/etcdserverpb.Lease/LeaseKeepAlive"
 NEEDS_LEADER = {b"hasleader": b"true"}
 
 
-def test_a_learner_serves_little():
+def test_learner_serves_only_serializable_reads_status_and_snapshot():
     bench = Bench()
     bench.server.cluster.members[7].is_learner = True
     refused = text_of(errors.NOT_SUPPORTED_FOR_LEARNER)
@@ -43,7 +43,7 @@ def test_client_versions_are_checked_and_counted():
     assert guard.stream_calls == {b"3.4": 1}
 
 
-def test_client_versions_do_not_fill_the_memory():
+def test_number_of_tracked_client_versions_is_bounded():
     bench = Bench()
     for number in range(1000):
         bench.call(STATUS, b"", {b"client-api-version": b"%d" % number})
@@ -52,7 +52,7 @@ def test_client_versions_do_not_fill_the_memory():
     assert sum(counts.values()) == 1000
 
 
-def test_calls_that_need_a_leader():
+def test_require_leader_calls_fail_without_a_leader():
     bench = Bench()
     assert bench.call(STATUS, b"", NEEDS_LEADER).error is None
     bench.server.lead = 0
@@ -63,7 +63,7 @@ def test_calls_that_need_a_leader():
 
 
 @pytest.mark.parametrize("path", [WATCH, LEASE])
-def test_streams_that_need_a_leader_end_without_one(path):
+def test_require_leader_streams_fail_when_the_leader_is_lost(path):
     bench = Bench()
     needing = bench.stream(path, metadata=NEEDS_LEADER)
     other = bench.stream(path)
@@ -81,14 +81,14 @@ def test_streams_that_need_a_leader_end_without_one(path):
         assert len(bench.server.watch_hub.streams) == watchers - 1
 
 
-def test_ended_streams_that_needed_a_leader_are_forgotten():
+def test_closed_require_leader_streams_are_not_leaked():
     bench = Bench()
     for _ in range(1000):
         bench.stream(WATCH, metadata=NEEDS_LEADER).reset()
     assert len(bench.services.guard._needing_leader) <= 64
 
 
-def test_malformed_requests():
+def test_malformed_requests_fail_with_etcd_unmarshal_errors():
     bench = Bench()
     text = "grpc: error unmarshalling request: unexpected EOF"
     for path, method in bench.router.methods.items():
@@ -101,7 +101,7 @@ def test_malformed_requests():
     assert bench.error("/etcdserverpb.Cluster/MemberList", b"\x0b\x0c") == (errors.INTERNAL, wrong)
 
 
-def test_a_transaction_of_a_million_compares_is_refused_unread():
+def test_txn_with_a_million_compares_is_rejected_before_parsing():
     bench = Bench()
     raw = b"\x0a\x00" * 1_000_000 + b"\xff"
     assert bench.error(TXN, raw) == text_of(errors.TOO_MANY_OPS)
@@ -109,7 +109,7 @@ def test_a_transaction_of_a_million_compares_is_refused_unread():
     assert (numbers["request count"], numbers["request size"], numbers["request content"]) == (0, 0, "")
 
 
-def test_only_canonical_bytes_go_into_the_log():
+def test_requests_are_canonically_encoded_in_the_raft_log():
     bench = Bench()
     request = pb.PutRequest(key=b"k", value=b"v", lease=0).SerializeToString()
     for raw in (
@@ -124,7 +124,7 @@ def test_only_canonical_bytes_go_into_the_log():
     assert bench.get(b"k").version == 5
 
 
-def test_streams_end_at_malformed_messages():
+def test_streams_fail_on_malformed_messages():
     bench = Bench()
     for path in (WATCH, LEASE):
         call = bench.stream(path, b"\xff")
