@@ -299,9 +299,6 @@ def test_conflict_with_a_committed_entry_is_fatal() -> None:
     member.raft.log.committed = 4
     member.raft.log.applied = member.raft.log.applying = 4
     conflict = [*entries(1, first=3), *entries(3, first=4)]
-    member.raft.log.committed = 2
-    member.raft.log.applied = member.raft.log.applying = 2
-    member.raft.log.committed = 4
     with pytest.raises(CorruptError, match="conflict with committed entry"):
         member.raft.log.maybe_append(2, 1, conflict, 4)
 
