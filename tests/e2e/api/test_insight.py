@@ -27,27 +27,27 @@ from tests.unit.api.fakes import Bench
 INSIGHT = "/quorate.Insight/"
 
 
-def test_space() -> None:
+def test_space_reports_key_count_and_size_by_prefix() -> None:
     bench = Bench()
     for key, value in ((b"a/b/1", b"x"), (b"a/b/2", b"xyz"), (b"a/c", b""), (b"d", b"1234")):
         bench.put(key, value)
 
-    def ask(prefix: bytes, depth: int) -> list[tuple[bytes, int, int, int]]:
+    def space(prefix: bytes, depth: int) -> list[tuple[bytes, int, int, int]]:
         call = bench.call(INSIGHT + "Space", SpaceRequest(prefix=prefix, depth=depth))
         bench.turns()
         found = SpaceResponse.FromString(call.messages[0])
         assert found.header.revision == bench.server.store.current_rev
         return [(each.name, each.keys, each.size, each.largest) for each in found.levels]
 
-    assert ask(b"", 1) == [(b"", 4, 22, 4), (b"a/", 3, 17, 3)]
-    assert ask(b"", 2) == [(b"", 4, 22, 4), (b"a/", 3, 17, 3), (b"a/b/", 2, 14, 3)]
-    assert ask(b"x/", 1) == [(b"x/", 0, 0, 0)]
+    assert space(b"", 1) == [(b"", 4, 22, 4), (b"a/", 3, 17, 3)]
+    assert space(b"", 2) == [(b"", 4, 22, 4), (b"a/", 3, 17, 3), (b"a/b/", 2, 14, 3)]
+    assert space(b"x/", 1) == [(b"x/", 0, 0, 0)]
     bench.delete(b"a/b/2")
-    assert ask(b"a/", 1) == [(b"a/", 2, 9, 1), (b"a/b/", 1, 6, 1)]
+    assert space(b"a/", 1) == [(b"a/", 2, 9, 1), (b"a/b/", 1, 6, 1)]
     assert bench.error(INSIGHT + "Space", SpaceRequest(prefix=b"a"))[0] == errors.INVALID_ARGUMENT
 
 
-def test_too_many_levels_are_told_as_one() -> None:
+def test_space_returns_only_the_total_if_there_are_too_many_prefixes() -> None:
     bench = Bench()
     for number in range(10_001):
         bench.put(b"%05d/x" % number, b"")
@@ -56,7 +56,7 @@ def test_too_many_levels_are_told_as_one() -> None:
     assert [(each.name, each.keys) for each in SpaceResponse.FromString(call.messages[0]).levels] == [(b"", 10_001)]
 
 
-def test_levels_with_long_names_are_told_as_one() -> None:
+def test_space_returns_only_the_total_if_prefix_names_are_too_large() -> None:
     bench = Bench()
     for number in range(2500):
         bench.put(b"%04d" % number + b"x" * 1000 + b"/", b"")
@@ -65,7 +65,7 @@ def test_levels_with_long_names_are_told_as_one() -> None:
     assert [(each.name, each.keys) for each in SpaceResponse.FromString(call.messages[0]).levels] == [(b"", 2500)]
 
 
-def test_revision_at() -> None:
+def test_revision_at_and_times_of_map_between_times_and_revisions() -> None:
     bench = Bench()
     bench.server.times.note(5 * APART_NS, 7)
     found = bench.answer(INSIGHT + "RevisionAt", RevisionAtRequest(unix_nanos=7 * APART_NS), RevisionAtResponse)
@@ -77,17 +77,19 @@ def test_revision_at() -> None:
 
 @pytest.mark.parametrize("ahead_s", [0, 40, -40])
 @pytest.mark.parametrize("login_s", [0, 3])
-def test_times_are_by_the_clock_of_who_asks(ahead_s: int, login_s: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A member's may be wrong; what connecting and logging in take says nothing of it."""
+def test_revision_times_are_converted_to_the_clock_of_the_client(
+    ahead_s: int, login_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The member's clock may be skewed. The time spent connecting and logging in must not count as skew."""
     bench = Bench()
     member_ns = bench.server.loop.time_ns()
     for second in (5, 8):
         bench.server.times.note(member_ns + second * APART_NS, second)
-    asker = SimpleNamespace(now_ns=member_ns - (ahead_s + login_s) * APART_NS)
+    client_clock = SimpleNamespace(now_ns=member_ns - (ahead_s + login_s) * APART_NS)
     begun_ns = member_ns - ahead_s * APART_NS
 
     async def unary(method: Method[Message], request: Message, *_: object) -> Message:
-        asker.now_ns = begun_ns
+        client_clock.now_ns = begun_ns
         return method.decode(bench.call(method.path.decode(), request).messages[0])
 
     async def work() -> None:
@@ -95,18 +97,18 @@ def test_times_are_by_the_clock_of_who_asks(ahead_s: int, login_s: int, monkeypa
             monkeypatch.setattr(client.channel, "unary", unary)
             found = await client.revision_at(begun_ns / 1e9 + 6)
             assert (found.revision, found.noted_nanos) == (5, begun_ns + 5 * APART_NS)
-            asker.now_ns -= login_s * APART_NS
+            client_clock.now_ns -= login_s * APART_NS
             assert list((await client.times_of([8, 9])).unix_nanos) == [begun_ns + 8 * APART_NS, 0]
 
-    monkeypatch.setattr(aio, "time", SimpleNamespace(time_ns=lambda: asker.now_ns))
+    monkeypatch.setattr(aio, "time", SimpleNamespace(time_ns=lambda: client_clock.now_ns))
     asyncio.run(work())
 
 
-def test_times_are_a_second_apart_and_older_ones_further() -> None:
+def test_revision_times_are_exact_for_recent_revisions_and_coarser_for_old_ones() -> None:
     times = RevisionTimes(notes_max=100)
     assert times.at(10**18) == (0, 0)
     for tenth in range(3000):
-        times.note(tenth * APART_NS // 10, tenth // 20)  # two seconds without another revision
+        times.note(tenth * APART_NS // 10, tenth // 20)  # the revision increases every two seconds
     assert times.at(0) == (0, 0)
     assert times.at(299 * APART_NS) == (149, 298 * APART_NS)
     assert times.at(297 * APART_NS) == (148, 296 * APART_NS)
@@ -117,7 +119,7 @@ def test_times_are_a_second_apart_and_older_ones_further() -> None:
     assert times.at(101 * APART_NS) == (150, 100 * APART_NS)
 
 
-def test_many_writes_later_those_of_a_quiet_night_have_their_times() -> None:
+def test_times_of_infrequent_writes_survive_a_later_burst_of_writes() -> None:
     times = RevisionTimes(notes_max=200)
     written = {revision: revision * 3600 * APART_NS for revision in range(1, 11)}
     for revision, time_ns in written.items():
@@ -134,7 +136,7 @@ def test_many_writes_later_those_of_a_quiet_night_have_their_times() -> None:
         assert 0 <= late <= (1000 - second) // 4
 
 
-def test_what_is_written_while_a_member_is_away_has_no_time() -> None:
+def test_revisions_written_while_member_was_down_have_no_time() -> None:
     times = RevisionTimes(notes_max=8)
     for second, revision in ((1, 5), (2, 6), (3, 6), (30, 9), (31, 10), (32, 10), (60, 10)):
         times.note(second * APART_NS, revision)
@@ -142,11 +144,11 @@ def test_what_is_written_while_a_member_is_away_has_no_time() -> None:
     assert [times.at(second * APART_NS)[0] for second in (1, 3, 4, 29, 30, 45, 62, 70)] == [5, 6, 0, 0, 9, 10, 10, 0]
     for second in range(61, 70):
         times.note(second * APART_NS, second)
-    assert times.at(20 * APART_NS) == (0, 0)  # also when the list was thinned out
+    assert times.at(20 * APART_NS) == (0, 0)  # the downtime is still known after old samples were dropped
 
 
 @pytest.mark.process
-def test_who_may_not_read_may_not_ask() -> None:
+def test_space_requires_read_permission_on_the_prefix() -> None:
     async def work(endpoint: str) -> None:
         async with Client(endpoint) as client:
             for key in ("a/1", "b/1"):

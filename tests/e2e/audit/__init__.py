@@ -1,1 +1,1 @@
-"""The audit log and `quorate blame`, with real members."""
+"""Tests of the audit log and `quorate blame` that run members as processes."""

@@ -20,7 +20,7 @@ def audit(member: Member) -> Member:
 
 
 def lines(member: Member) -> list[dict[str, Any]]:
-    """Return the complete lines that the file has so far."""
+    """Return the complete records that the member's audit log has so far."""
     return [json.loads(line) for line in Path(member.owned, "audit.log").read_bytes().split(b"\n")[:-1]]
 
 

@@ -1,4 +1,4 @@
-"""Clusters: no acknowledged write is missing after leader changes and kills, and upstream members skip the origin."""
+"""The audit log in clusters: it is complete after leader failures, and works alongside upstream members."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ def write(cluster: Cluster, user: str, first: int, acknowledged: list[Write], st
         for number in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
             key = f"/{user}/{first}/{number}"
             with suppress(EtcdError):
-                answer = client.put(key, "") if number % 3 else client.txn([], [ops.put(key, "")])
-                acknowledged.append((key, user, answer.header.revision))
+                response = client.put(key, "") if number % 3 else client.txn([], [ops.put(key, "")])
+                acknowledged.append((key, user, response.header.revision))
 
 
 def leader_of(cluster: Cluster) -> Member:
@@ -85,7 +85,7 @@ def test_every_acknowledged_write_is_recorded_once(rounds: int) -> None:
             assert len({line["term"] for line in puts}) > rounds
             counts = Counter((line["key"], line["user"], line["revision"]) for line in puts)
             assert set(counts.values()) == {1}
-            # On a stalled machine, a commit stops waiting for the file. The member must then report the gap.
+            # If writing the audit log stalls, a database commit stops waiting for it. The member must then log a gap.
             gaps = [range(line["first_revision"], line["revision"] + 1) for line in found if line.get("event") == "gap"]
             missing = set(acknowledged) - counts.keys()
             assert [each for each in missing if not any(each[2] in gap for gap in gaps)] == []
@@ -96,17 +96,17 @@ def test_every_acknowledged_write_is_recorded_once(rounds: int) -> None:
         ids = {
             line["target"].split()[2]: line["target"].split()[1] for line in found if line.get("method") == "MemberAdd"
         }
-        (took,) = [member for member in cluster.members if ids[member.peer_url] == last["member"]]
-        took.kill()
+        (receiver,) = [member for member in cluster.members if ids[member.peer_url] == last["member"]]
+        receiver.kill()
         leader_of(cluster)
         shown = blame(cluster.running()[0], last["key"], user=last["user"])
         assert shown.stdout.startswith(f"{last['key']} was last written by {last['user']} from {last['client']} ")
-        assert f"Member {took.name} did not respond" in shown.stdout
+        assert f"Member {receiver.name} did not respond" in shown.stdout
 
 
 @pytest.mark.oracle
 @pytest.mark.parametrize("version", ["3.7", *[pytest.param(each, marks=pytest.mark.slow) for each in ("3.6", "3.5")]])
-def test_upstream_members_apply_entries_that_have_an_origin(version: str) -> None:
+def test_upstream_members_apply_raft_entries_that_carry_audit_metadata(version: str) -> None:
     upstream_release(version, "etcd")
     with started([version, version, "quorate"]) as cluster:
         upstream, _, quorate = cluster.members
@@ -118,7 +118,7 @@ def test_upstream_members_apply_entries_that_have_an_origin(version: str) -> Non
                 with pytest.raises(EtcdError, match="permission denied"):
                     alice.put("/other", "1")
                 alice.lease_revoke(lease)
-        upstream.kill()  # and it replays them from its WAL
+        upstream.kill()  # after the restart, upstream replays the audited entries from its WAL
         upstream.start()
         with Client(quorate.endpoint, **ROOT) as root:
             root.auth_disable()
@@ -134,21 +134,21 @@ def test_upstream_members_apply_entries_that_have_an_origin(version: str) -> Non
 
 
 @pytest.mark.slow
-def test_snapshot_leaves_a_gap_that_other_members_fill() -> None:
+def test_blame_fills_audit_gap_after_snapshot_from_other_members() -> None:
     with started(["quorate"] * 3, "--snapshot-count=10", "--snapshot-catchup-entries=2") as cluster:
-        behind, other, _ = cluster.members
-        behind.stop()
+        lagging, other, _ = cluster.members
+        lagging.stop()
         leader_of(cluster)
         cluster.puts(other, [f"k{number}" for number in range(40)])
-        behind.start()
-        (gap,) = until(lambda: [line for line in lines(behind) if line.get("event") == "gap"])
+        lagging.start()
+        (gap,) = until(lambda: [line for line in lines(lagging) if line.get("event") == "gap"])
         assert (gap["first_revision"], gap["revision"]) == (2, 41)
-        found = json.loads(blame(behind, "k5", "-w", "json").stdout)
+        found = json.loads(blame(lagging, "k5", "-w", "json").stdout)
         assert (len(found["records"]), found["gaps"]) == (1, [])
 
 
 @pytest.mark.parametrize(("kind", "text"), [("quorate", "without --audit-log"), ("upstream", "upstream etcd")])
-def test_blame_says_how_to_get_an_audit_log(kind: str, text: str) -> None:
+def test_blame_explains_how_to_enable_the_audit_log(kind: str, text: str) -> None:
     with closing(Member(kind)) as member:
         done = blame(member.start(), "k")
     assert done.returncode == 1

@@ -1,4 +1,4 @@
-"""One member with authentication: what it records, and what blame shows to whom."""
+"""The audit records of a member with authentication, and which of them `quorate blame` shows to each user."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_blame_names_the_deleter_and_follows_read_permissions(audited: Member) -
     rows = [re.split(r"  +", row.strip()) for row in shown.splitlines()[3:]]
     assert [(row[2], *row[4:]) for row in rows] == [
         ("alice", "delete 1 key", "/alice/ (prefix)"),
-        ("root", "delete", "/alice/k"),  # alice may not know the range
+        ("root", "delete", "/alice/k"),  # the deleted range is hidden, because alice may not read all of it
         ("bob", "DENIED: put", "/alice/k"),
         ("alice", "put in a transaction", "/alice/k"),
     ]
@@ -78,7 +78,7 @@ def test_blame_names_the_deleter_and_follows_read_permissions(audited: Member) -
         assert text in refused.stderr
 
 
-def test_gateway_lock_and_election_calls_have_their_caller(audited: Member) -> None:
+def test_gateway_lock_and_election_calls_are_recorded_with_their_caller(audited: Member) -> None:
     token = post(audited, "auth/authenticate", name="bob", password="bob-secret")["token"]
     post(audited, "kv/put", token, key=b64("/bob/json"), value=b64("value-secret"))
     lease = post(audited, "lease/grant", token, TTL="60")["ID"]
@@ -125,7 +125,7 @@ def test_logins_refusals_and_administration_are_recorded(audited: Member) -> Non
     ("flag", "text"),
     [("--audit-log-rules=skip method=Get", "invalid --audit-log-rules: rule 1"), ("--audit-log=/", "not a regular")],
 )
-def test_bad_setting_stops_the_start(flag: str, text: str) -> None:
+def test_invalid_audit_setting_prevents_startup(flag: str, text: str) -> None:
     member = audit(Member("quorate"))
     urls = [f"--listen-client-urls={member.url}", f"--advertise-client-urls={member.url}"]
     urls += [f"--listen-peer-urls={member.peer_url}"]
@@ -138,7 +138,7 @@ def test_bad_setting_stops_the_start(flag: str, text: str) -> None:
         member.close()
 
 
-def test_embedded_member_takes_the_flags(tmp_path: Path) -> None:
+def test_embedded_member_accepts_audit_log_settings(tmp_path: Path) -> None:
     embedded = EmbeddedMember(audit_log=str(tmp_path / "log"), audit_log_rules="skip prefix=b")
     with embedded as member, Client(member.endpoint) as writer:
         writer.put("a", "")

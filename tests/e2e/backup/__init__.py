@@ -1,1 +1,1 @@
-"""Continuous backup with real agents and clusters."""
+"""Tests of continuous backup that run agents and members as processes."""

@@ -82,7 +82,7 @@ class AgentProcess:
         return load_history(store, names[-1]) if names else History("")
 
     def wait(self, condition):
-        """Wait until a condition holds for the newest history."""
+        """Wait until `condition` is true for the newest history in the archive."""
 
         def holds():
             assert self.process is not None
@@ -92,7 +92,7 @@ class AgentProcess:
         return until(holds, 60, lambda: self.log)
 
     def settle(self) -> None:
-        """Wait until all that has happened is archived: a poll must begin, and any snapshot that it causes must end."""
+        """Wait until all changes so far are archived: the agent has polled again, and finished any new snapshot."""
         for _ in range(2):
             since_us = now_us()
             self.wait(lambda history, since_us=since_us: history.head.snapshot and history.head.time_us > since_us)
@@ -101,7 +101,7 @@ class AgentProcess:
 
 @contextmanager
 def backing_up(archive: Path, endpoints: str, *flags: str) -> Iterator[AgentProcess]:
-    """Run an agent, from the moment that it has archived the cluster's state."""
+    """Run a backup agent. The block starts when the agent has archived the cluster's current state."""
     agent, since_us = AgentProcess(archive, endpoints, *flags).start(), now_us()
     try:
         agent.wait(lambda history: history.head.snapshot and history.head.time_us > since_us)
@@ -122,11 +122,11 @@ def restore(archive: Archive, path: Path, **target) -> Restored:
 
 @dataclass
 class Content:
-    """What a cluster or a snapshot holds."""
+    """The keys, leases, users and roles of a cluster or a snapshot."""
 
     revision: int
     keys: dict[bytes, KeyValue]
-    leases: dict[int, int]  # granted TTLs
+    leases: dict[int, int]  # the granted TTL by lease ID
     users: dict[str, list[str]]
     roles: dict[str, list]
 

@@ -43,7 +43,7 @@ def use_dummy_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class S3:
-    """A running server."""
+    """A running S3 server."""
 
     def __init__(self, endpoint: str) -> None:
         self.endpoint = endpoint
@@ -51,7 +51,7 @@ class S3:
 
     @property
     def client(self) -> Any:
-        """An independent client, to see what is really stored."""
+        """A botocore client, to inspect the bucket independently of the code under test."""
         self._client = self._client or botocore.session.Session().create_client(
             "s3", "us-east-1", endpoint_url=self.endpoint, aws_access_key_id=KEY_ID, aws_secret_access_key=SECRET
         )
@@ -77,7 +77,8 @@ def running_minio(folder: Path) -> Iterator[S3]:
     )
     address, log_path = f"127.0.0.1:{free_port()}", folder / "log"
     env = {"HOME": str(folder), "MINIO_ROOT_USER": KEY_ID, "MINIO_ROOT_PASSWORD": SECRET}
-    env |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "MINIO_CI_CD": "on"}  # the last one reserves less memory
+    # MINIO_CI_CD makes MinIO reserve less memory.
+    env |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "MINIO_CI_CD": "on"}
     with log_path.open("wb") as log:
         command = [program, "server", "--quiet", f"--address={address}", str(folder / "data")]
         process = subprocess.Popen(command, stdout=log, stderr=log, env=env)
@@ -148,13 +149,13 @@ def cut_off(size: int) -> Fault:
 
     def fault(_: Request, forward: Callable[[], Response]) -> Response:
         response = forward()
-        response.response = [response.get_data()[:size]]  # Content-Length stays
+        response.response = [response.get_data()[:size]]  # Content-Length still has the full size
         return response
 
     return fault
 
 
 def limited(fault: Fault, times: int, wanted: Callable[[Request], bool] = bool) -> Fault:
-    """Return a fault that affects only the first of the wanted requests."""
+    """Return a fault that affects only the first `times` requests that match `wanted`."""
     left = iter(range(times, 0, -1))
     return lambda request, forward: fault(request, forward) if wanted(request) and next(left, 0) else forward()

@@ -1,4 +1,4 @@
-"""An archive's history belongs to one cluster, and members that were restored from different states stay apart."""
+"""A backup history belongs to one cluster, and members restored from different states cannot form a cluster."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def refusal(path, member, *flags):
 
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_other_cluster_is_refused_even_with_the_same_id(kind, tmp_path):
+def test_agent_refuses_archive_of_another_cluster_even_with_the_same_cluster_id(kind, tmp_path):
     path = tmp_path / "archive"
     with running(kind) as member:
         with backing_up(path, member.endpoint) as agent:
@@ -73,7 +73,7 @@ def test_other_cluster_is_refused_even_with_the_same_id(kind, tmp_path):
             assert "the cluster is at 1" in agent.log
             assert before == {each: content for each, content in listing(path).items() if each.suffix != ".json"}
 
-        # The same number of writes, and enough Raft entries: only the changes themselves differ.
+        # The new cluster passes the archive's revision and Raft index, so only the content of its writes differs.
         put(member, "different", 9)
         with BlockingClient(member.endpoint) as client:
             for _ in range(50):
@@ -83,7 +83,7 @@ def test_other_cluster_is_refused_even_with_the_same_id(kind, tmp_path):
             member.start()
         assert "other changes at revision 6" in refusal(path, member)
 
-        # etcdutl keeps the cluster ID, and the bump hides the archived revisions.
+        # etcdutl keeps the cluster ID, and --mark-compacted prevents a comparison with the archived revisions.
         succeeds("restore", path, "--output", tmp_path / "out.db", "--revision=4")
         wipe(member)
         restore_with_upstream(tmp_path / "out.db", member, "--bump-revision=1000", "--mark-compacted")
@@ -108,7 +108,7 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
             with backing_up(path, member.endpoint, "--new-history") as agent:
                 new = put(member, "new")
                 agent.wait(lambda history: history.head.revision == new and history.head.verified_us)
-            with backing_up(path, member.endpoint):  # the flag is needed only once
+            with backing_up(path, member.endpoint):  # --new-history is needed only for the first run
                 expected = content_of_cluster(client)
         assert first.items() <= listing(path).items()
         assert [each.head.keep for each in load_histories(open_archive(path).store)] == ["all:forever"] * 2
@@ -123,7 +123,7 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
         printed = json.loads(succeeds("restore", path, *member_flags(member), f"--revision={old - 1}", "-w", "json"))
         assert printed["bump_revision"] == 2 * BUMP
 
-    # Without a snapshot of the second history, only the first can be restored, and that is said.
+    # If the second history has no snapshot, restore falls back to the first history and warns about it.
     shutil.rmtree(next(path.glob("0002-*/snapshots")))
     assert "has no snapshot" in quorate("backup", "verify", path).stdout
     assert "so this is the state of 0001-" in quorate("restore", path, "--output", tmp_path / "old.db").stderr
@@ -148,14 +148,14 @@ def test_members_restored_from_different_states_reject_each_other(kind, tmp_path
         until(lambda: "cluster ID mismatch" in different.log_tail(100_000), why=different.log_tail)
         assert different.etcdctl("get", "key", "--dial-timeout=1s", "--command-timeout=1s").returncode != 0
 
-        # A late member gets the same cluster ID, although the others are already writing a new history.
+        # A member restored later gets the same cluster ID, although the others already back up to a new history.
         with backing_up(path, agreeing[0].endpoint, "--new-history"):
             wipe(different)
             succeeds("restore", path, *member_flags(different), f"--revision={revision}")
             assert different.start().etcdctl("get", "key", "--print-value-only").stdout == "value2\n"
 
 
-def test_encryption_is_never_dropped_and_a_new_key_gets_a_snapshot(tmp_path):
+def test_agent_refuses_to_disable_encryption_and_takes_snapshot_after_key_rotation(tmp_path):
     path, old, new = tmp_path / "archive", keygen(tmp_path / "old"), keygen(tmp_path / "new")
     with running("quorate") as member:
         with backing_up(path, member.endpoint):
@@ -178,12 +178,12 @@ def test_encryption_is_never_dropped_and_a_new_key_gets_a_snapshot(tmp_path):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_agent_changes_nothing_and_serves_metrics(kind, tmp_path):
+def test_agent_does_not_write_to_the_cluster_and_serves_metrics(kind, tmp_path):
     port = free_port()
 
     def metrics():
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as answer:
-            lines = [line.split() for line in answer.read().decode().splitlines() if line[0] != "#"]
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as response:
+            lines = [line.split() for line in response.read().decode().splitlines() if line[0] != "#"]
         return {name.removeprefix("quorate_backup_"): float(value) for name, value in lines}
 
     with closing(Member(kind)) as member, BlockingClient(member.start().endpoint) as client:

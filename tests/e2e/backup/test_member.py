@@ -125,7 +125,7 @@ def member() -> Iterator[Member]:
         yield made
 
 
-# Settings
+# Parsing and validation of the --backup-* settings
 
 
 def settings_of(*words: str) -> MemberSettings:
@@ -139,7 +139,9 @@ def resolved(values: Values) -> MemberSettings:
     return resolve(values, effective_gates(values), NullLog())
 
 
-def test_no_recipient_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_multiple_backup_recipients_are_read_from_flags_config_file_and_environment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert settings_of(URL, *[f"--backup-recipient={key}" for key in KEYS]).backup_recipients == KEYS
     for value in (",".join(KEYS), json.dumps(KEYS)):
         (tmp_path / "etcd.yaml").write_text(f"backup-url: /archive\nbackup-recipient: {value}\n")
@@ -148,7 +150,9 @@ def test_no_recipient_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert settings_of(URL).backup_recipients == KEYS
 
 
-def test_an_ignored_recipient_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_start_fails_if_an_encryption_recipient_would_be_ignored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     config = tmp_path / "config.yaml"
     config.write_text(f"backup-url: /nonexistent/archive\nbackup-recipients: [{KEYS[0]}]\n")
     with pytest.raises(SettingError, match="backup-recipients is not used, so backups would not be encrypted"):
@@ -159,7 +163,7 @@ def test_an_ignored_recipient_is_refused(tmp_path: Path, monkeypatch: pytest.Mon
         resolved(Values(*read_config_file(str(config)), from_file=True))
 
 
-def test_the_default_policy_is_the_agents() -> None:
+def test_backup_keep_defaults_to_the_retention_policy_of_the_agent() -> None:
     assert settings_of(URL).backup_keep == ""
     assert DEFAULT_POLICY in FLAGS["backup-keep"].help
 
@@ -195,7 +199,7 @@ def test_misplaced_secrets_are_not_logged(member: Member) -> None:
     assert str(SECRET) not in log
 
 
-# Supervision
+# The member's supervision of its backup agent
 
 
 def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, tmp_path: Path) -> None:
@@ -227,7 +231,7 @@ def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, t
     until(lambda: not is_running(agent), why="the agent outlives its member")
 
 
-def test_tls_and_authentication_need_no_settings(member: Member, tmp_path: Path) -> None:
+def test_backup_agent_needs_no_extra_settings_for_tls_and_authentication(member: Member, tmp_path: Path) -> None:
     """The server's certificate is not valid for clients or for the loopback address."""
     certs(tmp_path, "m1")
     key, cert, archive = tmp_path / "key.pem", tmp_path / "cert.pem", tmp_path / "archive"
@@ -271,10 +275,10 @@ def unix_socket_names(*pids: int) -> list[str]:
     return ["".join(row[7:]) for row in rows if f"socket:[{row[6]}]" in links]
 
 
-# Three members
+# Backup of a three-member cluster
 
 
-def test_takeover_and_restore_of_three_members(tmp_path: Path) -> None:
+def test_backup_fails_over_between_three_members_and_restores_the_cluster(tmp_path: Path) -> None:
     archive = tmp_path / "archive"
     with closing(Cluster(["quorate"] * 3, [f"--backup-url={archive}", *FAST_ELECTIONS])) as cluster:
         members = cluster.start().members
@@ -324,7 +328,7 @@ def test_takeover_and_restore_of_three_members(tmp_path: Path) -> None:
         assert histories(archive) == ["0001", "0002"]
 
 
-# A lost disk
+# Automatic restore after the loss of a disk
 
 
 @pytest.mark.slow
@@ -338,9 +342,9 @@ def test_a_member_restores_itself_after_each_disk_loss(member: Member, tmp_path:
     for loss in range(3):
         revision = put(member, f"key {loss}", 600)
         expected = content(member)
-        os.kill(agent_of(member), signal.SIGTERM)  # as systemd does
+        os.kill(agent_of(member), signal.SIGTERM)  # systemd sends SIGTERM to every process of a service
         member.stop()
-        if loss == 1:  # leave what an interrupted restore leaves
+        if loss == 1:  # simulate the files that an interrupted restore leaves
             Path(member.data_dir, STAGING, "data").mkdir(parents=True)
             Path(member.data_dir, "member").rename(f"{member.data_dir}/{STAGING}/data/member.tmp")
         else:
@@ -364,7 +368,7 @@ def test_an_embedded_member_backs_up_and_restores_itself(tmp_path: Path) -> None
         assert client.get("kept").value == b"yes"
 
 
-def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tmp_path: Path) -> None:
+def test_restore_if_empty_refuses_to_start_if_archive_is_unusable(member: Member, tmp_path: Path) -> None:
     archive = tmp_path / "archive"
     backup = [f"--backup-url={archive}", f"--backup-recipient={SECRET.to_public()}"]
     identity = f"--backup-identity={tmp_path}/identity"
@@ -382,7 +386,7 @@ def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tm
         original.stop()
         before = files_in(archive)
 
-        # Without the flag, the member starts with its old cluster ID, and must leave the archive alone.
+        # Without --backup-restore-if-empty, the member starts empty with its old ID. It must not change the archive.
         shutil.rmtree(original.data_dir)
         original.start()
         until(lambda: "is not this cluster's" in log_of(original), why=original.log_tail)
@@ -402,12 +406,12 @@ def test_a_member_without_data_never_starts_empty_by_accident(member: Member, tm
     assert b"quorate_backup" not in member.start().get("/metrics")
 
 
-# Parts that are tested without a member
+# Handover between backup agents, and restarts of an agent
 
 
 @pytest.mark.oracle
 @pytest.mark.slow
-def test_with_an_upstream_leader_a_stopped_follower_hands_over(tmp_path: Path) -> None:
+def test_backup_moves_to_other_follower_on_stop_when_leader_is_upstream(tmp_path: Path) -> None:
     with closing(Cluster(["upstream", "quorate", "quorate"])) as cluster:
         upstream, *followers = cluster.members
         for each in followers:
@@ -418,7 +422,7 @@ def test_with_an_upstream_leader_a_stopped_follower_hands_over(tmp_path: Path) -
         revision = put(upstream, "before")
 
         def roles() -> list[Member]:
-            """Return the member that uploads and the one that has seen that, once there is one of each."""
+            """Return the uploading member and the standby member, or [] until both report the latest revision."""
             informed = all(each.metric("quorate_backup_revision") == revision for each in followers)
             active = [each.metric("quorate_backup_active") for each in followers]
             return {(1, 0): followers, (0, 1): followers[::-1]}.get(tuple(active), []) if informed else []
@@ -442,7 +446,7 @@ def test_a_failed_spawn_is_retried_with_backoff() -> None:
     assert [call.args[0] / 1e9 for call in loop.later.call_args_list] == [0.25, 0.5, 1, 2, 4, 8, 16, 30, 30]
 
 
-def test_of_two_followers_that_upload_only_one_stands_by(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_one_of_two_uploading_followers_returns_to_standby(monkeypatch: pytest.MonkeyPatch) -> None:
     async def polls_until_relief(own: str, other: str) -> int:
         heads = Mock(side_effect=[[Head(other, time_us=number, snapshot="any")] for number in range(10)])
         monkeypatch.setattr(standby, "read_heads", heads)
@@ -451,5 +455,5 @@ def test_of_two_followers_that_upload_only_one_stands_by(monkeypatch: pytest.Mon
 
     monkeypatch.setattr(standby, "TICK_S", 0)
     monkeypatch.setattr(standby, "_role", AsyncMock(return_value=(False, True, 1)))
-    # The agent that stands by changes its head once more, with its last upload.
+    # The agent that goes to standby uploads once more, so the other agent must wait at least two polls longer.
     assert asyncio.run(polls_until_relief("b", "a")) + 1 < asyncio.run(polls_until_relief("a", "b"))

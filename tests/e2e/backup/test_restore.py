@@ -1,4 +1,4 @@
-"""A restore equals what the cluster held, whatever happened to the cluster and to the agent."""
+"""Restored data equals the cluster's data, also after failures of members and of the backup agent."""
 
 from __future__ import annotations
 
@@ -51,9 +51,9 @@ class Workload:
     def __init__(self, client, seed):
         self.client = client
         self.random = random.Random(seed)
-        self.keys = {}  # by revision
-        self.hashes = {}  # by revision: the hash and the compact revision
-        self.users = {}  # by revision
+        self.keys = {}  # all key-value pairs at each revision
+        self.hashes = {}  # the HashKV and the compact revision at each revision
+        self.users = {}  # the user names at each revision
         self.ttls = {}
         self.leases = []
         self.revision = 0
@@ -87,8 +87,8 @@ class Workload:
         self.revision = found.header.revision
         self.keys[self.revision] = {each.key: each for each in found.kvs}
         self.users[self.revision] = sorted(self.client.users())
-        answer = self.client.hash_kv(revision=self.revision)
-        self.hashes[self.revision] = answer.hash, max(answer.compact_revision, 0)
+        response = self.client.hash_kv(revision=self.revision)
+        self.hashes[self.revision] = response.hash, max(response.compact_revision, 0)
 
     def compact(self, revision):
         self.client.compact(revision, physical=True)
@@ -140,7 +140,7 @@ def disturb(number, cluster, client, agent, work):
 @today_only("etcdutl hashkv needs 3.6")
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_random_revisions_equal_what_the_cluster_held(kind, tmp_path):
+def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind, tmp_path):
     recipient, checkpoints = keygen(tmp_path / "key"), []
     with ExitStack() as stack:
         cluster = stack.enter_context(closing(Cluster([kind] * 3, ["--bcrypt-cost=4"]))).start()
@@ -163,7 +163,7 @@ def test_random_revisions_equal_what_the_cluster_held(kind, tmp_path):
             client.put(b"round", b"%d" % number)
             work.record()
         agent.settle()
-        # A killed leader may fail a HashKV call, which is retried. The test restores themselves must succeed.
+        # A HashKV call may fail when the leader is killed, and is retried. The agent's verification must still pass.
         agent.wait(lambda history: history.head.verified_us)
         assert [head.verify_error for head in agent.history().heads if head.verify_error] == []
         assert "restores with the hash" not in agent.log
@@ -187,8 +187,8 @@ def test_random_revisions_equal_what_the_cluster_held(kind, tmp_path):
         restore_with_upstream(path, member)
         with BlockingClient(member.start().endpoint) as client:
             assert content_of_cluster(client) == checkpoints[-1]
-            answer = client.hash_kv()
-            assert (answer.hash, answer.compact_revision) == work.hashes[checkpoints[-1].revision]
+            response = client.hash_kv()
+            assert (response.hash, response.compact_revision) == work.hashes[checkpoints[-1].revision]
     succeeds("backup", "verify", tmp_path / "archive", "--identity", tmp_path / "key")
 
 
@@ -210,7 +210,7 @@ def test_loss_of_all_disks_loses_at_most_two_seconds(kind, tmp_path):
             writer.start()
             try:
                 until(lambda: len(acknowledged) > 300)
-                # The worst moment is just before an upload.
+                # Kill everything just before the next upload, when the most writes are not archived yet.
                 archived = agent.history().head.revision
                 agent.wait(lambda history: history.head.revision > archived)
                 time.sleep(0.85)
@@ -261,8 +261,8 @@ def test_compaction_that_overtakes_the_agent_is_reported_as_a_gap(kind, tmp_path
 
 @today_only("etcdutl hashkv needs 3.6")
 @pytest.mark.parametrize("kind", KINDS)
-def test_large_responses_while_catching_up(kind, tmp_path):
-    """Large values make the feed ask for fragments, and a large deletion makes it lift its size limit."""
+def test_agent_archives_very_large_watch_responses_without_a_new_snapshot(kind, tmp_path):
+    """Large values make the agent request watch fragments, and a large deletion makes it lift its size limit."""
     path, rng = tmp_path / "archive", random.Random(1)
     with running(kind) as member, BlockingClient(member.endpoint, timeout_s=60) as client:
         with backing_up(path, member.endpoint) as agent:
@@ -282,7 +282,7 @@ def test_large_responses_while_catching_up(kind, tmp_path):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_two_agents_at_once(kind, tmp_path):
+def test_two_concurrent_agents_write_a_restorable_archive(kind, tmp_path):
     path = tmp_path / "archive"
     with running(kind) as member, BlockingClient(member.endpoint) as client:
         work = Workload(client, seed=2)
@@ -301,7 +301,7 @@ def test_two_agents_at_once(kind, tmp_path):
 
 @pytest.mark.oracle
 @pytest.mark.parametrize("version", ["3.4", *[pytest.param(each, marks=pytest.mark.slow) for each in ("3.5", "3.6")]])
-def test_older_etcd_with_authentication(version, tmp_path):
+def test_backup_of_older_etcd_with_authentication_restores_to_quorate(version, tmp_path):
     path = tmp_path / "archive"
     with running(version, flags=["--bcrypt-cost=4"]) as member:
         with BlockingClient(member.endpoint, user="root", password="secret") as client:

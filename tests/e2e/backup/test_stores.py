@@ -90,7 +90,7 @@ def quorate(*words: str) -> str:
 
 @contextmanager
 def agent(member: Member, url: str, log_path: Path, *flags: str) -> Iterator[None]:
-    """Run an agent, which must last until it is stopped, and then exit cleanly."""
+    """Run a backup agent, and check that it keeps running during the block and then exits cleanly."""
     with log_path.open("wb") as log:
         command = [*QUORATE, "backup", "run", url, f"--endpoints={member.endpoint}", *flags]
         process = subprocess.Popen(command, stdout=log, stderr=log, env=environment())
@@ -126,7 +126,7 @@ def keys_in(data_dir: Path, kind: str) -> list[str]:
         return [each.value.decode() for each in client.range("", prefix=True).kvs]
 
 
-# What every store guarantees.
+# Behavior that directory stores and S3 stores share.
 
 
 @pytest.mark.parametrize("size", [0, 1, PART_BYTES, PART_BYTES + 1, len(LARGE)])
@@ -159,7 +159,7 @@ def test_prefix_is_not_part_of_names(store_at: Opener, prefix: str) -> None:
     assert not store.exists("h/changes/a")
 
 
-def test_siblings_are_separate(store_at: Opener) -> None:
+def test_stores_with_similar_prefixes_do_not_share_objects(store_at: Opener) -> None:
     first, second = store_at("etcd"), store_at("etcd2")
     for name in ("h/a", "h/nested/b", "h2/c", "top"):
         put(first, name)
@@ -170,7 +170,7 @@ def test_siblings_are_separate(store_at: Opener) -> None:
     assert (names(first, "h"), content(second, "h/a"), names(second, "other")) == ([], b"second", ["other/d"])
 
 
-def test_more_objects_than_one_request_can_list_or_delete(store_at: Opener) -> None:
+def test_list_and_delete_handle_more_than_1000_objects(store_at: Opener) -> None:
     store, many = store_at("etcd"), [f"h/{number:04}" for number in range(1002)]
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda name: put(store, name), many))
@@ -179,7 +179,7 @@ def test_more_objects_than_one_request_can_list_or_delete(store_at: Opener) -> N
     assert names(store, "h") == many[:1]
 
 
-# MinIO.
+# Tests against a MinIO server.
 
 OPERATIONS: list[Callable[[Store], object]] = [
     lambda store: put(store, "h/a"),
@@ -199,7 +199,9 @@ def test_missing_bucket_is_not_a_missing_object(minio: S3) -> None:
 
 
 @pytest.mark.parametrize("variable", ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"])
-def test_wrong_credentials_are_named(minio: S3, monkeypatch: pytest.MonkeyPatch, variable: str) -> None:
+def test_error_for_wrong_credentials_names_the_variable_but_not_its_value(
+    minio: S3, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
     url = minio.url(minio.new_bucket())
     monkeypatch.setenv(variable, "wrong-credential")
     for operation in OPERATIONS:
@@ -295,11 +297,11 @@ def test_full_backup_restores_with_age_zstd_and_upstream_etcdutl(tmp_path: Path)
     assert keys_in(tmp_path / "restored", "upstream") == ["a", "b"]
 
 
-# Settings.
+# S3 settings from the environment and from the URL.
 
 
 @pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])
-def test_variables_apply_unless_the_url_has_options(
+def test_aws_environment_variables_apply_unless_the_url_overrides_them(
     moto: FaultyS3, monkeypatch: pytest.MonkeyPatch, variable: str
 ) -> None:
     bucket = moto.new_bucket()
@@ -328,7 +330,7 @@ def test_private_ca_is_trusted_only_if_it_is_given(monkeypatch: pytest.MonkeyPat
             open_store(server.url("absent")).folders()
 
 
-# Faults. moto is a thread of this process, so these tests also need obstore to release the GIL.
+# Injected S3 faults. moto runs in a thread of this process, so these tests also need obstore to release the GIL.
 
 
 @pytest.mark.parametrize("fault", [refuse(500, "InternalError"), refuse(503, "SlowDown")], ids=["500", "503"])
@@ -341,7 +343,7 @@ def test_server_errors_are_retried(moto: FaultyS3, fault: s3.Fault) -> None:
 
 
 @pytest.mark.parametrize("data", [b"value", LARGE], ids=["small", "multipart"])
-def test_put_is_repeated_if_its_response_is_lost(moto: FaultyS3, data: bytes) -> None:
+def test_put_is_retried_if_its_response_is_lost(moto: FaultyS3, data: bytes) -> None:
     store = open_store(moto.url(moto.new_bucket()))
     moto.fault = limited(lose_response, 1, lambda request: request.method == "PUT")
     put(store, "h/a", data)
@@ -364,7 +366,7 @@ def test_refused_deletion_of_one_object_is_reported(moto: FaultyS3) -> None:
 
 
 def test_interrupted_download_resumes_while_it_makes_progress(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stores, "RETRIES", 0)  # as late in a long download, when obstore no longer retries
+    monkeypatch.setattr(stores, "RETRIES", 0)  # obstore also stops retrying late in a long download
     store = open_store(moto.url(moto.new_bucket()))
     put(store, "h/a", LARGE)
     moto.fault = cut_off(3 * CHUNK_BYTES)
@@ -398,7 +400,7 @@ def test_hanging_store_times_out(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch
         released.set()
 
 
-def test_large_upload_may_take_longer_than_a_response(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_response_timeout_does_not_limit_a_large_upload(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores, "RETRIES", 0)
     monkeypatch.setattr(stores, "RESPONSE_TIMEOUT_S", 0.001)
     bucket = moto.new_bucket()
@@ -451,7 +453,8 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
         moto.fault = limited(hang, 1, lambda request: request.method == "PUT")
         assert hanging.wait(60)
         revision = write(member, "c")
-        with urlopen(f"http://{metrics}/metrics", timeout=60) as response:  # the event loop is not blocked
+        # The hanging upload must not block the agent's event loop.
+        with urlopen(f"http://{metrics}/metrics", timeout=60) as response:
             assert response.status == 200
         released.set()
         wait_until_archived(url, revision)
@@ -460,7 +463,8 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
     assert ([window["last_revision"] for window in listed["windows"]], listed["gaps"]) == ([revision], [])
     assert json.loads(quorate("restore", url, f"--output={tmp_path}/db", "-w", "json"))["keys"] == 4
     quorate("backup", "verify", url)
-    for fault in (cut_off(10), lambda _, forward: Response(forward().get_data()[:10])):  # the second looks complete
+    # The second fault also shortens Content-Length, so its response looks complete.
+    for fault in (cut_off(10), lambda _, forward: Response(forward().get_data()[:10])):
         moto.fault = limited(fault, 1000, lambda request: "/snapshots/" in request.path)
         done = run(*QUORATE, "backup", "verify", url)
         assert (done.returncode, "cut off" in done.stderr, "corrupt" in done.stdout + done.stderr) == (1, True, False)

@@ -70,7 +70,7 @@ def now() -> str:
     return datetime.now(UTC).isoformat()
 
 
-def paste(stdout: str) -> str:
+def run_suggested_command(stdout: str) -> str:
     """Run the command on the last line of the output in a shell."""
     script = f'quorate() {{ {shlex.join(QUORATE)} "$@"; }}; {stdout.splitlines()[-1]} --yes'
     return subprocess.run(["bash", "-c", script], env=environment(), check=True, capture_output=True, text=True).stdout
@@ -78,7 +78,7 @@ def paste(stdout: str) -> str:
 
 @contextmanager
 def prompting(*words: object):
-    """Run a command until it asks. Yield a function that answers, and returns the status and the output."""
+    """Run a command until it prompts. Yield a function that types a reply, and returns the exit status and output."""
     keyboard, terminal = pty.openpty()
     pipe, command = subprocess.PIPE, [*QUORATE, *map(str, words)]
     with subprocess.Popen(command, stdin=terminal, stdout=pipe, stderr=pipe, env=environment()) as process:
@@ -89,10 +89,10 @@ def prompting(*words: object):
             return process.returncode, output
 
         try:
-            asked = b""
-            while not asked.endswith(b"[y/N] "):
-                asked += (chunk := os.read(process.stderr.fileno(), 4096))
-                assert chunk, asked
+            prompt = b""
+            while not prompt.endswith(b"[y/N] "):
+                prompt += (chunk := os.read(process.stderr.fileno(), 4096))
+                assert chunk, prompt
             yield answer
         finally:
             process.kill()
@@ -100,7 +100,7 @@ def prompting(*words: object):
             os.close(terminal)
 
 
-def test_undo_and_its_revert(member: Member, client) -> None:
+def test_undo_restores_a_prefix_and_prints_a_command_that_reverts_it(member: Member, client) -> None:
     prefix = "/a,b '$(x)\x1b[2J/"
     revision = fill(client, [f"{prefix}{name}" for name in ("deleted", "changed", "rewritten", "same")])
     before = content(client, prefix)
@@ -124,11 +124,11 @@ def test_undo_and_its_revert(member: Member, client) -> None:
     assert "\x1b" not in output
     assert content(client) == {**before, b"/a": (b"new", 0), b"/z": (b"new", 0)}
     assert "Nothing to do: 4 keys unchanged" in succeeds(*command)
-    paste(output)
+    run_suggested_command(output)
     assert content(client) == after
 
 
-def test_changes_and_a_compaction_during_the_prompt(member: Member, client) -> None:
+def test_undo_skips_keys_changed_during_the_prompt_and_survives_compaction(member: Member, client) -> None:
     lease = client.lease_grant(600).ID
     client.put("/p/leased", "old", lease=lease)
     revision = fill(client, [f"/p/{number:03}" for number in range(300)])
@@ -146,7 +146,7 @@ def test_changes_and_a_compaction_during_the_prompt(member: Member, client) -> N
     assert content(client) == expected | dict.fromkeys([b"/p/001", b"/p/200", b"/p/created"], (b"meanwhile", 0))
 
 
-def test_leases(member: Member, client) -> None:
+def test_undo_restores_lease_attachments_and_skips_keys_of_revoked_leases(member: Member, client) -> None:
     alive, ended = client.lease_grant(600).ID, client.lease_grant(600).ID
     client.put("alive", "old", lease=alive)
     client.put("ended", "old", lease=ended)
@@ -178,7 +178,7 @@ def test_a_namespace_selects_exactly_its_keys(member: Member, client) -> None:
     assert [name for name in [*inside, *outside] if f"/registry/{name}".encode() in scope] == inside
 
 
-def test_from_the_archive(member: Member, client, tmp_path: Path) -> None:
+def test_undo_reads_compacted_revision_from_the_backup_archive(member: Member, client, tmp_path: Path) -> None:
     fill(client, ["/p/in-snapshot", "/other"])
     source = (f"--from={tmp_path}/archive", f"--identity={tmp_path}/key")
     with backing_up(tmp_path / "archive", member.endpoint, f"--recipient={keygen(tmp_path / 'key')}") as agent:
@@ -202,7 +202,7 @@ def test_from_the_archive(member: Member, client, tmp_path: Path) -> None:
     assert content(client) == before
 
 
-def test_a_time_at_which_no_agent_was_watching_is_refused(tmp_path: Path) -> None:
+def test_undo_rejects_a_time_at_which_no_backup_agent_was_running(tmp_path: Path) -> None:
     with running("upstream") as member, BlockingClient(member.endpoint) as client:
         with backing_up(tmp_path / "archive", member.endpoint) as agent:
             pass
@@ -215,13 +215,13 @@ def test_a_time_at_which_no_agent_was_watching_is_refused(tmp_path: Path) -> Non
         assert client.get("/p/wanted")
 
 
-def test_the_archive_of_another_cluster_must_be_named(tmp_path: Path) -> None:
+def test_undo_from_archive_of_another_cluster_requires_history_flag(tmp_path: Path) -> None:
     with running("upstream") as first, BlockingClient(first.endpoint) as client:
         revision = fill(client, ["/p/archived"])
         with backing_up(tmp_path / "archive", first.endpoint):
             flags = ("--prefix=/p/", f"--revision={revision}", f"--from={tmp_path}/archive", "--yes")
         first.stop()
-        first.data_dir += "-empty"  # the same cluster ID, with another history
+        first.data_dir += "-empty"  # the member restarts with the same cluster ID but no data
         with running("upstream") as second:
             for other, why in ((first.start(), "another one with the same ID"), (second, "it belongs to cluster")):
                 with BlockingClient(other.endpoint) as target:
@@ -233,7 +233,7 @@ def test_the_archive_of_another_cluster_must_be_named(tmp_path: Path) -> None:
                     assert "--from" not in output
 
 
-def test_a_time_never_means_a_later_revision(member: Member, client) -> None:
+def test_undo_to_a_time_never_selects_a_revision_written_after_that_time(member: Member, client) -> None:
     def renew() -> int:
         lease = json.dumps({"kind": "Lease", "spec": {"renewTime": now()}})
         return client.put("/registry/leases/node", lease).header.revision
@@ -251,7 +251,7 @@ def test_a_time_never_means_a_later_revision(member: Member, client) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_small_limits_and_an_interrupt(kind: str) -> None:
+def test_undo_respects_request_limits_and_can_be_rerun_after_sigint(kind: str) -> None:
     flags = ["--max-txn-ops=3", "--max-request-bytes=2000"]
     with running(kind, flags=flags) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         fill(client, [f"/p/large/{number}" for number in range(5)], "x" * 1200, batch=1)
@@ -283,7 +283,7 @@ def test_small_limits_and_an_interrupt(kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_permissions_and_a_full_database(kind: str) -> None:
+def test_undo_reports_missing_permissions_and_nospace_alarm(kind: str) -> None:
     flags = ["--quota-backend-bytes=1000000", "--bcrypt-cost=4"]
     with running(kind, flags=flags) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         revision = fill(client, ["/read/a", "/write/a", "/write/b"])
@@ -308,14 +308,16 @@ def test_permissions_and_a_full_database(kind: str) -> None:
         assert "NOSPACE alarm" in fails(*command, "--prefix=/write/")
 
 
-def test_spilling_a_compaction_while_comparing_and_a_lost_response(member: Member, client, monkeypatch) -> None:
+def test_undo_handles_spill_to_disk_concurrent_compaction_and_lost_txn_response(
+    member: Member, client, monkeypatch
+) -> None:
     monkeypatch.setattr(sorter, "RUN_BYTES", 20_000)
     monkeypatch.setattr(sorter, "CHUNK_BYTES", 2_000)
-    dice, keys = random.Random(1), [f"/p/{number % 7}/{number}" for number in range(1500)]
-    revision = fill(client, dice.sample(keys, 1000))
+    rng, keys = random.Random(1), [f"/p/{number % 7}/{number}" for number in range(1500)]
+    revision = fill(client, rng.sample(keys, 1000))
     before = content(client)
     client.delete("/p/3", prefix=True)
-    fill(client, dice.sample(keys, 500), "new")
+    fill(client, rng.sample(keys, 500), "new")
     txn, lost = Client.txn, []
 
     async def lose_first_response(self, *arguments, **options):
@@ -354,5 +356,5 @@ def test_spilling_a_compaction_while_comparing_and_a_lost_response(member: Membe
         ("--prefix=a --revision=1 --history=1", "only together with --from"),
     ],
 )
-def test_bad_arguments(line: str, error: str) -> None:
+def test_undo_rejects_invalid_arguments(line: str, error: str) -> None:
     assert error in fails("undo", f"--endpoints=127.0.0.1:{free_port()}", "--yes", *line.split())

@@ -36,7 +36,7 @@ def bench(member: Member, capsys: pytest.CaptureFixture[str]) -> Bench:
 
 
 def counts(out: str) -> list[int]:
-    """How many successes each report in the output has: the sum of its histogram."""
+    """Return the number of successful calls in each report of the output, by summing its histogram."""
     assert "Error distribution" not in out
     found = []
     for part in out.split("Response time histogram:\n")[1:]:
@@ -49,7 +49,7 @@ def revision(client: BlockingClient) -> int:
     return client.range("none").header.revision
 
 
-def test_put(bench: Bench, client: BlockingClient) -> None:
+def test_put_writes_the_requested_number_and_size_of_keys(bench: Bench, client: BlockingClient) -> None:
     before = revision(client)
     flags = ["--sequential-keys", "--key-space-size=300", "--val-size=50", "--key-size=12", "--prefix=p/"]
     out = bench("put", "--total=700", "--clients=20", "--conns=3", *flags)
@@ -62,7 +62,7 @@ def test_put(bench: Bench, client: BlockingClient) -> None:
     assert {(len(kv.key), len(kv.value)) for kv in found.kvs} == {(14, 50)}
 
 
-def test_put_at_a_rate_with_compaction_and_hash(bench: Bench, client: BlockingClient) -> None:
+def test_put_supports_rate_limit_periodic_compaction_and_hashkv_check(bench: Bench, client: BlockingClient) -> None:
     flags = ["--compact-interval=100ms", "--compact-index-delta=5", "--check-hashkv", "--precise", "--sample"]
     begun = time.monotonic()
     out = bench("put", "--total=40", "--rate=80", "--clients=4", *flags)
@@ -73,7 +73,7 @@ def test_put_at_a_rate_with_compaction_and_hash(bench: Bench, client: BlockingCl
     assert client.hash_kv().compact_revision > 1
 
 
-def test_range(bench: Bench, client: BlockingClient) -> None:
+def test_range_reports_the_requested_number_of_reads(bench: Bench, client: BlockingClient) -> None:
     for number in range(20):
         client.put(f"k{number:02}", "x")
     for flags in (["k01"], ["k01", "k05", "--consistency=s", "--limit=2"], ["k", "--prefix", "--count-only"]):
@@ -81,7 +81,7 @@ def test_range(bench: Bench, client: BlockingClient) -> None:
     assert bench("range", "k", "--consistency=s", "--total=1").startswith("bench with serializable range\n")
 
 
-def test_range_in_pages(bench: Bench, client: BlockingClient) -> None:
+def test_paginated_range_counts_all_pages_as_one_request(bench: Bench, client: BlockingClient) -> None:
     from quorate.client import ops
 
     for number in range(0, 10_100, 100):
@@ -89,7 +89,7 @@ def test_range_in_pages(bench: Bench, client: BlockingClient) -> None:
     assert counts(bench("range", "k", "--prefix", "--paginate", "--keys-only", "--total=3", "--clients=2")) == [3]
 
 
-def test_transactions(bench: Bench, client: BlockingClient) -> None:
+def test_txn_put_and_txn_mixed_send_the_requested_transactions(bench: Bench, client: BlockingClient) -> None:
     before = revision(client)
     flags = ["--txn-ops=3", "--key-space-size=10"]
     assert counts(bench("txn-put", "--total=60", "--clients=5", *flags)) == [60]
@@ -104,7 +104,9 @@ def test_transactions(bench: Bench, client: BlockingClient) -> None:
 
 
 @pytest.mark.parametrize("isolation", ["c", "r", "s", "ss"])
-def test_stm(bench: Bench, client: BlockingClient, isolation: str) -> None:
+def test_stm_commits_every_transaction_at_each_isolation_level(
+    bench: Bench, client: BlockingClient, isolation: str
+) -> None:
     flags = ["--keys=5", "--keys-per-txn=3", f"--isolation={isolation}"]
     before = revision(client)
     assert counts(bench("stm", "--total=40", "--clients=4", *flags)) == [40]
@@ -112,13 +114,13 @@ def test_stm(bench: Bench, client: BlockingClient, isolation: str) -> None:
 
 
 @pytest.mark.parametrize("locker", ["lock-client", "lock-rpc"])
-def test_stm_under_a_lock(bench: Bench, client: BlockingClient, locker: str) -> None:
+def test_stm_with_a_lock_leaves_no_lock_keys_or_leases(bench: Bench, client: BlockingClient, locker: str) -> None:
     assert counts(bench("stm", "--total=20", "--clients=3", "--txn-wr-percent=100", f"--stm-locker={locker}")) == [20]
     assert client.range("stmlock", prefix=True).count == 0
     assert client.leases() == []
 
 
-def test_watches(bench: Bench, client: BlockingClient) -> None:
+def test_watch_benchmarks_count_watchers_and_events(bench: Bench, client: BlockingClient) -> None:
     flags = ["--streams=4", "--watch-per-stream=5", "--watched-key-total=10", "--key-space-size=10"]
     out = bench("watch", *flags, "--sequential-keys", "--put-total=50", "--clients=3", "--conns=2")
     assert counts(out) == [20, 100]
@@ -130,7 +132,7 @@ def test_watches(bench: Bench, client: BlockingClient) -> None:
     assert counts(out)[0] > 0
 
 
-def test_lease_keepalive(bench: Bench, client: BlockingClient) -> None:
+def test_lease_keepalive_uses_one_lease_per_client(bench: Bench, client: BlockingClient) -> None:
     assert counts(bench("lease-keepalive", "--total=60", "--clients=3")) == [60]
     assert [client.lease_time_to_live(lease).grantedTTL for lease in client.leases()] == [100] * 3
     for lease in client.leases():
@@ -159,14 +161,16 @@ def test_errors_are_counted(bench: Bench, client: BlockingClient) -> None:
     ],
     ids=lambda value: value[0] if isinstance(value, list) else "",
 )
-def test_what_is_refused(bench: Bench, words: list[str], text: str) -> None:
+def test_invalid_arguments_and_unreachable_endpoint_exit_with_an_error(
+    bench: Bench, words: list[str], text: str
+) -> None:
     if any(word.startswith("--endpoints") for word in words):
-        bench.member = Member("upstream")  # not started: nobody listens
+        bench.member = Member("upstream")  # this member is never started, so connections are refused
     bench(*words, status=1)
     assert bench.err.startswith(text)
 
 
-def test_users(bench: Bench, client: BlockingClient) -> None:
+def test_benchmark_authenticates_with_the_user_flag(bench: Bench, client: BlockingClient) -> None:
     client.user_add("root", "toor")
     client.user_grant_role("root", "root")
     client.auth_enable()
@@ -182,11 +186,11 @@ def test_users(bench: Bench, client: BlockingClient) -> None:
 
 
 def ranges(member: Member) -> int:
-    """How many ranges a member has answered."""
+    """Return the number of Range calls that a member has served."""
     return int(value(scrape(member.url), "grpc_server_handled_total", grpc_code="OK", grpc_method="Range"))
 
 
-def test_a_restart_in_the_middle() -> None:
+def test_benchmark_continues_after_member_restart() -> None:
     with running("upstream") as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         client.put("k", "v")
         words = [f"--endpoints={member.endpoint}", "range", "k", "--rate=400", "--total=1200", "--clients=8"]

@@ -31,7 +31,7 @@ pytestmark = [
 def benchmark(folder: Path, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
     """Run the benchmark, and check afterwards that it left no temporary directory."""
     command = [sys.executable, "-m", "bench.kubernetes", f"--json={folder / 'results.json'}", *arguments]
-    # The port registry stays shared with the other tests.
+    # Share the file that reserves ports with the other tests, although TMPDIR differs.
     registry = f"quorate-test-ports-{os.getuid()}"
     (folder / registry).symlink_to(Path(tempfile.gettempdir(), registry))
     with subprocess.Popen(command, cwd=ROOT, env=environment({"TMPDIR": str(folder)})) as process:
@@ -45,11 +45,11 @@ def benchmark(folder: Path, *arguments: str) -> Iterator[subprocess.Popen[bytes]
 def test_interrupted_run_keeps_its_results_and_leaves_no_process(tmp_path: Path) -> None:
     saved = tmp_path / "results.json"
     with benchmark(tmp_path, "single/put/64", "--keys=64", "--rounds=1", "--scale=100") as process:
-        until(lambda: saved.exists() or process.poll() is not None, 600)  # the first run builds the generator
+        until(lambda: saved.exists() or process.poll() is not None, 600)  # the first run compiles the load generator
         children = psutil.Process(process.pid).children(recursive=True)
         process.send_signal(signal.SIGINT)
         assert process.wait(60) == 130
-    assert len(children) == 4  # a member and a generator for each server
+    assert len(children) == 4  # one member and one load generator each for Quorate and for etcd
     assert not any(child.is_running() for child in children)
     assert Results.load([saved]).rows["single/create/64"].values("quorate", "operations") == [64]
 
@@ -66,7 +66,7 @@ def test_generator_rejects_a_wrong_response(tmp_path: Path, capfd: pytest.Captur
 
 
 @pytest.mark.slow
-def test_every_row_runs(tmp_path: Path) -> None:
+def test_every_benchmark_scenario_runs_and_appears_in_the_report(tmp_path: Path) -> None:
     with benchmark(tmp_path, "--rounds=1", "--scale=0.01", "--keys=600", "--growth-keys=500,2000") as process:
         assert process.wait(900) == 0
     results = Results.load([tmp_path / "results.json"])

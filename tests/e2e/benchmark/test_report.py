@@ -11,7 +11,7 @@ import pytest
 from quorate.cli.benchmark.report import BAR, PERCENTILES, Report, go_float, percentiles
 
 
-def made(latencies: list[float], precise: bool = False, total: float = 2.0) -> Report:
+def make_report(latencies: list[float], precise: bool = False, total: float = 2.0) -> Report:
     report = Report("put", precise)
     for each in latencies:
         report.add(0.0, each)
@@ -19,8 +19,8 @@ def made(latencies: list[float], precise: bool = False, total: float = 2.0) -> R
     return report
 
 
-def test_text() -> None:
-    report = made([0.001] * 6 + [0.002] * 3 + [0.011])
+def test_report_text_matches_upstream_format() -> None:
+    report = make_report([0.001] * 6 + [0.002] * 3 + [0.011])
     report.fail("etcdserver: request timed out")
     bars = [6, 3, 0, 0, 0, 0, 0, 0, 0, 0, 1]
     bounds = [f"{0.001 + 0.001 * index:.4f}" for index in range(11)]
@@ -35,16 +35,16 @@ def test_text() -> None:
     )
 
 
-def test_nothing_but_errors() -> None:
-    report = made([])
+def test_report_without_successes_shows_only_errors() -> None:
+    report = make_report([])
     report.fail("a")
     report.fail("a")
     assert report.text() == "\nError distribution:\n  [2]\ta\n"
-    assert made([]).text() == ""
+    assert make_report([]).text() == ""
 
 
 def go_histogram(ordered: list[float]) -> list[int]:
-    """The counts by the loop of pkg/report."""
+    """Return the bucket counts, computed with the algorithm of etcd's pkg/report."""
     step = (ordered[-1] - ordered[0]) / 10
     buckets = [ordered[0] + step * index for index in range(10)] + [ordered[-1]]
     counts = [0] * 11
@@ -58,11 +58,11 @@ def go_histogram(ordered: list[float]) -> list[int]:
     return counts
 
 
-def test_histogram_and_percentiles_by_the_loops_of_the_original() -> None:
+def test_histogram_and_percentiles_match_upstream_algorithm() -> None:
     source = random.Random(7)
     for size in (1, 2, 3, 9, 10, 11, 100, 1001):
         ordered = sorted(source.expovariate(100) for _ in range(size))
-        text = made(ordered).text()
+        text = make_report(ordered).text()
         shown = [int(line.split("[")[1].split("]")[0]) for line in text.splitlines() if "\t|" in line]
         assert shown == go_histogram(ordered)
         wanted = []
@@ -76,11 +76,11 @@ def test_histogram_and_percentiles_by_the_loops_of_the_original() -> None:
     ("value", "text"),
     [(0.1, "0.1"), (2.0, "2"), (1e-05, "1e-05"), (1234567.5, "1.2345675e+06"), (2e6, "2e+06"), (0.0001, "0.0001")],
 )
-def test_precise_numbers_are_those_of_g(value: float, text: str) -> None:
+def test_precise_numbers_use_go_percent_g_format(value: float, text: str) -> None:
     assert go_float(value, True) == text
 
 
-def test_samples_fill_the_seconds_in_between() -> None:
+def test_time_series_includes_seconds_without_requests() -> None:
     report = Report("put", sample=True)
     report._clock = 100.0
     for began, ended in ((0.1, 0.2), (0.5, 0.8), (2.0, 2.0015)):
@@ -93,9 +93,9 @@ def test_samples_fill_the_seconds_in_between() -> None:
     assert [row.split(",")[-1] for row in rows[1:4]] == ["2", "0", "1"]
 
 
-def test_perfdash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_perfdash_file_contains_latency_percentiles(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ARTIFACTS", str(tmp_path / "a"))
-    path = made([0.001] * 50 + [0.004] * 50).write_perfdash()
+    path = make_report([0.001] * 50 + [0.004] * 50).write_perfdash()
     found = json.loads(Path(path).read_text())
     data = {"Perc50": 4.0, "Perc90": 4.0, "Perc99": 4.0}
     assert found == {"version": "v1", "dataItems": [{"data": data, "labels": {"Operation": "PUT"}, "unit": "ms"}]}

@@ -1,6 +1,6 @@
 """Measures how long a cluster cannot write after its leader is killed, in election timeouts.
 
-    python -m tests.e2e.cluster.failover --kind ours --members 3 --kills 20
+    python -m tests.e2e.cluster.failover --kind quorate --members 3 --kills 20
 
 In each round, clients send a put to every follower every 10 ms, and the leader gets SIGKILL. The outage ends when the
 first put sent after the kill is acknowledged. The killed member is then restarted. Results depend on the machine's
@@ -24,35 +24,35 @@ from tests.support.rpc import unary
 from tests.support.waiting import until
 
 ELECTION_S = 1.0
-EVERY_S = 0.01
+PUT_INTERVAL_S = 0.01
 
 
-class Puts(threading.Thread):
-    """A client of one member: asks every 10 ms, without waiting for answers."""
+class PutSender(threading.Thread):
+    """Sends a put to one member every 10 ms, without waiting for the responses."""
 
     def __init__(self, member: Member) -> None:
         super().__init__(daemon=True)
         self.member = member
-        self.ended = threading.Event()
-        self.done: list[tuple[float, float]] = []  # (asked, acknowledged)
+        self.stopped = threading.Event()
+        self.done: list[tuple[float, float]] = []  # the times at which each put was sent and acknowledged
 
     def run(self) -> None:
         with grpc.insecure_channel(self.member.endpoint) as channel:
             put = unary(channel, "KV/Put")
-            while not self.ended.wait(EVERY_S):
-                asked = time.monotonic()
+            while not self.stopped.wait(PUT_INTERVAL_S):
+                sent_at = time.monotonic()
                 future = put.future(PutRequest(key=b"k", value=b"v"), timeout=6)
-                future.add_done_callback(lambda it, asked=asked: self._note(it, asked))
+                future.add_done_callback(lambda it, sent_at=sent_at: self._record(it, sent_at))
 
-    def _note(self, future: grpc.Future, asked: float) -> None:
+    def _record(self, future: grpc.Future, sent_at: float) -> None:
         if not future.cancelled() and future.exception() is None:
-            self.done.append((asked, time.monotonic()))
+            self.done.append((sent_at, time.monotonic()))
 
 
-def gap_s(made: Cluster, limit_s: float = 15) -> float:
-    """Kill the leader; return how long it took until somebody's later put was acknowledged. It is not started again."""
+def measure_outage_s(made: Cluster, limit_s: float = 15) -> float:
+    """Kill the leader, and return the seconds until a put sent after the kill is acknowledged."""
     leader = made.leader()
-    clients = [Puts(member) for member in made.members if member is not leader]
+    clients = [PutSender(member) for member in made.members if member is not leader]
     for client in clients:
         client.start()
     until(lambda: all(client.done for client in clients), limit_s, "no puts before the kill")
@@ -60,26 +60,26 @@ def gap_s(made: Cluster, limit_s: float = 15) -> float:
     leader.kill()
     try:
         while True:
-            found = [done for client in clients for asked, done in client.done if asked > killed]
+            found = [done for client in clients for sent_at, done in client.done if sent_at > killed]
             if found:
                 return min(found) - killed
             assert time.monotonic() < killed + limit_s, f"no writes: {made.running()[0].log_tail()}"
-            time.sleep(EVERY_S)
+            time.sleep(PUT_INTERVAL_S)
     finally:
         for client in clients:
-            client.ended.set()
+            client.stopped.set()
         for client in clients:
             client.join(10)
 
 
-def gaps(kind: str, members: int, kills: int) -> list[float]:
-    """Return the gaps of so many kills in one cluster, in election timeouts."""
+def measure_outages(kind: str, members: int, kills: int) -> list[float]:
+    """Kill the leader of one cluster `kills` times, and return each outage in election timeouts."""
     made = Cluster([kind] * members)
     found = []
     try:
         made.start()
         for _ in range(kills):
-            found.append(gap_s(made) / ELECTION_S)
+            found.append(measure_outage_s(made) / ELECTION_S)
             victim = next(member for member in made.members if member.process is None)
             victim.start()
             time.sleep(random.uniform(0.0, 0.5))
@@ -90,16 +90,14 @@ def gaps(kind: str, members: int, kills: int) -> list[float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument(
-        "--kind", choices=["quorate", "upstream"], default="quorate", help="ours: Quorate; real: upstream etcd"
-    )
+    parser.add_argument("--kind", choices=["quorate", "upstream"], default="quorate", help="the server to run")
     parser.add_argument("--members", type=int, default=3, help="cluster size")
     parser.add_argument("--kills", type=int, default=20, help="number of times to kill the leader")
-    chosen = parser.parse_args()
-    found = sorted(gaps(chosen.kind, chosen.members, chosen.kills))
-    print(f"{KIND_NAMES[chosen.kind]}, {chosen.members} members, {len(found)} kills: outage in election timeouts")
-    print(" ".join(f"{gap:.2f}" for gap in found))
-    late = sum(gap > 2 for gap in found)
+    options = parser.parse_args()
+    found = sorted(measure_outages(options.kind, options.members, options.kills))
+    print(f"{KIND_NAMES[options.kind]}, {options.members} members, {len(found)} kills: outage in election timeouts")
+    print(" ".join(f"{outage:.2f}" for outage in found))
+    late = sum(outage > 2 for outage in found)
     print(f"median {statistics.median(found):.2f}, maximum {found[-1]:.2f}, outages above 2: {late}")
 
 

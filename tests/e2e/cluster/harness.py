@@ -17,15 +17,15 @@ from tests.support.oracle import Member
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
-NOWHERE = "--advertise-client-urls=http://127.0.0.1:1"  # members that clients reach only where they know the way
+NOWHERE = "--advertise-client-urls=http://127.0.0.1:1"  # makes members advertise an unreachable client URL
 
 
 class CommandError(Exception):
-    """etcdctl ended with an error."""
+    """etcdctl exited with an error."""
 
 
 class Cluster:
-    """Members m1, m2, ... of one cluster, in the order in which they were made."""
+    """A cluster of member processes, named m1, m2, ... in order of creation."""
 
     def __init__(self, kinds: list[str], flags: list[str] | None = None) -> None:
         self.flags = flags or []
@@ -54,7 +54,7 @@ class Cluster:
         for member in self.members:
             member.close()
 
-    # -- What operators do
+    # -- Operations on the cluster
 
     def ctl(self, member: Member, *args: str, timeout: float = 30) -> str:
         done = member.etcdctl(*args, timeout=timeout)
@@ -66,7 +66,7 @@ class Cluster:
         return json.loads(self.ctl(member, "-w", "json", *args))
 
     def retry(self, member: Member, *args: str, timeout: float = 20) -> str:
-        """Run etcdctl until it succeeds: after the loss of a leader, or while a member is not yet known as healthy."""
+        """Retry an etcdctl command until it succeeds, for example during an election."""
         deadline = time.monotonic() + timeout
         while True:
             try:
@@ -87,7 +87,7 @@ class Cluster:
         return [member for member in self.members if member.process is not None]
 
     def join(self, kind: str, *flags: str) -> Member:
-        """Add a member by the operators' guide: member add, then start with state existing."""
+        """Run `member add`, and start the new member with --initial-cluster-state=existing."""
         member = self._make(kind)
         self.retry(self.running()[0], "member", "add", member.name, f"--peer-urls={member.peer_url}", *flags)
         self.members.append(member)
@@ -96,7 +96,7 @@ class Cluster:
         return member.start()
 
     def leave(self, member: Member) -> None:
-        """Remove a member for good."""
+        """Run `member remove`, and wait until the remaining members have a leader."""
         member_id = self.id_of(member)
         others = [other for other in self.running() if other is not member]
         self.retry(others[0], "member", "remove", member_id)
@@ -107,20 +107,20 @@ class Cluster:
         return grpc.insecure_channel(member.endpoint)
 
     def puts(self, member: Member, keys: list[str], value: str = "x") -> None:
-        """Put keys one by one, each an entry of its own, faster than etcdctl starts."""
+        """Put keys over gRPC, with one Raft entry for each key."""
         with self.channel(member) as channel:
             put = unary(channel, "KV/Put")
             for key in keys:
                 put(PutRequest(key=key.encode(), value=value.encode()), timeout=10)
 
-    # -- What is true of the cluster
+    # -- Queries of the cluster's state
 
     def status(self, member: Member) -> dict[str, Any]:
         status: dict[str, Any] = self.ctl_json(member, "endpoint", "status")[0]["Status"]
         return status
 
     def leader(self, timeout: float = 15) -> Member:
-        """Return the member that leads, once all agree on it."""
+        """Wait until all running members report the same leader, and return that member."""
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
             try:
@@ -140,7 +140,7 @@ class Cluster:
         return [member for member in self.running() if member is not leader]
 
     def hashes(self) -> dict[str, tuple[int, int]]:
-        """Return revision and hash of each member. HashKV waits for the disk, which others may keep busy."""
+        """Return the revision and HashKV of each running member. HashKV can be slow if the disk is busy."""
         found = {}
         for member in self.running():
             got = self.ctl_json(member, "--command-timeout=30s", "endpoint", "hashkv")[0]["HashKV"]
@@ -161,8 +161,8 @@ def peer_get(member: Member, path: str, headers: dict[str, str] | None = None) -
     """GET from a member's peer port."""
     request = urllib.request.Request(member.peer_url + path, headers=headers or {})
     try:
-        with urllib.request.urlopen(request, timeout=5) as answer:
-            return answer.status, dict(answer.headers), answer.read()
+        with urllib.request.urlopen(request, timeout=5) as response:
+            return response.status, dict(response.headers), response.read()
     except urllib.error.HTTPError as error:
         return error.code, dict(error.headers), error.read()
 

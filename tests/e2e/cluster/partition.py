@@ -16,7 +16,7 @@ from tests.support.oracle import Member, free_port
 
 
 class Link:
-    """One TCP connection from a member to a member."""
+    """A proxied TCP connection between two members."""
 
     def __init__(self, task: asyncio.Task[None], source_port: int, target: Member) -> None:
         self.task = task
@@ -33,36 +33,39 @@ class Network:
         self._loop = asyncio.new_event_loop()
         self._links: set[Link] = set()
         self._cut: list[Member] = []
-        self._deaf: list[Member] = []
+        self._inbound_blocked: list[Member] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()
 
-    def stand_before(self, member: Member) -> None:
-        """Take the member's peer port, and give it another one to listen on."""
+    def add_proxy(self, member: Member) -> None:
+        """Listen on the member's advertised peer port, and make the member listen on another port."""
         member.peer_listen_port = free_port()
         asyncio.run_coroutine_threadsafe(self._listen(member), self._loop).result(5)
 
     def cut_off(self, members: list[Member]) -> None:
-        """Let nothing through, either way, between these members and any member."""
+        """Block all peer traffic to and from these members."""
         asyncio.run_coroutine_threadsafe(self._set_cut(members, []), self._loop).result(5)
 
-    def deafen(self, members: list[Member]) -> None:
-        """Let nothing through to these members; what they send arrives. Who wants to hear others dials them."""
+    def block_inbound(self, members: list[Member]) -> None:
+        """Block Raft messages to these members, but deliver the messages that they send.
+
+        A member receives messages on the connections that it dials, so only those connections are blocked.
+        """
         asyncio.run_coroutine_threadsafe(self._set_cut([], members), self._loop).result(5)
 
     def heal(self) -> None:
-        """Let everything through."""
+        """End the partition, and deliver the data that was held back."""
         self.cut_off([])
 
-    def lose(self) -> None:
-        """Let everything through but what was held back, which is lost, as when its senders have died."""
-        asyncio.run_coroutine_threadsafe(self._end_cut(), self._loop).result(5)
+    def heal_and_discard(self) -> None:
+        """End the partition, and discard the data that was held back, as if its senders had crashed."""
+        asyncio.run_coroutine_threadsafe(self._close_blocked_links(), self._loop).result(5)
         self.heal()
 
     def close(self) -> None:
-        """Close all connections and end the thread."""
-        asyncio.run_coroutine_threadsafe(self._end(list(self._tasks)), self._loop).result(5)
+        """Close all connections and stop the proxy thread."""
+        asyncio.run_coroutine_threadsafe(self._cancel(list(self._tasks)), self._loop).result(5)
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(5)
         self._loop.close()
@@ -88,10 +91,13 @@ class Network:
             if self._is_cut(link, self._cut_ports()):
                 link.open.clear()
                 await link.open.wait()
-            there, back = await asyncio.open_connection("127.0.0.1", link.target.peer_listen_port)
+            target_reader, target_writer = await asyncio.open_connection("127.0.0.1", link.target.peer_listen_port)
             try:
-                # The end of either direction is the end of the connection: nobody half-closes.
-                pumps = [asyncio.create_task(pump(link, *ends)) for ends in ((reader, back), (there, writer))]
+                # Members never half-close a connection, so EOF in either direction closes both directions.
+                pumps = [
+                    asyncio.create_task(pump(link, *ends))
+                    for ends in ((reader, target_writer), (target_reader, writer))
+                ]
                 try:
                     await asyncio.wait(pumps, return_when=asyncio.FIRST_COMPLETED)
                 finally:
@@ -99,12 +105,12 @@ class Network:
                         task.cancel()
                     await asyncio.gather(*pumps, return_exceptions=True)
             finally:
-                back.close()
+                target_writer.close()
         finally:
             self._links.discard(link)
 
-    async def _set_cut(self, cut: list[Member], deaf: list[Member]) -> None:
-        self._cut, self._deaf = cut, deaf
+    async def _set_cut(self, cut: list[Member], inbound_blocked: list[Member]) -> None:
+        self._cut, self._inbound_blocked = cut, inbound_blocked
         ports = self._cut_ports()
         for link in self._links:
             if self._is_cut(link, ports):
@@ -113,9 +119,9 @@ class Network:
                 link.open.set()
 
     def _cut_ports(self) -> set[int]:
-        """Return the local ports of all connections that members cut off or deaf have made."""
+        """Return the local ports of all TCP connections of the partitioned members."""
         found = set()
-        for member in self._cut + self._deaf:
+        for member in self._cut + self._inbound_blocked:
             assert member.process is not None
             connections = psutil.Process(member.process.pid).net_connections("tcp")
             found.update(connection.laddr.port for connection in connections)
@@ -124,17 +130,17 @@ class Network:
     def _is_cut(self, link: Link, ports: set[int]) -> bool:
         return link.target.peer_port in [member.peer_port for member in self._cut] or link.source_port in ports
 
-    async def _end_cut(self) -> None:
-        await self._end([link.task for link in self._links if not link.open.is_set()])
+    async def _close_blocked_links(self) -> None:
+        await self._cancel([link.task for link in self._links if not link.open.is_set()])
 
-    async def _end(self, tasks: list[asyncio.Task[None]]) -> None:
+    async def _cancel(self, tasks: list[asyncio.Task[None]]) -> None:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def pump(link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Carry bytes one way until the end, while the link is open."""
+    """Copy bytes in one direction until EOF, and pause while the link is partitioned."""
     while True:
         data = await reader.read(1 << 16)
         await link.open.wait()
@@ -145,7 +151,7 @@ async def pump(link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamW
 
 
 class CuttableCluster(Cluster):
-    """A cluster whose members can be cut off from each other; clients always reach them."""
+    """A cluster whose members can be partitioned from each other. Clients can still reach every member."""
 
     def __init__(self, kinds: list[str], flags: list[str] | None = None) -> None:
         self.network = Network()
@@ -153,7 +159,7 @@ class CuttableCluster(Cluster):
 
     def _make(self, kind: str) -> Member:
         member = super()._make(kind)
-        self.network.stand_before(member)
+        self.network.add_proxy(member)
         return member
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Autopilot on real processes. tests/sim/test_autopilot.py covers its rules."""
+"""Autopilot in members that run as processes. tests/sim/test_autopilot.py covers its rules."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_upstream_members_follow_but_are_not_defragmented() -> None:
         return report([leader]).actions
 
     for member in made.members:
-        member.env["ETCD_AUTOPILOT"] = "true"  # as after a rollback, upstream has the variable too
+        member.env["ETCD_AUTOPILOT"] = "true"  # upstream etcd gets the variable too, as it would after a rollback
     try:
         made.start()
         ids = {member.name: int(made.id_of(member), 16) for member in made.members}

@@ -16,8 +16,10 @@ from tests.unit.server.world import FakeLoop
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
-INITIAL = "--experimental-initial-corrupt-check=true" if old_real() else "--feature-gates=InitialCorruptCheck=true"
-OFTEN = "--experimental-corrupt-check-time=1s" if old_real() else "--corrupt-check-time=1s"
+INITIAL_CHECK = (
+    "--experimental-initial-corrupt-check=true" if old_real() else "--feature-gates=InitialCorruptCheck=true"
+)
+PERIODIC_CHECK = "--experimental-corrupt-check-time=1s" if old_real() else "--corrupt-check-time=1s"
 
 
 def tamper(member: Member, key: bytes) -> None:
@@ -38,30 +40,30 @@ def tamper(member: Member, key: bytes) -> None:
     backend.close()
 
 
-def test_a_tampered_member_may_not_start_or_is_reported() -> None:
-    with cluster(["quorate", "quorate", "upstream"], [INITIAL, OFTEN]) as made:
-        odd = made.members[1]
+def test_modified_database_fails_initial_check_and_raises_corrupt_alarm() -> None:
+    with cluster(["quorate", "quorate", "upstream"], [INITIAL_CHECK, PERIODIC_CHECK]) as made:
+        corrupted = made.members[1]
         made.puts(made.members[0], [f"k{number}" for number in range(20)])
         made.agree()
-        odd.stop()
-        odd.start()
-        assert "initial corruption checking passed; no corruption" in odd.log_tail(100_000)
-        odd.stop()
-        tamper(odd, b"k7")
+        corrupted.stop()
+        corrupted.start()
+        assert "initial corruption checking passed; no corruption" in corrupted.log_tail(100_000)
+        corrupted.stop()
+        tamper(corrupted, b"k7")
         with pytest.raises(RuntimeError, match="found data inconsistency with peers"):
-            odd.start()
-        odd.stop()
-        assert odd.log_tail(100_000).count("found different hash values from remote peer") == 2
-        odd.flags.remove(INITIAL)
+            corrupted.start()
+        corrupted.stop()
+        assert corrupted.log_tail(100_000).count("found different hash values from remote peer") == 2
+        corrupted.flags.remove(INITIAL_CHECK)
         leader = made.members[0]
         if made.leader() is not leader:
             made.ctl(made.leader(), "move-leader", made.id_of(leader))
-        odd.start(wait=False)  # the alarm may come before it was ever healthy
-        odd_id = made.id_of(odd)
+        corrupted.start(wait=False)  # the CORRUPT alarm may be raised before the member reports healthy
+        corrupted_id = made.id_of(corrupted)
         until(lambda: "CORRUPT" in made.ctl(leader, "alarm", "list"))
         assert "same compact revision then hashes must match" in leader.log_tail(100_000)
-        # Go's protobuf puts one space or two, by the build.
-        assert made.ctl(leader, "alarm", "list").split() == [f"memberID:{int(odd_id, 16)}", "alarm:CORRUPT"]
+        # Go's protobuf text format separates fields with one or two spaces, depending on the build.
+        assert made.ctl(leader, "alarm", "list").split() == [f"memberID:{int(corrupted_id, 16)}", "alarm:CORRUPT"]
         for member in made.members:
             with pytest.raises(CommandError, match="etcdserver: corrupt cluster"):
                 made.ctl(member, "put", "k", "v")

@@ -22,8 +22,8 @@ from tests.support.oracle import ROOT, Member, running
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 
-class Found(Cluster):
-    """A cluster whose members are told how to find each other instead of who they are."""
+class DiscoveryCluster(Cluster):
+    """A cluster whose members bootstrap with discovery flags instead of --initial-cluster."""
 
     def __init__(self, kinds: list[str], discovery: list[str], env: dict[str, str] | None = None) -> None:
         super().__init__(kinds)
@@ -33,8 +33,10 @@ class Found(Cluster):
 
 
 @contextmanager
-def found(kinds: list[str], discovery: list[str], env: dict[str, str] | None = None) -> Iterator[Found]:
-    made = Found(kinds, discovery, env)
+def discovered_cluster(
+    kinds: list[str], discovery: list[str], env: dict[str, str] | None = None
+) -> Iterator[DiscoveryCluster]:
+    made = DiscoveryCluster(kinds, discovery, env)
     try:
         made.start()
         yield made
@@ -42,8 +44,8 @@ def found(kinds: list[str], discovery: list[str], env: dict[str, str] | None = N
         made.close()
 
 
-def check(cluster: Cluster, size: int) -> None:
-    """The members are one cluster, and have each other's names and URLs."""
+def assert_one_cluster(cluster: Cluster, size: int) -> None:
+    """Assert that the members form one cluster, whose member list has their names and peer URLs."""
     listed = cluster.ctl_json(cluster.members[0], "member", "list")["members"]
     assert len(listed) == size
     assert {(member["name"], *member["peerURLs"]) for member in listed} == {
@@ -53,8 +55,8 @@ def check(cluster: Cluster, size: int) -> None:
     cluster.agree()
 
 
-def refused(member: Member) -> list[dict[str, str]]:
-    """Start a member that must not start; return its log from the first warning about that on."""
+def failed_start_log(member: Member) -> list[dict[str, str]]:
+    """Start a member that must exit with status 1, and return its log from the first bootstrap error on."""
     member.start(wait=False)
     assert member.process is not None
     assert member.process.wait(20) == 1
@@ -63,7 +65,7 @@ def refused(member: Member) -> list[dict[str, str]]:
     return lines[last:]
 
 
-def lone(kind: str, discovery: list[str], stack: ExitStack, env: dict[str, str] | None = None) -> Member:
+def extra_member(kind: str, discovery: list[str], stack: ExitStack, env: dict[str, str] | None = None) -> Member:
     member = Member(kind, name="late")
     stack.callback(member.close)
     member.discovery = discovery
@@ -71,7 +73,7 @@ def lone(kind: str, discovery: list[str], stack: ExitStack, env: dict[str, str] 
     return member
 
 
-# SRV records
+# Discovery with DNS SRV records
 
 
 def srv_records(cluster: Cluster, name: str = "") -> Records:
@@ -80,9 +82,9 @@ def srv_records(cluster: Cluster, name: str = "") -> Records:
 
 
 @pytest.mark.parametrize("suffix", ["", "blue"])
-def test_members_of_a_domain(suffix: str) -> None:
+def test_cluster_bootstraps_from_srv_records(suffix: str) -> None:
     flags = ["--discovery-srv=quorate.test", *([f"--discovery-srv-name={suffix}"] if suffix else [])]
-    made = Found(["quorate"] * 3, flags)
+    made = DiscoveryCluster(["quorate"] * 3, flags)
     with dns_server(srv_records(made, f"-{suffix}" if suffix else "")) as server:
         for member in made.members:
             member.env = {"QUORATE_NAMESERVER": server.address}
@@ -90,7 +92,7 @@ def test_members_of_a_domain(suffix: str) -> None:
         try:
             made.start()
             listed = made.ctl_json(made.members[0], "member", "list")["members"]
-            # The others' names are known once they have told them; the URLs are those of the records.
+            # Compare only the peer URLs, because the other members may not have published their names yet.
             assert {tuple(member["peerURLs"]) for member in listed} == {
                 (f"http://localhost:{member.peer_port}",) for member in made.members
             }
@@ -100,36 +102,36 @@ def test_members_of_a_domain(suffix: str) -> None:
             made.close()
 
 
-def lone_error(kind: str, flags: list[str]) -> str:
-    """Return why a member does not start."""
+def bootstrap_error(kind: str, flags: list[str]) -> str:
+    """Start a member that must fail to bootstrap, and return the error that it logs."""
     with ExitStack() as stack:
-        return refused(lone(kind, flags, stack))[-1]["error"]
+        return failed_start_log(extra_member(kind, flags, stack))[-1]["error"]
 
 
 def can_unshare() -> bool:
     return subprocess.run(["unshare", "-rmn", "true"], check=False, capture_output=True).returncode == 0
 
 
-@pytest.mark.skipif(not can_unshare(), reason="needs a network namespace, for real etcd asks the system's name server")
-def test_ours_and_real_etcd_find_each_other_in_the_same_records() -> None:
-    command = ["unshare", "-rmn", sys.executable, "-m", "tests.e2e.cluster.srv_apart"]
+@pytest.mark.skipif(not can_unshare(), reason="needs a network namespace to replace upstream etcd's DNS resolver")
+def test_mixed_cluster_bootstraps_from_srv_records() -> None:
+    command = ["unshare", "-rmn", sys.executable, "-m", "tests.e2e.cluster.srv_in_namespace"]
     env = {**os.environ, "PYTHONPATH": os.pathsep.join((str(ROOT / "src"), str(ROOT)))}
     done = subprocess.run(command, cwd=ROOT, env=env, check=False, capture_output=True, text=True, timeout=90)
     assert done.returncode == 0, done.stderr[-4000:]
 
 
-def test_a_domain_that_does_not_know_us() -> None:
+def test_start_fails_if_srv_records_do_not_list_the_member() -> None:
     flags = ["--discovery-srv=quorate.test"]
     records = {("_etcd-server._tcp.quorate.test", "SRV"): ["0 0 1 localhost."]}
     with ExitStack() as stack:
         server = stack.enter_context(dns_server(records))
         env = {"QUORATE_NAMESERVER": server.address}
-        last = refused(lone("quorate", flags, stack, env))[-1]
+        last = failed_start_log(extra_member("quorate", flags, stack, env))[-1]
         start = "error setting up initial cluster: "
         assert (last["level"], last["msg"]) == ("fatal", "discovery failed")
         assert last["error"] == f'{start}cannot find local etcd member "late" in SRV records'
         server.records = {}
-        last = refused(lone("quorate", flags, stack, env))[-1]
+        last = failed_start_log(extra_member("quorate", flags, stack, env))[-1]
         assert last["error"] == start + "\n".join(
             f"error querying DNS SRV records for _{name} lookup _{name}._tcp.quorate.test on {server.address}: "
             "no such host"
@@ -137,25 +139,25 @@ def test_a_domain_that_does_not_know_us() -> None:
         )
 
 
-def test_a_name_in_the_initial_cluster_that_means_the_advertised_address() -> None:
+def test_host_name_in_initial_cluster_must_resolve_to_advertised_peer_url() -> None:
     with dns_server({("m1.quorate.test", "A"): ["127.0.0.1"]}) as server, ExitStack() as stack:
         env = {"QUORATE_NAMESERVER": server.address}
-        member = lone("quorate", [], stack, env)
+        member = extra_member("quorate", [], stack, env)
         named = f"http://m1.quorate.test:{member.peer_port}"
         member.initial_cluster = f"late={named}"
         member.start()
         listed = json.loads(member.etcdctl("-w", "json", "member", "list").stdout)["members"]
         assert listed[0]["peerURLs"] == [named]
-        other = lone("quorate", [], stack, env)
+        other = extra_member("quorate", [], stack, env)
         named = f"http://m1.quorate.test:{member.peer_port}"
         other.initial_cluster = f"late={named}"
-        assert refused(other)[-1]["error"] == (
+        assert failed_start_log(other)[-1]["error"] == (
             f"--initial-cluster has late={named} but missing from --initial-advertise-peer-urls={other.peer_url} "
             f'(resolved urls: "{other.peer_url}" != "{member.peer_url}")'
         )
 
 
-# A running cluster
+# v3 discovery, which uses another etcd cluster as the registry
 
 
 def v3_flags(service: Member, token: str, scheme: str = "http") -> list[str]:
@@ -167,44 +169,44 @@ def set_size(service: Member, token: str, size: str, *flags: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["upstream", "quorate"])
-def test_three_members_by_a_running_cluster(kind: str) -> None:
+def test_cluster_bootstraps_with_v3_discovery_and_rejects_an_extra_member(kind: str) -> None:
     with running(kind) as service, ExitStack() as stack:
         set_size(service, "tok", "3")
-        made = stack.enter_context(found(["quorate"] * 3, v3_flags(service, "tok")))
-        check(made, 3)
-        kept = service.etcdctl("get", "--prefix", "/_etcd/registry/tok/members/").stdout.split()
-        assert dict(zip(kept[::2], kept[1::2], strict=True)) == {
+        made = stack.enter_context(discovered_cluster(["quorate"] * 3, v3_flags(service, "tok")))
+        assert_one_cluster(made, 3)
+        registered = service.etcdctl("get", "--prefix", "/_etcd/registry/tok/members/").stdout.split()
+        assert dict(zip(registered[::2], registered[1::2], strict=True)) == {
             f"/_etcd/registry/tok/members/{made.id_of(member)}": f"{member.name}={member.peer_url}"
             for member in made.members
         }
-        # A member that has started does not ask again.
+        # A bootstrapped member does not use discovery again, so it restarts even with an unknown token.
         member = made.members[0]
         member.kill()
         member.discovery = v3_flags(service, "gone")
         member.start()
-        last = refused(lone("quorate", v3_flags(service, "tok"), stack))
+        last = failed_start_log(extra_member("quorate", v3_flags(service, "tok"), stack))
         assert last[0]["msg"] == "failed to bootstrap; discovery token was already used"
         assert last[0]["error"] == "failed to join discovery cluster (discovery: cluster is full)"
 
 
-def test_what_a_running_cluster_does_not_know() -> None:
+def test_v3_discovery_fails_if_size_key_is_missing_or_invalid() -> None:
     with running("quorate") as service, ExitStack() as stack:
         flags = v3_flags(service, "tok")
-        lines = refused(lone("quorate", flags, stack))
+        lines = failed_start_log(extra_member("quorate", flags, stack))
         assert lines[0]["error"] == "failed to join discovery cluster (discovery: size key not found)"
         assert lines[1]["msg"] == "do not reuse discovery token; generate a new one to bootstrap a cluster"
         set_size(service, "tok", "some")
-        lines = refused(lone("quorate", flags, stack))
+        lines = failed_start_log(extra_member("quorate", flags, stack))
         assert lines[0]["error"] == "failed to join discovery cluster (discovery: size key is bad)"
 
 
-def test_a_running_cluster_that_wants_tls_and_a_user(tmp_path: Path) -> None:
-    authority = trustme.CA()
-    served = authority.issue_cert("127.0.0.1")
+def test_v3_discovery_works_with_tls_and_password_authentication(tmp_path: Path) -> None:
+    issuer = trustme.CA()
+    server_cert = issuer.issue_cert("127.0.0.1")
     ca, cert, key = (str(tmp_path / name) for name in ("ca", "cert", "key"))
-    authority.cert_pem.write_to_path(ca)
-    served.private_key_pem.write_to_path(key)
-    served.cert_chain_pems[0].write_to_path(cert)
+    issuer.cert_pem.write_to_path(ca)
+    server_cert.private_key_pem.write_to_path(key)
+    server_cert.cert_chain_pems[0].write_to_path(cert)
     service = Member("upstream", flags=[f"--cert-file={cert}", f"--key-file={key}"])
     url = f"https://{service.endpoint}"
     service.flags += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
@@ -217,11 +219,13 @@ def test_a_running_cluster_that_wants_tls_and_a_user(tmp_path: Path) -> None:
             done = service.etcdctl(*tls, *words)
             assert done.returncode == 0, done.stderr
         flags = [*v3_flags(service, "tok", "https"), f"--discovery-cacert={ca}"]
-        made = stack.enter_context(found(["quorate"], [*flags, "--discovery-user=root", "--discovery-password=secret"]))
-        check(made, 1)
+        made = stack.enter_context(
+            discovered_cluster(["quorate"], [*flags, "--discovery-user=root", "--discovery-password=secret"])
+        )
+        assert_one_cluster(made, 1)
 
 
-# A v2 service, which 3.5 was the last to be and to ask
+# v2 discovery, with etcd 3.5 as the discovery service
 
 
 @pytest.fixture(scope="module")
@@ -238,22 +242,22 @@ def v2_url(service: Member, token: str, size: str) -> str:
     return url
 
 
-def test_a_mixed_cluster_by_a_v2_service(v2_service: Member) -> None:
+def test_mixed_cluster_bootstraps_with_v2_discovery(v2_service: Member) -> None:
     flags = [f"--discovery={v2_url(v2_service, 'mixed', '3')}"]
-    with found(["quorate", "3.5", "quorate"], flags) as made:
-        check(made, 3)
+    with discovered_cluster(["quorate", "3.5", "quorate"], flags) as made:
+        assert_one_cluster(made, 3)
 
 
-def test_a_v2_service_refuses_ours_as_it_does_real_etcd(v2_service: Member) -> None:
-    def told(kind: str, flags: list[str], stack: ExitStack) -> list[tuple[str, str, str]]:
-        lines = refused(lone(kind, flags, stack))
-        said = [(line["level"], line["msg"], line.get("error", "")) for line in lines if line["level"] != "info"]
-        return [each for each in said if not each[1].startswith("--discovery is gone")]
+def test_v2_discovery_errors_match_etcd_3_5(v2_service: Member) -> None:
+    def logged_errors(kind: str, flags: list[str], stack: ExitStack) -> list[tuple[str, str, str]]:
+        lines = failed_start_log(extra_member(kind, flags, stack))
+        errors = [(line["level"], line["msg"], line.get("error", "")) for line in lines if line["level"] != "info"]
+        return [each for each in errors if not each[1].startswith("--discovery is gone")]
 
     with ExitStack() as stack:
         flags = [f"--discovery={v2_url(v2_service, 'full', '1')}"]
-        check(stack.enter_context(found(["quorate"], flags)), 1)
+        assert_one_cluster(stack.enter_context(discovered_cluster(["quorate"], flags)), 1)
         for token, size in (("full", ""), ("none", ""), ("bad", "some")):
-            # The index of the service is in one of the texts, so nothing may be written between the two starts.
+            # One error text contains the service's index, so nothing may be written between the two starts.
             flags = [f"--discovery={v2_url(v2_service, token, size)}", "--discovery-fallback=exit"]
-            assert told("quorate", flags, stack) == told("3.5", flags, stack)
+            assert logged_errors("quorate", flags, stack) == logged_errors("3.5", flags, stack)

@@ -12,8 +12,10 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
-SMALL_LOGS = ["--snapshot-count=40"]
-RELAXED = "--strict-reconfig-check=false"  # else a new member has to wait until the others have been in touch for 5 s
+FREQUENT_SNAPSHOTS = ["--snapshot-count=40"]
+NO_RECONFIG_CHECK = (
+    "--strict-reconfig-check=false"  # otherwise `member add` fails until peers have been connected for 5 s
+)
 
 
 def fill(made: Cluster, member: Member, count: int, prefix: str) -> None:
@@ -25,7 +27,7 @@ def fill(made: Cluster, member: Member, count: int, prefix: str) -> None:
 
 
 def single_puts(made: Cluster, member: Member, count: int, prefix: str) -> None:
-    """Write keys one entry each, so that the log grows."""
+    """Write each key in its own Raft entry, so that the Raft log grows."""
     made.puts(member, [f"{prefix}{number}" for number in range(count)])
 
 
@@ -37,7 +39,7 @@ def lead(made: Cluster, member: Member) -> None:
 
 
 @pytest.mark.parametrize("kinds", [["upstream", "upstream", "quorate"], ["quorate", "quorate", "upstream"]])
-def test_a_mixed_cluster_with_either_kind_leading(kinds: list[str]) -> None:
+def test_mixed_cluster_serves_keys_and_leases_with_quorate_or_upstream_leader(kinds: list[str]) -> None:
     with cluster(kinds) as made:
         for kind in ("quorate", "upstream"):
             lead(made, next(member for member in made.members if member.kind == kind))
@@ -58,8 +60,8 @@ def test_a_mixed_cluster_with_either_kind_leading(kinds: list[str]) -> None:
             assert json.loads(peer_get(member, "/version")[2])["etcdcluster"] == level
 
 
-def test_ours_joins_two_real_ones_and_gets_a_snapshot() -> None:
-    with cluster(["upstream", "upstream"], SMALL_LOGS) as made:
+def test_quorate_member_joins_upstream_cluster_and_catches_up() -> None:
+    with cluster(["upstream", "upstream"], FREQUENT_SNAPSHOTS) as made:
         fill(made, made.members[0], 200, "a")
         single_puts(made, made.members[0], 100, "b")
         quorate = made.join("quorate")
@@ -72,8 +74,8 @@ def test_ours_joins_two_real_ones_and_gets_a_snapshot() -> None:
         assert len(made.ctl_json(quorate, "member", "list")["members"]) == 3
 
 
-def test_a_real_one_joins_ours_and_gets_a_snapshot() -> None:
-    made = Cluster(["quorate", "quorate", "upstream"], [*SMALL_LOGS, RELAXED])
+def test_upstream_member_joins_and_gets_snapshot_from_quorate_leader() -> None:
+    made = Cluster(["quorate", "quorate", "upstream"], [*FREQUENT_SNAPSHOTS, NO_RECONFIG_CHECK])
     for member in made.members[:2]:
         member.flags.append("--snapshot-catchup-entries=10")
     try:
@@ -92,11 +94,11 @@ def test_a_real_one_joins_ours_and_gets_a_snapshot() -> None:
         made.close()
 
 
-def test_a_lagging_member_of_either_kind_gets_a_snapshot_of_the_other() -> None:
-    ours_flags = [*SMALL_LOGS, "--snapshot-catchup-entries=10"]
-    made = Cluster(["quorate", "quorate", "upstream"], SMALL_LOGS)
+def test_quorate_leader_sends_snapshots_to_lagging_upstream_and_quorate_members() -> None:
+    quorate_flags = [*FREQUENT_SNAPSHOTS, "--snapshot-catchup-entries=10"]
+    made = Cluster(["quorate", "quorate", "upstream"], FREQUENT_SNAPSHOTS)
     for member in made.members[:2]:
-        member.flags = ours_flags
+        member.flags = quorate_flags
     try:
         made.start()
         single_puts(made, made.members[0], 20, "a")
@@ -121,9 +123,9 @@ def test_a_lagging_member_of_either_kind_gets_a_snapshot_of_the_other() -> None:
         made.close()
 
 
-def test_members_are_replaced_one_by_one_and_back() -> None:
-    """From 3.5 to ours, and on to real 3.7."""
-    with cluster(["3.5"] * 3, [RELAXED]) as made:
+def test_rolling_replacement_from_etcd_3_5_to_quorate_to_etcd_3_7_keeps_all_keys() -> None:
+    """Each step adds a member of the new kind, and then removes an old member."""
+    with cluster(["3.5"] * 3, [NO_RECONFIG_CHECK]) as made:
         for kind in ("quorate", "3.7"):
             for old in [member for member in made.members if member.kind != kind]:
                 fill(made, made.running()[0], 20, f"{kind}/{old.name}/")
@@ -137,22 +139,22 @@ def test_members_are_replaced_one_by_one_and_back() -> None:
         assert len(made.ctl(made.members[0], "get", "", "--prefix", "--keys-only").split()) == 120
 
 
-def test_who_takes_a_place_knows_where_clients_find_the_others() -> None:
-    """3.5 writes the client URLs of members that were there from the beginning to its log alone."""
-    with cluster(["3.5"] * 3, [RELAXED]) as made:
+def test_member_migrated_from_etcd_3_5_lists_client_urls_of_all_members() -> None:
+    """etcd 3.5 stores the client URLs of the initial members only in its WAL, and not in its database."""
+    with cluster(["3.5"] * 3, [NO_RECONFIG_CHECK]) as made:
         fill(made, made.members[0], 20, "a")
-        swapped = made.members[1]
-        swapped.stop()
-        swapped.kind = "quorate"
-        swapped.start()
-        listed = json.loads(made.ctl(swapped, "member", "list", "-w", "json"))["members"]
+        migrated = made.members[1]
+        migrated.stop()
+        migrated.kind = "quorate"
+        migrated.start()
+        listed = json.loads(made.ctl(migrated, "member", "list", "-w", "json"))["members"]
         assert {each.get("clientURLs", [""])[0] for each in listed} == {each.url for each in made.members}
 
 
 def test_delete_with_an_explicitly_empty_range_end_deletes_one_key_on_every_member() -> None:
     # etcd before 3.7.5 can read such a range end as "all following keys", so it must not reach the Raft log.
-    delete = b"\x0a\x01a\x12\x00"  # key: "a", range_end: ""
-    txn = b"\x12\x07\x1a\x05" + delete.replace(b"a", b"b")  # success { request_delete_range { ... } }
+    delete = b"\x0a\x01a\x12\x00"  # an encoded DeleteRangeRequest with key "a" and range_end ""
+    txn = b"\x12\x07\x1a\x05" + delete.replace(b"a", b"b")  # an encoded TxnRequest with the same deletion for key "b"
     with cluster(["quorate", "upstream"]) as made:
         quorate = made.running()[0]
         made.puts(quorate, ["a", "b", "c"])

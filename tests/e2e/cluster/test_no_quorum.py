@@ -1,4 +1,4 @@
-"""A member that restarts without quorum answers what needs none, and stays not ready."""
+"""A member that restarts without quorum serves only requests that need no quorum, and does not report ready."""
 
 from __future__ import annotations
 
@@ -32,28 +32,28 @@ def restart_alone(made: Cluster) -> Member:
     made.members[0].stop()  # a killed member may not know that its last entries are committed
     for member in made.members:
         member.kill()
-    alone = made.members[0]
-    Path(alone.log_path).write_text("")
-    alone.start(wait=False)
-    until(lambda: LIMITED in log_of(alone), 60, alone.log_tail)
-    return alone
+    survivor = made.members[0]
+    Path(survivor.log_path).write_text("")
+    survivor.start(wait=False)
+    until(lambda: LIMITED in log_of(survivor), 60, survivor.log_tail)
+    return survivor
 
 
 @pytest.fixture(scope="module")
-def lost() -> Iterator[Cluster]:
+def without_quorum() -> Iterator[Cluster]:
     with cluster(["quorate", "upstream", "upstream"], FAST) as made:
         made.retry(made.members[0], "put", "k", "v")
         restart_alone(made)
         yield made
 
 
-def test_status_member_list_and_serializable_reads_are_served(lost: Cluster) -> None:
-    alone = lost.members[0]
-    assert lost.status(alone)["errors"] == ["etcdserver: no leader"]
-    assert len(lost.ctl_json(alone, "member", "list", "--consistency=s")["members"]) == 3
-    assert lost.ctl(alone, "get", "k", "--consistency=s") == "k\nv\n"
+def test_status_member_list_and_serializable_reads_are_served(without_quorum: Cluster) -> None:
+    survivor = without_quorum.members[0]
+    assert without_quorum.status(survivor)["errors"] == ["etcdserver: no leader"]
+    assert len(without_quorum.ctl_json(survivor, "member", "list", "--consistency=s")["members"]) == 3
+    assert without_quorum.ctl(survivor, "get", "k", "--consistency=s") == "k\nv\n"
     read = pb.RangeRequest(key=b"k", serializable=True)
-    with lost.channel(alone) as channel:
+    with without_quorum.channel(survivor) as channel:
         assert unary(channel, "KV/Txn")(pb.TxnRequest(success=[pb.RequestOp(request_range=read)]), timeout=20).succeeded
         chunks = channel.unary_stream("/etcdserverpb.KV/RangeStream")(read.SerializeToString(), timeout=20)
         assert pb.RangeStreamResponse.FromString(next(chunks)).range_response.kvs[0].value == b"v"
@@ -72,64 +72,69 @@ def test_status_member_list_and_serializable_reads_are_served(lost: Cluster) -> 
         ("Auth/Authenticate", pb.AuthenticateRequest(name="root")),
     ],
 )
-def test_other_calls_fail_with_no_leader(lost: Cluster, method: str, message: pb.RangeRequest) -> None:
-    with lost.channel(lost.members[0]) as channel, pytest.raises(grpc.RpcError) as caught:
+def test_calls_that_need_quorum_fail_with_no_leader(
+    without_quorum: Cluster, method: str, message: pb.RangeRequest
+) -> None:
+    with without_quorum.channel(without_quorum.members[0]) as channel, pytest.raises(grpc.RpcError) as caught:
         next(channel.unary_stream(f"/etcdserverpb.{method}")(message.SerializeToString(), timeout=20))
     assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
     assert caught.value.details() == "etcdserver: no leader since this member started"
 
 
-def test_clients_fail_over_to_a_member_that_has_quorum(lost: Cluster) -> None:
+def test_clients_fail_over_to_a_member_that_has_quorum(without_quorum: Cluster) -> None:
     with running("quorate") as healthy:
-        endpoints = [lost.members[0].endpoint, healthy.endpoint]
+        endpoints = [without_quorum.members[0].endpoint, healthy.endpoint]
         upstream = (upstream_release("3.7", "etcdctl"), f"--endpoints={','.join(endpoints)}")
-        for etcdctl in [upstream] * 8 + [(*QUORATE, "ctl", upstream[1])] * 2:  # each picks an endpoint at random
+        # Etcdctl picks one of the endpoints at random.
+        for etcdctl in [upstream] * 8 + [(*QUORATE, "ctl", upstream[1])] * 2:
             done = run(*etcdctl, "put", "k", "v")
             assert done.returncode == 0, done.stderr
         with BlockingClient(endpoints) as client:
             assert client.put("k", "last").header.revision == 12
 
 
-def test_the_member_is_alive_but_not_ready(lost: Cluster) -> None:
-    alone = lost.members[0]
-    assert alone.get("/livez") == b"ok\n"
+def test_the_member_is_alive_but_not_ready(without_quorum: Cluster) -> None:
+    survivor = without_quorum.members[0]
+    assert survivor.get("/livez") == b"ok\n"
     with pytest.raises(urllib.error.HTTPError, match="503") as caught:
-        alone.get("/health")
+        survivor.get("/health")
     caught.value.close()
-    assert READY not in log_of(alone)
+    assert READY not in log_of(survivor)
 
 
-def test_doctor_reports_the_lost_quorum(lost: Cluster) -> None:
-    done = run(*QUORATE, f"--endpoints={lost.members[0].url}", "--command-timeout=2s", "doctor", "-w", "json")
+def test_doctor_reports_the_lost_quorum(without_quorum: Cluster) -> None:
+    done = run(*QUORATE, f"--endpoints={without_quorum.members[0].url}", "--command-timeout=2s", "doctor", "-w", "json")
     first = json.loads(done.stdout)["findings"][0]
     assert first["text"].startswith("quorum lost: 1 of 3 members up; all writes fail")
     assert "quorate recover" in first["advice"]
 
 
 @pytest.mark.slow
-def test_top_reports_the_lost_quorum(lost: Cluster) -> None:
-    with Terminal([*QUORATE, f"--endpoints={lost.members[0].url}", "top", "--interval=500ms"], environment()) as screen:
+def test_top_reports_the_lost_quorum(without_quorum: Cluster) -> None:
+    with Terminal(
+        [*QUORATE, f"--endpoints={without_quorum.members[0].url}", "top", "--interval=500ms"], environment()
+    ) as screen:
         screen.until(lambda: "quorum lost: 1 of 3 members up" in screen.text and "quorate recover" in screen.text)
 
 
-def test_the_member_becomes_ready_when_quorum_returns(lost: Cluster) -> None:
-    alone = lost.members[0]
-    lost.members[1].start()
+def test_the_member_becomes_ready_when_quorum_returns(without_quorum: Cluster) -> None:
+    survivor = without_quorum.members[0]
+    without_quorum.members[1].start()
     try:
-        until(lambda: READY in log_of(alone), 60, alone.log_tail)
-        lost.retry(alone, "put", "other", "v")
+        until(lambda: READY in log_of(survivor), 60, survivor.log_tail)
+        without_quorum.retry(survivor, "put", "other", "v")
     finally:
-        restart_alone(lost)
+        restart_alone(without_quorum)
 
 
 def test_a_member_that_was_never_ready_serves_nothing() -> None:
     made = Cluster(["quorate"] * 3, ["--heartbeat-interval=10", "--election-timeout=50"])
     try:
-        alone = made.members[0].start(wait=False)
-        until(lambda: log_of(alone).count("is starting a new election") > 8, 60, alone.log_tail)
-        assert LIMITED not in log_of(alone)
+        survivor = made.members[0].start(wait=False)
+        until(lambda: log_of(survivor).count("is starting a new election") > 8, 60, survivor.log_tail)
+        assert LIMITED not in log_of(survivor)
         with pytest.raises(TimeoutError):
-            alone.get("/version", 0.3)
+            survivor.get("/version", 0.3)
     finally:
         made.close()
 
@@ -139,8 +144,8 @@ def test_authentication_applies_without_quorum() -> None:
     with cluster(["quorate", "upstream", "upstream"], FAST) as made:
         for words in ("put k v", "user add root:secret", "user grant-role root root", "auth enable"):
             made.retry(made.members[0], *words.split())
-        alone = restart_alone(made)
-        assert "user name is empty" in alone.etcdctl("get", "k", "--consistency=s").stderr
-        done = run(*QUORATE, f"--endpoints={alone.url}", "--user=root:secret", "--command-timeout=2s", "doctor")
+        survivor = restart_alone(made)
+        assert "user name is empty" in survivor.etcdctl("get", "k", "--consistency=s").stderr
+        done = run(*QUORATE, f"--endpoints={survivor.url}", "--user=root:secret", "--command-timeout=2s", "doctor")
         assert "a login requires quorum" in done.stderr
         assert "quorate recover" in done.stderr

@@ -20,7 +20,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 
-def test_a_cluster_grows_from_one_to_three_to_five_and_shrinks_to_three_and_to_one() -> None:
+def test_cluster_grows_from_one_member_to_five_and_shrinks_to_one() -> None:
     with cluster(["quorate"], ["--strict-reconfig-check=false"]) as made:
         made.ctl(made.members[0], "put", "a", "1")
         made.join("quorate")
@@ -47,15 +47,15 @@ def test_a_cluster_grows_from_one_to_three_to_five_and_shrinks_to_three_and_to_o
         assert made.ctl(last, "get", "", "--prefix", "--keys-only").split() == ["a", "b", "c", "left"]
 
 
-def test_a_failed_member_is_replaced_as_the_guide_says() -> None:
+def test_failed_member_is_replaced_with_member_remove_and_member_add() -> None:
     with cluster(["quorate", "quorate", "quorate"]) as made:
         made.ctl(made.members[0], "put", "a", "1")
         failed = made.members[1]
         failed.kill()
         made.leave(failed)
         new = made._make("quorate")
-        said = made.retry(made.members[0], "member", "add", new.name, f"--peer-urls={new.peer_url}")
-        settings = dict(line.split("=", 1) for line in said.splitlines() if line.startswith("ETCD_"))
+        output = made.retry(made.members[0], "member", "add", new.name, f"--peer-urls={new.peer_url}")
+        settings = dict(line.split("=", 1) for line in output.splitlines() if line.startswith("ETCD_"))
         settings = {name: value.strip('"') for name, value in settings.items()}
         assert settings["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
         new.initial_cluster = settings["ETCD_INITIAL_CLUSTER"]
@@ -71,7 +71,7 @@ def test_a_failed_member_is_replaced_as_the_guide_says() -> None:
         assert os.listdir(new.data_dir) == ["member"]
 
 
-def test_a_member_that_lost_its_data_is_not_let_in_as_new() -> None:
+def test_member_that_lost_its_data_directory_cannot_bootstrap_again() -> None:
     with cluster(["quorate", "quorate", "quorate"]) as made:
         lost = made.members[2]
         lost.kill()
@@ -96,7 +96,7 @@ def test_a_learner_is_promoted_through_a_follower() -> None:
             made.ctl(follower, "member", "promote", learner_id)
 
 
-def test_a_promotion_through_a_follower_carries_its_user() -> None:
+def test_promotion_forwarded_by_follower_checks_permissions_of_caller() -> None:
     with cluster(["quorate", "quorate"]) as made:
         member = made.join("quorate", "--learner")
         learner_id, leader = made.id_of(member), made.leader()
@@ -107,11 +107,11 @@ def test_a_promotion_through_a_follower_carries_its_user() -> None:
         made.ctl(leader, "auth", "enable")
         with pytest.raises(CommandError, match="permission denied"):
             made.ctl(follower, "--user=plain:secret", "member", "promote", learner_id)
-        asked = f"{leader.peer_url}/members/promote/{int(learner_id, 16)}"
+        promote_url = f"{leader.peer_url}/members/promote/{int(learner_id, 16)}"
         for token in ("", "nonsense.1"):
             headers = {"Authorization": token} if token else {}
             with pytest.raises(urllib.error.HTTPError) as refused:
-                urllib.request.urlopen(urllib.request.Request(asked, b"", headers), timeout=5)
+                urllib.request.urlopen(urllib.request.Request(promote_url, b"", headers), timeout=5)
             assert refused.value.code == 500
             assert refused.value.read() == b'{"message":"Internal Server Error"}'
         made.retry(follower, "--user=root:secret", "member", "promote", learner_id)
@@ -119,7 +119,7 @@ def test_a_promotion_through_a_follower_carries_its_user() -> None:
         assert not any(entry.get("isLearner") for entry in listed)
 
 
-def test_one_member_of_a_lost_cluster_goes_on_alone() -> None:
+def test_force_new_cluster_restarts_one_member_with_its_data() -> None:
     with cluster(["quorate", "quorate", "quorate"]) as made:
         made.ctl(made.members[0], "put", "a", "1")
         made.agree()
@@ -133,7 +133,7 @@ def test_one_member_of_a_lost_cluster_goes_on_alone() -> None:
         made.ctl(last, "put", "b", "2")
 
 
-def test_the_data_of_a_removed_member_becomes_a_cluster_as_the_member_says(tmp_path: Path) -> None:
+def test_removed_member_refuses_force_new_cluster_and_suggests_working_restore_command(tmp_path: Path) -> None:
     with cluster(["quorate", "quorate"]) as made, closing(made.members[1]) as removed:
         made.ctl(made.members[0], "put", "a", "1")
         made.agree()
@@ -143,10 +143,10 @@ def test_the_data_of_a_removed_member_becomes_a_cluster_as_the_member_says(tmp_p
         removed.flags = ["--force-new-cluster"]
         removed.start(wait=False)
         assert removed.process.wait(20) == 1
-        said = re.search(r"was removed from its cluster.*(snapshot restore .*) NEW", removed.log_tail())
-        assert said is not None
+        output = re.search(r"was removed from its cluster.*(snapshot restore .*) NEW", removed.log_tail())
+        assert output is not None
         new = tmp_path / "new"
-        assert run(OURS, tmp_path, *said[1].split(), str(new)).code == 0
+        assert run(OURS, tmp_path, *output[1].split(), str(new)).code == 0
         shutil.rmtree(removed.data_dir)
         shutil.copytree(new, removed.data_dir)
         removed.flags = []
@@ -154,35 +154,35 @@ def test_the_data_of_a_removed_member_becomes_a_cluster_as_the_member_says(tmp_p
         assert made.ctl(removed, "get", "a", "--print-value-only").strip() == "1"
 
 
-def test_snapshots_reach_a_member_that_was_away_while_writes_go_on() -> None:
+def test_restarted_follower_receives_snapshot_while_writes_continue() -> None:
     with cluster(["quorate", "quorate", "quorate"], ["--snapshot-count=30", "--snapshot-catchup-entries=5"]) as made:
-        away = made.followers()[0]
-        away.kill()
-        here = made.running()
-        made.puts(here[0], [f"k{number}" for number in range(120)], "x" * 1000)
-        away.start(wait=False)
+        lagging = made.followers()[0]
+        lagging.kill()
+        others = made.running()
+        made.puts(others[0], [f"k{number}" for number in range(120)], "x" * 1000)
+        lagging.start(wait=False)
         for number in range(600):
-            made.puts(here[number % 2], [f"l{number}"])
-            if "applied snapshot" in away.log_tail(1 << 20):
+            made.puts(others[number % 2], [f"l{number}"])
+            if "applied snapshot" in lagging.log_tail(1 << 20):
                 break
-        until(lambda: "applied snapshot" in away.log_tail(1 << 20))
+        until(lambda: "applied snapshot" in lagging.log_tail(1 << 20))
         made.agree()
-        names = [path.name for path in Path(away.data_dir, "member/snap").iterdir()]
+        names = [path.name for path in Path(lagging.data_dir, "member/snap").iterdir()]
         assert not [name for name in names if name.startswith("tmp")]
-        away.kill()
-        away.start()
+        lagging.kill()
+        lagging.start()
         made.agree()
         with pytest.raises(CommandError):
-            made.ctl(away, "get", "k1", "--rev=999999")
+            made.ctl(lagging, "get", "k1", "--rev=999999")
 
 
-def refusals(kind: str) -> dict[str, str]:
-    """What a cluster of three says to changes that would cost it its quorum, or make no sense."""
-    said: dict[str, str] = {}
+def membership_change_results(kind: str) -> dict[str, str]:
+    """Try unsafe and invalid membership changes on three members, and return the result of each."""
+    output: dict[str, str] = {}
 
-    def ask(made: Cluster, what: str, *args: str) -> None:
+    def attempt(made: Cluster, label: str, *args: str) -> None:
         done = made.members[0].etcdctl("--command-timeout=20s", "member", *args)
-        said[what] = done.stderr.strip().splitlines()[-1] if done.returncode else "done"
+        output[label] = done.stderr.strip().splitlines()[-1] if done.returncode else "done"
 
     with cluster([kind] * 3) as made:
         first, second, third = made.members
@@ -190,42 +190,42 @@ def refusals(kind: str) -> dict[str, str]:
             made.ctl(made.leader(), "move-leader", made.id_of(first))
         ids = {member.name: made.id_of(member) for member in made.members}
         until(lambda: "already exists" in first.etcdctl("member", "add", "x", f"--peer-urls={second.peer_url}").stderr)
-        ask(made, "a URL in use", "add", "x", f"--peer-urls={second.peer_url}")
-        ask(made, "a fourth", "add", "m4", "--peer-urls=http://127.0.0.1:1")
-        ask(made, "a fifth, the fourth not started", "add", "m5", "--peer-urls=http://127.0.0.1:2")
-        ask(made, "a sixth", "add", "m6", "--peer-urls=http://127.0.0.1:3")
+        attempt(made, "add with a URL in use", "add", "x", f"--peer-urls={second.peer_url}")
+        attempt(made, "add a fourth", "add", "m4", "--peer-urls=http://127.0.0.1:1")
+        attempt(made, "add a fifth, the fourth not started", "add", "m5", "--peer-urls=http://127.0.0.1:2")
+        attempt(made, "add a sixth", "add", "m6", "--peer-urls=http://127.0.0.1:3")
         listed = made.ctl_json(first, "member", "list")["members"]
         for entry in listed:
             if not entry.get("name"):
-                ask(made, f"away with {entry['peerURLs'][0]}", "remove", f"{entry['ID']:x}")
+                attempt(made, f"remove {entry['peerURLs'][0]}", "remove", f"{entry['ID']:x}")
         made.ctl(first, "member", "add", "l1", "--learner", "--peer-urls=http://127.0.0.1:4")
-        ask(made, "a second learner", "add", "l2", "--learner", "--peer-urls=http://127.0.0.1:5")
+        attempt(made, "add a second learner", "add", "l2", "--learner", "--peer-urls=http://127.0.0.1:5")
         learner = next(e for e in made.ctl_json(first, "member", "list")["members"] if e.get("isLearner"))
-        ask(made, "an early promotion", "promote", f"{learner['ID']:x}")
-        ask(made, "a promotion of a voter", "promote", ids["m2"])
-        ask(made, "a promotion of nobody", "promote", "1234")
-        ask(made, "an update of nobody", "update", "1234", "--peer-urls=http://127.0.0.1:6")
-        ask(made, "an update to a URL in use", "update", f"{learner['ID']:x}", f"--peer-urls={second.peer_url}")
-        ask(made, "away with the learner", "remove", f"{learner['ID']:x}")
-        ask(made, "away with it again", "remove", f"{learner['ID']:x}")
+        attempt(made, "promote an unstarted learner", "promote", f"{learner['ID']:x}")
+        attempt(made, "promote a voter", "promote", ids["m2"])
+        attempt(made, "promote an unknown ID", "promote", "1234")
+        attempt(made, "update an unknown ID", "update", "1234", "--peer-urls=http://127.0.0.1:6")
+        attempt(made, "update to a URL in use", "update", f"{learner['ID']:x}", f"--peer-urls={second.peer_url}")
+        attempt(made, "remove the learner", "remove", f"{learner['ID']:x}")
+        attempt(made, "remove the learner again", "remove", f"{learner['ID']:x}")
         third.kill()
         until(lambda: "unhealthy cluster" in made.members[0].etcdctl("member", "remove", ids["m2"]).stderr)
-        ask(made, "away with one of two", "remove", ids["m2"])
-        ask(made, "a fourth while one is down", "add", "m7", "--peer-urls=http://127.0.0.1:7")
-        ask(made, "away with the dead", "remove", ids["m3"])
-    return {what: re.sub(r"[0-9a-f]{12,16}", "ID", text) for what, text in said.items()}
+        attempt(made, "remove one of two live members", "remove", ids["m2"])
+        attempt(made, "add a fourth while one is down", "add", "m7", "--peer-urls=http://127.0.0.1:7")
+        attempt(made, "remove the dead member", "remove", ids["m3"])
+    return {label: re.sub(r"[0-9a-f]{12,16}", "ID", text) for label, text in output.items()}
 
 
-def test_changes_that_would_cost_the_quorum_are_refused_as_by_etcd() -> None:
-    quorate, upstream = refusals("quorate"), refusals("upstream")
+def test_unsafe_and_invalid_membership_changes_are_rejected_as_upstream_does() -> None:
+    quorate, upstream = membership_change_results("quorate"), membership_change_results("upstream")
     if old_real():  # it wants every voter to be connected, since late 3.6 a quorum is enough
-        assert quorate.pop("a fifth, the fourth not started") == quorate.pop("away with http://127.0.0.1:2") == "done"
-        assert "not enough started members" in quorate.pop("a sixth")
-        for what in ("a fifth, the fourth not started", "a sixth"):
-            assert "unhealthy cluster" in upstream.pop(what)
+        assert quorate.pop("add a fifth, the fourth not started") == quorate.pop("remove http://127.0.0.1:2") == "done"
+        assert "not enough started members" in quorate.pop("add a sixth")
+        for label in ("add a fifth, the fourth not started", "add a sixth"):
+            assert "unhealthy cluster" in upstream.pop(label)
     assert quorate == upstream
-    assert "unhealthy cluster" in quorate["a fourth while one is down"]
-    assert quorate["away with the dead"] == "done"
+    assert "unhealthy cluster" in quorate["add a fourth while one is down"]
+    assert quorate["remove the dead member"] == "done"
 
 
 def test_peer_urls_can_be_changed() -> None:

@@ -89,7 +89,7 @@ def rejoin(made: Cluster, survivor: Member, member: Member) -> None:
 
 
 @pytest.mark.parametrize("kind", ["upstream", pytest.param("quorate", marks=SLOW)])
-def test_two_of_three_lost(kind: str) -> None:
+def test_recover_keeps_all_writes_after_two_of_three_members_are_lost(kind: str) -> None:
     with cluster([kind] * 3, FLAGS) as made:
         flag = f"--data-dir={made.members[0].data_dir}"
         assert "is in use by another process" in run(*QUORATE, "recover", flag, "--yes").stderr
@@ -122,7 +122,7 @@ def test_two_of_three_lost(kind: str) -> None:
 
 @SLOW
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_three_of_five_lost_and_added_again_after_a_mistyped_url(kind: str, tmp_path: Path) -> None:
+def test_recover_requires_newest_survivor_and_lost_members_can_rejoin(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 5, FLAGS) as made:
         behind = made.followers()[0]
         behind.stop()
@@ -162,7 +162,7 @@ def test_older_releases_start_on_their_recovered_directory(release: str) -> None
 
 
 class Interrupted(BaseException):
-    """Stands for a kill."""
+    """Simulates a kill of the recovery process."""
 
 
 class InterruptedDisk(OsDisk):

@@ -22,22 +22,22 @@ def versions(member: Member) -> dict[str, str]:
     return found
 
 
-def agreed(made: Cluster, version: str) -> None:
-    """Wait until every member tells this version of the cluster and of its own database."""
+def wait_for_version(made: Cluster, version: str) -> None:
+    """Wait until every member reports `version` as its cluster version and its storage version."""
     wanted = {version}
     until(lambda: {versions(member)["etcdcluster"] for member in made.members} == wanted, 30)
     until(lambda: {versions(member)["storage"] for member in made.members} == wanted, 30)
 
 
-def change(member: Member, kind: str) -> None:
-    """Start another program on a member's directory."""
+def restart_as(member: Member, kind: str) -> None:
+    """Restart a member as another kind of server, on the same data directory."""
     assert member.stop() in (0, -signal.SIGTERM), member.log_tail()
     member.kind = kind
     member.start()
 
 
 class Writer:
-    """Puts keys one after another through whichever member answers, until the end of a with block."""
+    """Puts keys through any available member for the duration of a `with` block."""
 
     def __init__(self, made: Cluster) -> None:
         self.made = made
@@ -52,7 +52,7 @@ class Writer:
             for member in self.made.running():
                 try:
                     self.made.puts(member, [f"load{number}"])
-                except Exception:  # a member that is being changed; the next one answers
+                except Exception:  # this member is restarting, so try the next member
                     continue
                 self.acknowledged.append(f"load{number}")
                 break
@@ -66,90 +66,93 @@ class Writer:
         self._thread.join()
 
 
-def nothing_lost(made: Cluster, writer: Writer) -> None:
+def assert_no_write_lost(made: Cluster, writer: Writer) -> None:
     made.agree()
     assert len(writer.acknowledged) > 20
     kept = set(made.ctl(made.members[0], "get", "load", "--prefix", "--keys-only").split())
     assert kept >= set(writer.acknowledged)
 
 
-def ask(member: Member, *words: str) -> str:
-    """Ask with the etcdctl of 3.7; return what it says, on stdout or else on stderr."""
+def etcdctl(member: Member, *words: str) -> str:
+    """Run etcdctl 3.7, and return its stdout, or the last line of stderr if stdout is empty."""
     command = [upstream_release("3.7", "etcdctl"), f"--endpoints={member.endpoint}", *words]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     return done.stdout or done.stderr.splitlines()[-1]
 
 
 def status(member: Member) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(ask(member, "endpoint", "status", "-w", "json"))[0]["Status"]
+    found: dict[str, Any] = json.loads(etcdctl(member, "endpoint", "status", "-w", "json"))[0]["Status"]
     return found
 
 
-def test_an_upgrade_from_3_6_and_a_downgrade_back_under_load() -> None:
+def test_upgrade_from_etcd_3_6_and_downgrade_under_load_lose_no_write() -> None:
     with cluster(["3.6"] * 3, ["--snapshot-count=100"]) as made:
         with Writer(made) as writer:
-            agreed(made, "3.6.0")
+            wait_for_version(made, "3.6.0")
             for member in made.members:
                 assert versions(member)["etcdcluster"] == "3.6.0"
-                change(member, "quorate")
-            agreed(made, "3.7.0")
-            told = status(made.members[0])
-            assert (told["version"], told["storageVersion"]) == ("3.7.4", "3.7.0")
+                restart_as(member, "quorate")
+            wait_for_version(made, "3.7.0")
+            reported = status(made.members[0])
+            assert (reported["version"], reported["storageVersion"]) == ("3.7.4", "3.7.0")
             assert (
-                ask(made.members[1], "downgrade", "enable", "3.6") == "Downgrade enable success, cluster version 3.7\n"
+                etcdctl(made.members[1], "downgrade", "enable", "3.6")
+                == "Downgrade enable success, cluster version 3.7\n"
             )
-            agreed(made, "3.6.0")
+            wait_for_version(made, "3.6.0")
             for member in made.members:
-                change(member, "3.6")
+                restart_as(member, "3.6")
             until(lambda: any("the cluster has been downgraded" in each.log_tail(1 << 24) for each in made.members), 30)
-        nothing_lost(made, writer)
+        assert_no_write_lost(made, writer)
 
 
-def test_members_of_ours_and_of_3_7_change_places_under_load() -> None:
+def test_switching_members_between_quorate_and_etcd_3_7_under_load_loses_no_write() -> None:
     with cluster(["3.7", "quorate", "3.7"], ["--snapshot-count=100"]) as made:
         with Writer(made) as writer:
-            agreed(made, "3.7.0")
+            wait_for_version(made, "3.7.0")
             for member in made.members:
-                change(member, "quorate" if member.kind == "3.7" else "3.7")
+                restart_as(member, "quorate" if member.kind == "3.7" else "3.7")
             for member in made.members:
                 if made.leader() is not member:
                     made.ctl(made.leader(), "move-leader", made.id_of(member))
                 assert made.leader() is member
                 made.ctl(member, "put", f"led by {member.name}", "x")
-        nothing_lost(made, writer)
-        agreed(made, "3.7.0")
+        assert_no_write_lost(made, writer)
+        wait_for_version(made, "3.7.0")
 
 
 @pytest.mark.parametrize("leading", ["quorate", "3.7"])
-def test_a_downgrade_is_asked_for_and_cancelled(leading: str) -> None:
+def test_downgrade_can_be_validated_enabled_and_canceled(leading: str) -> None:
     with cluster(["quorate", "3.7", leading]) as made:
-        agreed(made, "3.7.0")
+        wait_for_version(made, "3.7.0")
         leader = made.members[2]
         if made.leader() is not leader:
             made.ctl(made.leader(), "move-leader", made.id_of(leader))
         refused = "Error: etcdserver: invalid downgrade target version"
         for member in made.members[:2]:
-            assert ask(member, "downgrade", "validate", "3.6") == "Downgrade validate success, cluster version 3.7\n"
+            assert (
+                etcdctl(member, "downgrade", "validate", "3.6") == "Downgrade validate success, cluster version 3.7\n"
+            )
             for target in ("3.5", "3.7", "3.8"):
-                assert ask(member, "downgrade", "validate", target) == refused
-            assert ask(member, "downgrade", "cancel") == "Downgrade cancel success, cluster version 3.7\n"
-            assert ask(member, "downgrade", "enable", "3.6") == "Downgrade enable success, cluster version 3.7\n"
-            agreed(made, "3.6.0")
-            assert ask(member, "downgrade", "enable", "3.6") == refused
+                assert etcdctl(member, "downgrade", "validate", target) == refused
+            assert etcdctl(member, "downgrade", "cancel") == "Downgrade cancel success, cluster version 3.7\n"
+            assert etcdctl(member, "downgrade", "enable", "3.6") == "Downgrade enable success, cluster version 3.7\n"
+            wait_for_version(made, "3.6.0")
+            assert etcdctl(member, "downgrade", "enable", "3.6") == refused
             assert status(member)["downgradeInfo"] == {"enabled": True, "targetVersion": "3.6.0"}
-            assert ask(member, "downgrade", "cancel") == "Downgrade cancel success, cluster version 3.6\n"
-            agreed(made, "3.7.0")
+            assert etcdctl(member, "downgrade", "cancel") == "Downgrade cancel success, cluster version 3.6\n"
+            wait_for_version(made, "3.7.0")
         made.agree()
 
 
-def test_a_member_of_3_6_does_not_join_at_3_7_and_ours_joins_at_3_6() -> None:
+def test_etcd_3_6_cannot_join_3_7_cluster_but_quorate_can_join_3_6_cluster() -> None:
     with cluster(["quorate"]) as made:
-        agreed(made, "3.7.0")
+        wait_for_version(made, "3.7.0")
         with pytest.raises(RuntimeError, match="incompatible with current running cluster"):
             made.join("3.6")
     with cluster(["3.6"]) as made:
-        agreed(made, "3.6.0")
+        wait_for_version(made, "3.6.0")
         quorate = made.join("quorate")
         made.agree()
-        agreed(made, "3.6.0")
+        wait_for_version(made, "3.6.0")
         assert versions(quorate)["etcdserver"] == "3.7.4"

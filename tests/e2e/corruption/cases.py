@@ -33,7 +33,7 @@ from quorate.interfaces import NullLog
 from quorate.ops.offline.files import Paths
 from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.ops.offline.verify import verify_directory
-from tests.e2e.corruption.world import (
+from tests.e2e.corruption.directories import (
     DB,
     REFUSALS,
     WAL,
@@ -41,7 +41,7 @@ from tests.e2e.corruption.world import (
     Files,
     Outcome,
     base,
-    healthy,
+    intact_dump,
     key_rows,
     snapshot_file,
     start,
@@ -52,14 +52,14 @@ from tests.support.fakes.memory import MemoryDisk
 PAGE = 4096
 SECTOR = 512
 REFUSED, CLEAN, SHORTENED, UNPROTECTED = "refused", "clean", "shortened", "unprotected"
-SAID = {"repairing", "padded the WAL with empty entries up to the database index"}
+REPAIR_MESSAGES = {"repairing", "padded the WAL with empty entries up to the database index"}
 SILENT, BROKEN, MISSED = "SILENT", "BROKEN", "MISSED"
 BAD = (SILENT, BROKEN, MISSED)
-Damage = Callable[[random.Random, bytes, int], bytes]
+Corruption = Callable[[random.Random, bytes, int], bytes]
 
 
 def flip(rng: random.Random, content: bytes, unit: int) -> bytes:
-    """One to eight bits."""
+    """Flip one, two or eight random bits."""
     out = bytearray(content)
     for _ in range(rng.choice([1, 1, 1, 2, 8])):
         out[rng.randrange(len(out))] ^= 1 << rng.randrange(8)
@@ -67,13 +67,13 @@ def flip(rng: random.Random, content: bytes, unit: int) -> bytes:
 
 
 def truncate(rng: random.Random, content: bytes, unit: int) -> bytes:
-    """Cut anywhere, or at the end of a unit."""
+    """Truncate at a random offset, or at a page or sector boundary."""
     length = rng.randrange(len(content))
     return content[: length // unit * unit if rng.randrange(2) else length]
 
 
 def swap(rng: random.Random, content: bytes, unit: int) -> bytes:
-    """Two pages, or sectors, change places."""
+    """Swap two random pages or sectors."""
     count = len(content) // unit
     if count < 2:
         return flip(rng, content, unit)
@@ -85,13 +85,13 @@ def swap(rng: random.Random, content: bytes, unit: int) -> bytes:
 
 
 def blank(rng: random.Random, content: bytes, unit: int) -> bytes:
-    """A page, or sector, becomes zeros."""
+    """Fill a random page or sector with zeros."""
     at = rng.randrange(max(len(content) // unit, 1)) * unit
     return content[:at] + bytes(min(unit, len(content) - at)) + content[at + unit :]
 
 
-DAMAGES: list[Damage] = [flip, flip, truncate, swap, blank]
-# Which directories have which file; "upstream" is real etcd's.
+CORRUPTIONS: list[Corruption] = [flip, flip, truncate, swap, blank]
+# For each file type, the kinds of data directory that contain such a file.
 KINDS = {
     "db": ["young", "old", "upstream"],
     "wal": ["young", "old", "upstream"],
@@ -102,20 +102,20 @@ TARGETS = ("db", "wal", "snap", "snap.db", "snapshot", "unsigned snapshot")
 
 
 class Case:
-    """One case, all of it from the seed."""
+    """One corruption case. The seed determines the file and how it is corrupted."""
 
     def __init__(self, seed: int, target: str) -> None:
         self.rng = random.Random(f"{seed} {target}")
         self.target = target
-        self.damage = self.rng.choice(DAMAGES)
+        self.corruption = self.rng.choice(CORRUPTIONS)
         self.verdict = ""
-        self.hashed = False
-        self.said = False
+        self.hash_differs = False
+        self.repair_logged = False
         self.text = ""
 
     @property
     def name(self) -> str:
-        return f"{self.target} {self.damage.__name__}"
+        return f"{self.target} {self.corruption.__name__}"
 
     def run(self) -> Case:
         if self.target.endswith("snapshot"):
@@ -130,13 +130,13 @@ class Case:
         ends = {"db": DB, "wal": ".wal", "snap": ".snap", "snap.db": ".snap.db"}
         path = self.rng.choice(sorted(name for name in files if name.endswith(ends[self.target])))
         unit = PAGE if self.target in ("db", "snap.db") else SECTOR
-        whole = files[path]
-        files[path] = self.damage(self.rng, whole, unit)
-        self._judge(start(files), healthy(kind), files, path, whole)
+        intact = files[path]
+        files[path] = self.corruption(self.rng, intact, unit)
+        self._classify(start(files), intact_dump(kind), files, path, intact)
 
-    def _judge(self, outcome: Outcome, wanted: Dump, files: Files, path: str, whole: bytes) -> None:
-        self.text = outcome.refused or outcome.broken or "; ".join(outcome.notes)
-        self.said = bool(SAID & set(outcome.notes))
+    def _classify(self, outcome: Outcome, wanted: Dump, files: Files, path: str, intact: bytes) -> None:
+        self.text = outcome.refused or outcome.broken or "; ".join(outcome.warnings)
+        self.repair_logged = bool(REPAIR_MESSAGES & set(outcome.warnings))
         if outcome.broken:
             self.verdict = BROKEN
         elif outcome.refused:
@@ -146,47 +146,47 @@ class Case:
         elif outcome.dump == wanted:
             self.verdict = CLEAN
         elif path.startswith(WAL):
-            self.verdict = self._of_log(outcome, wanted)
-        elif self._excused(wanted, files, path, whole):
+            self.verdict = self._classify_wal(outcome, wanted)
+        elif self._only_unprotected_bytes_matter(wanted, files, path, intact):
             self.verdict = UNPROTECTED
-            self.hashed = key_rows(outcome.dump) != key_rows(wanted)
-            if self.hashed:
+            self.hash_differs = key_rows(outcome.dump) != key_rows(wanted)
+            if self.hash_differs:
                 assert _hash_of(outcome.dump) != _hash_of(wanted)
         else:
             self.verdict = SILENT
 
-    def _of_log(self, outcome: Outcome, wanted: Dump) -> str:
-        """A shorter log must show an earlier state, and only what a crash can leave may be taken for an end."""
+    def _classify_wal(self, outcome: Outcome, wanted: Dump) -> str:
+        """Classify a start with a corrupt WAL. Only its tail may be lost, by truncation or by a logged repair."""
         rows, all_rows = key_rows(outcome.dump), key_rows(wanted)
-        lost = self.damage is truncate or bool(SAID & set(outcome.notes))
+        lost = self.corruption is truncate or bool(REPAIR_MESSAGES & set(outcome.warnings))
         return SHORTENED if lost and rows == all_rows[: len(rows)] else SILENT
 
-    def _excused(self, wanted: Dump, files: Files, path: str, whole: bytes) -> bool:
-        """Tell whether the damage to unprotected bytes alone accounts for what is different."""
-        if self.damage is not flip:
+    def _only_unprotected_bytes_matter(self, wanted: Dump, files: Files, path: str, intact: bytes) -> bool:
+        """Return whether the flipped bits in unprotected bytes alone explain the difference in the data."""
+        if self.corruption is not flip:
             return False
-        free = unprotected(whole)
+        unchecked = unprotected(intact)
         rest = bytearray(files[path])
         touched = False
-        for at, (new, old) in enumerate(zip(files[path], whole, strict=True)):
-            if new != old and at in free:
+        for at, (new, old) in enumerate(zip(files[path], intact, strict=True)):
+            if new != old and at in unchecked:
                 rest[at] = old
                 touched = True
         if not touched:
             return False
-        if bytes(rest) == whole:
+        if bytes(rest) == intact:
             return True
         without = start({**files, path: bytes(rest)})
         return bool(without.refused) or without.dump == wanted
 
     def _snapshot(self) -> None:
-        whole = snapshot_file()
+        intact = snapshot_file()
         signed = self.target == "snapshot"
         if not signed:
-            whole = whole[:-32]
-        damaged = self.damage(self.rng, whole, PAGE)
-        wanted = _restored(whole, signed)
-        outcome = _restored(damaged, signed)
+            intact = intact[:-32]
+        corrupted = self.corruption(self.rng, intact, PAGE)
+        wanted = _restored(intact, signed)
+        outcome = _restored(corrupted, signed)
         self.text = outcome.refused or outcome.broken
         if outcome.broken:
             self.verdict = BROKEN
@@ -194,27 +194,27 @@ class Case:
             self.verdict = REFUSED
         elif outcome.dump == wanted.dump:
             self.verdict = CLEAN
-        elif signed or self.damage is not flip or not _only_unprotected(damaged, whole):
+        elif signed or self.corruption is not flip or not _only_unprotected(corrupted, intact):
             self.verdict = SILENT
         else:
             self.verdict = UNPROTECTED
-            self.hashed = key_rows(outcome.dump) != key_rows(wanted.dump)
+            self.hash_differs = key_rows(outcome.dump) != key_rows(wanted.dump)
 
 
-def _only_unprotected(damaged: bytes, whole: bytes) -> bool:
-    free = unprotected(whole)
-    return any(at in free for at, (new, old) in enumerate(zip(damaged, whole, strict=True)) if new != old)
+def _only_unprotected(corrupted: bytes, intact: bytes) -> bool:
+    unchecked = unprotected(intact)
+    return any(at in unchecked for at, (new, old) in enumerate(zip(corrupted, intact, strict=True)) if new != old)
 
 
-_kept: dict[bool, Outcome] = {}
+_intact_outcomes: dict[bool, Outcome] = {}
 
 
 def _restored(content: bytes, signed: bool) -> Outcome:
-    """Restore a snapshot file and start on what comes of it."""
+    """Restore a snapshot file, and start a member on the restored directory."""
     original = snapshot_file()
-    undamaged = content == (original if signed else original[:-32])
-    if undamaged and signed in _kept:
-        return _kept[signed]
+    is_intact = content == (original if signed else original[:-32])
+    if is_intact and signed in _intact_outcomes:
+        return _intact_outcomes[signed]
     disk = MemoryDisk({"snap.db": content})
     url = "http://127.0.0.1:2380"
     options = RestoreOptions("snap.db", "m1", "d", "", f"m1={url}", peer_urls=[url], skip_hash_check=not signed)
@@ -225,8 +225,8 @@ def _restored(content: bytes, signed: bool) -> Outcome:
     except Exception as error:
         return Outcome(broken=f"{type(error).__name__}: {error}")
     outcome = start({name: data for name, data in disk.contents().items() if name.startswith("d/")})
-    if undamaged:
-        _kept[signed] = outcome
+    if is_intact:
+        _intact_outcomes[signed] = outcome
     return outcome
 
 
@@ -236,15 +236,15 @@ def _hash_of(dump: Dump) -> int:
 
 
 def run(cases: int, seed: int, report: Callable[[Case, int], None]) -> dict[str, Counter[str]]:
-    """Run so many cases, spread over all targets; return verdicts by target and damage."""
+    """Run `cases` cases over all targets, and return the verdict counts by target and kind of corruption."""
     found: dict[str, Counter[str]] = {}
     for number in range(cases):
         case = Case(seed + number, TARGETS[number % len(TARGETS)]).run()
         counts = found.setdefault(case.name, Counter())
         counts[case.verdict] += 1
-        if case.hashed:
+        if case.hash_differs:
             counts["hash diff"] += 1
-        if case.verdict == SHORTENED and case.said:
+        if case.verdict == SHORTENED and case.repair_logged:
             counts["logged"] += 1
         report(case, seed + number)
     return found
@@ -254,7 +254,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--cases", type=int, default=5000, help="number of cases")
     parser.add_argument("--seed", type=int, default=1, help="seed of the first case")
-    given = parser.parse_args()
+    options = parser.parse_args()
     bad = 0
     begun = time.monotonic()
 
@@ -264,7 +264,7 @@ def main() -> None:
             bad += 1
             print(f"{case.verdict}: seed {seed}, {case.name}: {case.text}", flush=True)
 
-    found = run(given.cases, given.seed, report)
+    found = run(options.cases, options.seed, report)
     columns = (REFUSED, CLEAN, SHORTENED, "logged", UNPROTECTED, "hash diff", *BAD)
     print(f"{'file and corruption':26}" + "".join([f"{column:>12}" for column in columns]))
     total: Counter[str] = Counter()
@@ -272,7 +272,7 @@ def main() -> None:
         total += found[name]
         print(f"{name:26}" + "".join([f"{found[name][column]:12}" for column in columns]))
     print(f"{'total':26}" + "".join([f"{total[column]:12}" for column in columns]))
-    print(f"{given.cases} cases in {time.monotonic() - begun:.0f} s, {bad} failed")
+    print(f"{options.cases} cases in {time.monotonic() - begun:.0f} s, {bad} failed")
     sys.exit(1 if bad else 0)
 
 

@@ -5,22 +5,22 @@ from __future__ import annotations
 import pytest
 
 from tests.e2e.corruption.cases import BAD, CLEAN, REFUSED, SHORTENED, TARGETS, UNPROTECTED, Case, run
-from tests.e2e.corruption.world import base, healthy, start
+from tests.e2e.corruption.directories import base, intact_dump, start
 
-CASES = 60  # a seed
+CASES = 60  # corruption cases for each seed
 KINDS = ("young", "old", "received", "upstream")
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_what_is_not_damaged_starts(kind: str) -> None:
+def test_member_starts_on_intact_data_directory(kind: str) -> None:
     outcome = start(base(kind))
-    assert outcome.dump == healthy(kind)
+    assert outcome.dump == intact_dump(kind)
     assert len(outcome.dump["live"]) > 20
 
 
 @pytest.mark.parametrize("seed", range(1, 7))
-def test_damage_never_yields_silent_wrong_data(seed: int) -> None:
+def test_file_corruption_never_silently_yields_wrong_data(seed: int) -> None:
     bad: list[str] = []
     seen: set[str] = set()
 

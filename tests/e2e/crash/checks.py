@@ -14,21 +14,21 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event
 from tests.e2e.crash.fleet import RECOVERY_S, Fleet
 from tests.e2e.crash.history import History
-from tests.e2e.crash.writers import Client, passing
+from tests.e2e.crash.writers import Client, is_transient
 from tests.support.oracle import Member
 
-ANSWER_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 CONFIGURATION = re.compile(r"switched to configuration ([^\"]*)")
 
 
 def check(fleet: Fleet, history: History) -> None:
-    """Check all, and take the writers' record into the history; nobody writes meanwhile."""
+    """Check all invariants, and add the writers' record to the history. The writers must be stopped."""
     fleet.leader()
     revision = common_revision(fleet)
     assert revision >= fleet.record.revision, f"at revision {revision}, and {fleet.record.revision} was acknowledged"
     fleet.check_running()
     check_membership(fleet)
-    history.learn(fleet.record)
+    history.add_record(fleet.record)
     check_history(fleet, history, revision)
     for member in fleet.members:
         check_state(member, history)
@@ -36,7 +36,7 @@ def check(fleet: Fleet, history: History) -> None:
 
 
 def common_revision(fleet: Fleet) -> int:
-    """Return the revision of all members, once requests that were still under way are applied."""
+    """Wait until all members have applied the requests in flight, and return their common revision."""
     deadline = time.monotonic() + RECOVERY_S
     while True:
         revisions = {member.name: read_index(fleet, member) for member in fleet.members}
@@ -47,28 +47,28 @@ def common_revision(fleet: Fleet) -> int:
 
 
 def read_index(fleet: Fleet, member: Member) -> int:
-    """Wait until a member answers a linearizable read; return its revision."""
+    """Wait until a member serves a linearizable read, and return the revision of the response."""
     deadline = time.monotonic() + RECOVERY_S
     refusal = None
     while time.monotonic() < deadline:
         fleet.check_running()
         try:
             with Client(member.endpoint) as client:
-                answer = client.call("KV/Range", pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True))
-                return int(answer.header.revision)
+                response = client.call("KV/Range", pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True))
+                return int(response.header.revision)
         except grpc.RpcError as error:
-            if not passing(error):
+            if not is_transient(error):
                 raise
             refusal = error.details()
         time.sleep(0.05)
-    raise AssertionError(f"{member.name} answers no reads: {refusal}: {member.log_tail()}")
+    raise AssertionError(f"{member.name} serves no reads: {refusal}: {member.log_tail()}")
 
 
 def check_membership(fleet: Fleet) -> None:
-    """Each member's list, and the configuration by which its raft counts, are what was done to the cluster."""
+    """Check that each member's member list and Raft configuration reflect all membership changes."""
     wanted = {(fleet.ids[member.name], member.peer_url, False) for member in fleet.members}
     ids = sorted(fleet.ids[member.name] for member in fleet.members)
-    # Raft of etcd 3.7 writes ids in hexadecimal, that of 3.6 did not.
+    # etcd 3.7 logs Raft IDs in hexadecimal, and etcd 3.6 in decimal.
     configurations = [f"voters=({' '.join(format(one, base) for one in ids)})" for base in "dx"]
     for member in fleet.members:
         with Client(member.endpoint) as client:
@@ -80,27 +80,27 @@ def check_membership(fleet: Fleet) -> None:
 
 
 def check_history(fleet: Fleet, history: History, revision: int) -> None:
-    """Each member's watch replays the same changes, among them all that was acknowledged, in order."""
+    """Check that a watch on each member returns the same events, including every acknowledged write in order."""
     first = history.revision + 1
     if revision < first:
         return
     replays = [list(replay(member, first, revision)) for member in fleet.members]
     for member, events in zip(fleet.members, replays, strict=True):
-        assert events == replays[0], f"{member.name} and {fleet.members[0].name} replay other changes"
+        assert events == replays[0], f"{member.name} and {fleet.members[0].name} return different events"
     history.replay(replays[0], revision)
 
 
 def replay(member: Member, first: int, last: int) -> Iterator[Event]:
-    """Yield the events of these revisions, from a watch."""
-    over = threading.Event()
+    """Yield the events of revisions `first` to `last` from a watch."""
+    finished = threading.Event()
     create = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=first)
 
     def requests() -> Iterator[pb.WatchRequest]:
         yield pb.WatchRequest(create_request=create)
-        over.wait()
+        finished.wait()
 
     with Client(member.endpoint) as client:
-        call = client.stream("Watch/Watch", requests(), ANSWER_S)
+        call = client.stream("Watch/Watch", requests(), RESPONSE_TIMEOUT_S)
         try:
             at = 0
             while at < last:
@@ -111,28 +111,30 @@ def replay(member: Member, first: int, last: int) -> Iterator[Event]:
                     if at <= last:
                         yield event
         finally:
-            over.set()
+            finished.set()
             call.cancel()
 
 
 def check_state(member: Member, history: History) -> None:
-    """The member's own data are what the history adds up to, and it has all leases."""
+    """Check that the member's keys equal the result of replaying the history, and that no lease is lost."""
     with Client(member.endpoint) as client:
         request = pb.RangeRequest(key=b"\0", range_end=b"\0", revision=history.revision, serializable=True)
-        found = {kv.key: kv for kv in client.call("KV/Range", request, ANSWER_S).kvs}
+        found = {kv.key: kv for kv in client.call("KV/Range", request, RESPONSE_TIMEOUT_S).kvs}
         for key in found.keys() | history.state.keys():
             assert found.get(key) == history.state.get(key), (
                 f"{member.name} has {found.get(key)}, its history {history.state.get(key)}"
             )
-        leases = {lease.ID for lease in client.call("Lease/LeaseLeases", pb.LeaseLeasesRequest(), ANSWER_S).leases}
+        leases = {
+            lease.ID for lease in client.call("Lease/LeaseLeases", pb.LeaseLeasesRequest(), RESPONSE_TIMEOUT_S).leases
+        }
         assert history.leases <= leases, f"{member.name} has lost leases: {history.leases - leases}"
 
 
 def check_hashes(fleet: Fleet, revision: int) -> None:
-    """All members have the same data at the same revision."""
+    """Check that all members have the same HashKV at `revision`."""
     hashes = {}
     for member in fleet.members:
         with Client(member.endpoint) as client:
-            answer = client.call("Maintenance/HashKV", pb.HashKVRequest(revision=revision), ANSWER_S)
-        hashes[member.name] = (answer.compact_revision, answer.hash)
+            response = client.call("Maintenance/HashKV", pb.HashKVRequest(revision=revision), RESPONSE_TIMEOUT_S)
+        hashes[member.name] = (response.compact_revision, response.hash)
     assert len(set(hashes.values())) == 1, f"at revision {revision} the members differ: {hashes}"

@@ -19,7 +19,7 @@ STOPPED = (0, -signal.SIGTERM, 128 + signal.SIGTERM)
 
 
 def follower_and_others(fleet: Fleet) -> tuple[Member, list[Member]]:
-    """Return any member that does not lead, and all but that."""
+    """Return a random follower, and the list of all other members."""
     leader = fleet.leader()
     chosen = fleet.rng.choice([member for member in fleet.members if member is not leader])
     return chosen, [member for member in fleet.members if member is not chosen]
@@ -27,7 +27,7 @@ def follower_and_others(fleet: Fleet) -> tuple[Member, list[Member]]:
 
 @contextmanager
 def frozen(member: Member) -> Iterator[None]:
-    """Hold a member's process for the length of a with block."""
+    """Pause a member with SIGSTOP for the duration of a `with` block."""
     process = member.process
     assert process is not None
     process.send_signal(signal.SIGSTOP)
@@ -38,125 +38,125 @@ def frozen(member: Member) -> Iterator[None]:
 
 
 def kill_one(fleet: Fleet) -> None:
-    """SIGKILL any member."""
+    """Kill a random member, and restart it."""
     member = fleet.rng.choice(fleet.members)
     member.kill()
     fleet.pause(1)
-    fleet.revive([member])
+    fleet.start_members([member])
 
 
 def kill_the_leader(fleet: Fleet) -> None:
-    """SIGKILL who leads, and start it again before or after the others have elected another one."""
+    """Kill the leader, and restart it either before or after a new leader is elected."""
     leader = fleet.leader()
     leader.kill()
     fleet.pause(3)
-    fleet.revive([leader])
+    fleet.start_members([leader])
 
 
 def kill_all(fleet: Fleet) -> None:
-    """SIGKILL every member, as when the power fails, and start them in another order."""
+    """Kill every member, as in a power failure, and restart them in random order."""
     for member in fleet.members:
         member.kill()
-    fleet.revive(fleet.rng.sample(fleet.members, len(fleet.members)))
+    fleet.start_members(fleet.rng.sample(fleet.members, len(fleet.members)))
 
 
 def kill_while_starting(fleet: Fleet) -> None:
-    """SIGKILL a member, and again while it starts."""
+    """Kill a member, and kill it again while it restarts."""
     member = fleet.rng.choice(fleet.members)
     for _ in range(3):
         member.kill()
-        fleet.revive([member])
+        fleet.start_members([member])
         fleet.pause(1)
 
 
 def stop_the_leader(fleet: Fleet) -> None:
-    """SIGTERM who leads: it hands over before it ends."""
+    """Stop the leader with SIGTERM, which makes it transfer leadership, and restart it."""
     leader = fleet.leader()
     status = leader.stop()
-    assert status in STOPPED, f"{leader.name} ended with {status}: {leader.log_tail()}"
+    assert status in STOPPED, f"{leader.name} exited with {status}: {leader.log_tail()}"
     fleet.pause(1)
-    fleet.revive([leader])
+    fleet.start_members([leader])
 
 
-def leave_one_behind(fleet: Fleet) -> None:
-    """Keep a member down until the others' logs have been cut, so that it needs a snapshot; kill it once more."""
-    behind, others = follower_and_others(fleet)
-    behind.kill()
+def lag_one_follower(fleet: Fleet) -> None:
+    """Keep a follower down until it needs a snapshot. Restart it, and kill it again while it catches up."""
+    lagging, others = follower_and_others(fleet)
+    lagging.kill()
     fleet.write(others, 100)
-    fleet.revive([behind])
+    fleet.start_members([lagging])
     fleet.pause(2)
-    behind.kill()
-    fleet.revive([behind])
+    lagging.kill()
+    fleet.start_members([lagging])
 
 
 def freeze_one(fleet: Fleet) -> None:
-    """Let a member stand still, as on a machine that swaps or moves, perhaps the leader."""
+    """Pause a random member, as swapping or a VM migration would."""
     with frozen(fleet.rng.choice(fleet.members)):
         fleet.pause(4)
 
 
-def cut_one_off(fleet: Fleet) -> None:
-    """Let nothing through between a member and the others, perhaps the leader; clients still reach it."""
+def partition_one(fleet: Fleet) -> None:
+    """Partition a random member from its peers. Clients can still reach it."""
     fleet.network.cut_off([fleet.rng.choice(fleet.members)])
     fleet.pause(4)
     fleet.network.heal()
 
 
-def deafen_one(fleet: Fleet) -> None:
-    """Let a follower hear nothing while its requests still arrive, kill the others, and let one bring it up to date."""
-    deaf, others = follower_and_others(fleet)
-    fleet.network.deafen([deaf])
+def block_inbound_of_one(fleet: Fleet) -> None:
+    """Block Raft messages to a follower, kill the other members, and restart just enough of them for quorum."""
+    blocked, others = follower_and_others(fleet)
+    fleet.network.block_inbound([blocked])
     fleet.write(others, 20)
-    with Load([fleet.writer([deaf]) for _ in range(3)]):
+    with Load([fleet.writer([blocked]) for _ in range(3)]):
         fleet.pause(0.5)
         for member in others:
             member.kill()
-        fleet.network.lose()
+        fleet.network.heal_and_discard()
         quorum = len(fleet.members) // 2
-        fleet.revive(others[:quorum])
+        fleet.start_members(others[:quorum])
         fleet.pause(4)
-    fleet.revive(others[quorum:])
+    fleet.start_members(others[quorum:])
 
 
 def add_one(fleet: Fleet) -> None:
     """Add a voter."""
-    fleet.revive([fleet.add()])
+    fleet.start_members([fleet.add()])
 
 
 def promote_a_learner(fleet: Fleet) -> None:
-    """Add a learner and make a voter of it."""
+    """Add a learner, and promote it."""
     member = fleet.add(learner=True)
-    fleet.revive([member])
+    fleet.start_members([member])
     fleet.promote(member)
 
 
 def remove_one(fleet: Fleet) -> None:
-    """Remove any member, perhaps the leader."""
+    """Remove a random member, which may be the leader."""
     member = fleet.rng.choice(fleet.members)
     fleet.remove(member)
-    fleet.see_off(member)
+    fleet.wait_for_exit(member)
 
 
 def replace_at_once(fleet: Fleet) -> None:
-    """Remove a healthy member and at once add a new one at its peer URL, where the old one still answers."""
+    """Remove a healthy member, and add a new member with the same peer URL while the old process still runs."""
     old = fleet.rng.choice(fleet.members)
     fleet.remove(old)
     new = fleet.add(old)
-    fleet.see_off(old)
-    fleet.revive([new])
+    fleet.wait_for_exit(old)
+    fleet.start_members([new])
 
 
-def replace_the_dead(fleet: Fleet) -> None:
-    """Replace a member that has lost its disk, at its peer URL."""
+def replace_dead_member(fleet: Fleet) -> None:
+    """Replace a member that has lost its disk by a new member with the same peer URL."""
     old = fleet.rng.choice(fleet.members)
     old.kill()
     fleet.remove(old)
-    fleet.see_off(old)
-    fleet.revive([fleet.add(old)])
+    fleet.wait_for_exit(old)
+    fleet.start_members([fleet.add(old)])
 
 
 def shrink_to_one(fleet: Fleet) -> None:
-    """Remove all members but one, kill that one, and add as many again."""
+    """Remove all members but one, kill and restart that member, and grow the cluster to its former size."""
     count = len(fleet.members)
     while len(fleet.members) > 1:
         remove_one(fleet)
@@ -169,13 +169,14 @@ def shrink_to_one(fleet: Fleet) -> None:
 
 @dataclass(frozen=True)
 class Disturbance:
-    """`least`: the members that it needs; `growth`: how many more there are then; `quiet`: how often nobody writes.
+    """A fault or an operation, and the conditions for using it in a plan.
 
-    A cluster at rest is another case than a busy one: what was committed last is known to few files yet.
+    `growth` is the change in cluster size. `quiet` is the probability that the step runs without writes. An idle
+    cluster is a separate case, because its latest commit index may not be on disk yet.
     """
 
     act: Callable[[Fleet], None]
-    least: int = 1
+    min_members: int = 1
     growth: int = 0
     quiet: float = 0.25
 
@@ -190,14 +191,14 @@ DISTURBANCES = (
     Disturbance(kill_all),
     Disturbance(kill_while_starting),
     Disturbance(stop_the_leader),
-    Disturbance(leave_one_behind, least=3),
+    Disturbance(lag_one_follower, min_members=3),
     Disturbance(freeze_one),
-    Disturbance(cut_one_off, least=3),
-    Disturbance(deafen_one, least=3, quiet=1),
+    Disturbance(partition_one, min_members=3),
+    Disturbance(block_inbound_of_one, min_members=3, quiet=1),
     Disturbance(add_one, growth=1),
     Disturbance(promote_a_learner, growth=1),
-    Disturbance(remove_one, least=2, growth=-1),
-    Disturbance(replace_at_once, least=3),
-    Disturbance(replace_the_dead, least=3),
-    Disturbance(shrink_to_one, least=2, quiet=0.75),
+    Disturbance(remove_one, min_members=2, growth=-1),
+    Disturbance(replace_at_once, min_members=3),
+    Disturbance(replace_dead_member, min_members=3),
+    Disturbance(shrink_to_one, min_members=2, quiet=0.75),
 )

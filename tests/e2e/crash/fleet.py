@@ -20,13 +20,13 @@ from tests.support.waiting import until
 
 ELECTION_S = 1.0
 RECOVERY_S = 30 * ELECTION_S
-"""Within this there is a leader that all know, whatever was done; generous, for machines that do other work, too."""
+"""The time limit for electing a leader after any disturbance. It is generous, because the machine may be busy."""
 SNAPSHOT_COUNTS = (3, 10, 30, 200, 5000)
 CATCHUP_ENTRIES = (1, 10, 100)
 
 
 class Fleet(CuttableCluster):
-    """A cluster whose members start with other settings each time; `members` and `ids` say who belongs to it."""
+    """A cluster whose members get random snapshot settings at each start. `ids` has the current members' IDs."""
 
     def __init__(self, kind: str, count: int, rng: random.Random) -> None:
         super().__init__([kind] * count)
@@ -38,9 +38,9 @@ class Fleet(CuttableCluster):
         self.record = Record()
         self._writers = 0
 
-    def begin(self) -> None:
-        """Start all members of a new cluster and learn their ids."""
-        self.revive(self.members)
+    def bootstrap(self) -> None:
+        """Start all members of a new cluster, and record their IDs."""
+        self.start_members(self.members)
         self.leader()
         with Client(self.members[0].endpoint) as client:
             listed = client.call("Cluster/MemberList", pb.MemberListRequest()).members
@@ -48,24 +48,24 @@ class Fleet(CuttableCluster):
             self.ids[member.name] = next(entry.ID for entry in listed if member.peer_url in entry.peerURLs)
 
     def close(self) -> None:
-        """End all processes and remove their folders."""
+        """Kill all members, and remove their directories."""
         super().close()
         for member in self.removed:
             member.close()
 
     def halt(self) -> None:
-        """End all processes and leave their folders."""
+        """Kill all members, but keep their directories."""
         for member in (*self.members, *self.removed):
             member.kill()
 
     def endpoints(self) -> list[str]:
-        """Return where clients may turn to."""
+        """Return the client endpoints of the current members."""
         return [member.endpoint for member in self.members]
 
-    # -- Processes
+    # -- Starting and checking member processes
 
-    def revive(self, members: Iterable[Member]) -> None:
-        """Start these, each with limits for its log that are drawn anew, and do not wait for them."""
+    def start_members(self, members: Iterable[Member]) -> None:
+        """Start members with new random snapshot settings, without waiting until they are ready."""
         for member in members:
             member.flags = ["--strict-reconfig-check=false"]
             if member.kind == self.kind:
@@ -78,42 +78,42 @@ class Fleet(CuttableCluster):
         time.sleep(longest_s * self.rng.random())
 
     def check_running(self) -> None:
-        """Nobody has ended who was not removed."""
+        """Assert that no current member has exited unexpectedly."""
         for member in self.running():
             assert member.process is not None
             status = member.process.poll()
-            assert status is None, f"{member.name} has ended with {status}: {member.log_tail()}"
+            assert status is None, f"{member.name} has exited with {status}: {member.log_tail()}"
 
     def status(self, member: Member) -> dict[str, Any]:
-        """Return who leads, as this member sees it."""
+        """Return the member's own ID and the leader ID that it reports."""
         self.check_running()
         try:
             with Client(member.endpoint) as client:
-                answer = client.call("Maintenance/Status", pb.StatusRequest())
+                response = client.call("Maintenance/Status", pb.StatusRequest())
         except grpc.RpcError as error:
             raise CommandError(str(error)) from None
-        return {"leader": answer.leader, "header": {"member_id": answer.header.member_id}}
+        return {"leader": response.leader, "header": {"member_id": response.header.member_id}}
 
     def leader(self, timeout: float = RECOVERY_S) -> Member:
-        """Return the member that leads, once all agree on it."""
+        """Wait until all running members report the same leader, and return that member."""
         return super().leader(timeout)
 
     def writer(self, members: list[Member], limit: int = sys.maxsize) -> Writer:
-        """Return one that writes at any of these members, with keys of its own."""
+        """Return a writer that has its own key prefix, and sends its requests to `members`."""
         self._writers += 1
         endpoints = [member.endpoint for member in members]
         name = f"f{self._writers}-"
         return Writer(name, lambda: endpoints, self.record, self.rng.randrange(1 << 32), limit)
 
     def write(self, members: list[Member], count: int) -> None:
-        """Write so many times at these members, one after the other."""
+        """Send `count` random requests to `members`, one at a time."""
         with Load([self.writer(members, count)]) as load:
             load.workers[0].join()
 
-    # -- Membership
+    # -- Membership changes
 
     def add(self, former: Member | None = None, learner: bool = False) -> Member:
-        """Tell the cluster of a new member, at a peer URL of its own or at that of a former one; it is not started."""
+        """Add a member without starting it. If `former` is given, reuse that member's peer URL."""
         member = self._make(self.kind)
         if former is not None:
             member.peer_port, member.peer_listen_port = former.peer_port, former.peer_listen_port
@@ -131,21 +131,23 @@ class Fleet(CuttableCluster):
         return member
 
     def promote(self, member: Member) -> None:
-        """Make a voter of a learner, once it has caught up."""
-        own = self.ids[member.name]
-        voter = pb.MemberPromoteRequest(ID=own)
-        self._change("MemberPromote", voter, lambda listed: any(own == m.ID and not m.isLearner for m in listed))
+        """Promote a learner, and retry until it has caught up."""
+        member_id = self.ids[member.name]
+        voter = pb.MemberPromoteRequest(ID=member_id)
+        self._change("MemberPromote", voter, lambda listed: any(member_id == m.ID and not m.isLearner for m in listed))
 
     def remove(self, member: Member) -> None:
-        """Take a member out of the cluster; its process must find out by itself."""
-        own = self.ids.pop(member.name)
+        """Remove a member from the cluster without stopping its process."""
+        member_id = self.ids.pop(member.name)
         self.members.remove(member)
         self.removed.append(member)
-        self.former.add(own)
-        self._change("MemberRemove", pb.MemberRemoveRequest(ID=own), lambda listed: all(own != m.ID for m in listed))
+        self.former.add(member_id)
+        self._change(
+            "MemberRemove", pb.MemberRemoveRequest(ID=member_id), lambda listed: all(member_id != m.ID for m in listed)
+        )
 
-    def see_off(self, member: Member) -> None:
-        """Wait until a removed member has ended, as one does that knows it."""
+    def wait_for_exit(self, member: Member) -> None:
+        """Wait until a removed member exits, and check that its exit status is 0."""
         process = member.process
         if process is not None:
             until(lambda: process.poll() is not None, RECOVERY_S)
@@ -154,10 +156,10 @@ class Fleet(CuttableCluster):
         member.close()
 
     def _change(self, method: str, request: Any, done: Callable[[list[pb.Member]], bool]) -> None:
-        """Ask one member after the other until a list shows the change: an answer may be lost, or be a refusal for now.
+        """Retry a membership change on each member in turn, until a member list shows the change.
 
-        A member's own list will do, for it has only what is committed; a new member may cost the cluster its quorum
-        until it is started.
+        A response may be lost, or the change may be rejected temporarily. The list is read without quorum, because
+        adding a member can cost the cluster its quorum until that member starts. The list has only committed changes.
         """
         deadline = time.monotonic() + RECOVERY_S
         refusals: set[str] = set()

@@ -1,6 +1,6 @@
 """Disturbs members under load, and checks after each step that no acknowledged write is lost and members agree.
 
-    python -m tests.e2e.crash.harness [--members 3] [--steps 100] [--seed N] [--kind real] [--plan] [--keep]
+    python -m tests.e2e.crash.harness [--members 3] [--steps 100] [--seed N] [--kind upstream] [--plan] [--keep]
 
 The seed determines the plan: a sequence of disturbances, each with its own seed for timing, target members and
 settings. The outcome also depends on the machine, so a failure may take several runs of its seed to reproduce. A plan
@@ -22,7 +22,7 @@ from tests.e2e.crash.checks import check
 from tests.e2e.crash.disturbances import DISTURBANCES, STOPPED, Disturbance
 from tests.e2e.crash.fleet import Fleet
 from tests.e2e.crash.history import History
-from tests.e2e.crash.tools import Operator
+from tests.e2e.crash.maintenance import Operator
 from tests.e2e.crash.writers import Load, Writer
 from tests.support.oracle import KIND_NAMES
 
@@ -42,13 +42,13 @@ class Step:
 
 
 def make_plan(seed: int, members: int, steps: int, only: Sequence[str] = ()) -> Iterator[Step]:
-    """Yield the steps for a cluster of so many members at first: one stays alone, more become up to one more."""
+    """Yield the steps for a cluster of the initial size `members`. It may grow by one, unless that size is 1."""
     rng = random.Random(seed)
     wanted = [one for one in DISTURBANCES if one.name in only or not only]
-    most = members + 1 if members > 1 else 1
+    max_members = members + 1 if members > 1 else 1
     used: Counter[str] = Counter()
     for _ in range(steps):
-        fitting = [one for one in wanted if one.least <= members and 1 <= members + one.growth <= most]
+        fitting = [one for one in wanted if one.min_members <= members and 1 <= members + one.growth <= max_members]
         assert fitting, f"none of these disturbances is for {members} members"
         fewest = min(used[one.name] for one in fitting)
         chosen = rng.choice([one for one in fitting if used[one.name] == fewest])
@@ -58,14 +58,14 @@ def make_plan(seed: int, members: int, steps: int, only: Sequence[str] = ()) -> 
 
 
 class Run:
-    """One cluster and its history."""
+    """The cluster and the verified history of one crash test."""
 
     def __init__(self, kind: str, members: int, seed: int) -> None:
         self.fleet = Fleet(kind, members, random.Random(seed))
         self.history = History()
 
     def disturb(self, number: int, step: Step) -> None:
-        """Do one step, and check."""
+        """Apply one disturbance, and check the invariants."""
         fleet = self.fleet
         fleet.rng = random.Random(step.seed)
         with ExitStack() as stack:
@@ -83,37 +83,37 @@ class Run:
         writers = [Writer(f"w{n}-{number}", fleet.endpoints, fleet.record, seed + n) for n in range(WRITERS)]
         return Load([*writers, Operator(f"operator-{number}", fleet.endpoints, seed, self.history.revision)])
 
-    def hand_over_to_real(self) -> None:
-        """Stop all members; real etcd must find the same in their directories."""
+    def restart_as_upstream(self) -> None:
+        """Restart all members as upstream etcd, and check the invariants again."""
         for member in self.fleet.members:
             assert member.stop() in STOPPED, member.log_tail()
             member.kind = "3.7"
-        self.fleet.revive(self.fleet.members)
+        self.fleet.start_members(self.fleet.members)
         check(self.fleet, self.history)
 
 
 def run(kind: str, members: int, seed: int, plan: Iterable[Step], keep: bool = False) -> Run:
-    """Carry out a plan, telling each step; return what is left of it."""
-    made = Run(kind, members, seed)
+    """Execute a plan, print each step, and return the finished run."""
+    result = Run(kind, members, seed)
     try:
-        made.fleet.begin()
+        result.fleet.bootstrap()
         for number, step in enumerate(plan, 1):
             began = time.monotonic()
             print(f"{number}. {step}", end="", flush=True)
-            made.disturb(number, step)
-            print(f": {len(made.fleet.members)} members, {time.monotonic() - began:.1f} s", flush=True)
-        made.hand_over_to_real()
+            result.disturb(number, step)
+            print(f": {len(result.fleet.members)} members, {time.monotonic() - began:.1f} s", flush=True)
+        result.restart_as_upstream()
     finally:
         if keep:
-            print("\n".join(f"{member.name}: {member.owned}" for member in made.fleet.members))
-            made.fleet.halt()
+            print("\n".join(f"{member.name}: {member.owned}" for member in result.fleet.members))
+            result.fleet.halt()
         else:
-            made.fleet.close()
-    return made
+            result.fleet.close()
+    return result
 
 
 def main() -> int:
-    """Run what the arguments ask for; a failure is a traceback, below the seed and the step."""
+    """Run the crash test from the command line. A failure prints a traceback after the seed and the step."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.e2e.crash.harness",
         description="Inject faults into a cluster under load, and check that no acknowledged write is lost.",
@@ -121,9 +121,7 @@ def main() -> int:
     parser.add_argument("--members", type=int, default=3, help="initial cluster size; a single member never gets peers")
     parser.add_argument("--steps", type=int, default=100, help="number of disturbances")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32), help="default: random")
-    parser.add_argument(
-        "--kind", choices=["quorate", "upstream"], default="quorate", help="ours: Quorate; real: upstream etcd"
-    )
+    parser.add_argument("--kind", choices=["quorate", "upstream"], default="quorate", help="the server to run")
     names = [one.name for one in DISTURBANCES]
     parser.add_argument(
         "--only",
@@ -141,8 +139,8 @@ def main() -> int:
     if options.plan:
         print("\n".join(f"{number}. {step}" for number, step in enumerate(plan, 1)))
         return 0
-    made = run(options.kind, options.members, options.seed, plan, options.keep)
-    print(f"{options.steps} disturbances, {made.history.acknowledged} acknowledged writes and leases, none lost")
+    result = run(options.kind, options.members, options.seed, plan, options.keep)
+    print(f"{options.steps} disturbances, {result.history.acknowledged} acknowledged writes and leases, none lost")
     return 0
 
 

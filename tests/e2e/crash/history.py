@@ -15,23 +15,23 @@ from dataclasses import dataclass, field
 
 from quorate.proto.kv_pb2 import Event, KeyValue
 
-NOTHING = -1
+NOTHING_DELETED = -1
 
 
 @dataclass
 class Write:
-    """One request: a put of `tag` and so many x to all keys, or a deletion without a tag."""
+    """A write request. It puts `tag` and `size` filler bytes to all `keys`, or deletes a key if `tag` is empty."""
 
     keys: tuple[bytes, ...]
     tag: bytes
     size: int
     lease: int
     floor: int
-    """The highest revision that anybody had been told when this was asked for."""
+    """The highest revision that had been acknowledged to any writer when this request was sent."""
     revision: int = 0
-    """As acknowledged; 0 without an answer, NOTHING when there was nothing to delete."""
+    """The revision in the response: 0 if there was no response, or NOTHING_DELETED if the key did not exist."""
     seen: int = 0
-    """Where the history has it."""
+    """The revision at which this write appears in the watch events."""
 
     @property
     def value(self) -> bytes:
@@ -50,21 +50,21 @@ class Read:
 
 @dataclass
 class Record:
-    """What all writers know together; they only append, each to keys of its own."""
+    """The requests and responses of all writers. Writers only append to the lists, and never share keys."""
 
     writes: list[Write] = field(default_factory=list)
     reads: list[Read] = field(default_factory=list)
     leases: list[int] = field(default_factory=list)
     revision: int = 1
-    """The highest that anybody was told."""
+    """The highest revision that has been acknowledged to any writer."""
 
-    def know(self, revision: int) -> None:
-        """Note the revision of an answer."""
+    def note_revision(self, revision: int) -> None:
+        """Record the revision of a response."""
         self.revision = max(self.revision, revision)
 
 
 class History:
-    """The store's history as far as it was checked, and the state that it adds up to."""
+    """The verified part of the store's history, and the key-value state that results from it."""
 
     def __init__(self) -> None:
         self.revision = 1
@@ -73,24 +73,24 @@ class History:
         self.acknowledged = 0
         self._puts: dict[bytes, Write] = {}
         self._deletions: dict[bytes, list[Write]] = {}
-        self._due: list[Write] = []
+        self._unverified: list[Write] = []
         self._reads: list[Read] = []
 
-    def learn(self, record: Record) -> None:
-        """Take over what the writers have noted; they must be at rest."""
+    def add_record(self, record: Record) -> None:
+        """Move the writers' record into this history. The writers must be stopped."""
         for write in record.writes:
             if write.tag:
                 self._puts[write.tag] = write
             else:
                 self._deletions.setdefault(write.keys[0], []).append(write)
-        self._due += [write for write in record.writes if write.revision > 0]
-        self.acknowledged += len(self._due) + len(record.leases)
+        self._unverified += [write for write in record.writes if write.revision > 0]
+        self.acknowledged += len(self._unverified) + len(record.leases)
         self._reads += record.reads
         self.leases.update(record.leases)
         record.writes, record.reads, record.leases = [], [], []
 
     def replay(self, events: list[Event], revision: int) -> None:
-        """Check all events after `self.revision` and up to `revision`, and go on from there."""
+        """Check and apply all events after `self.revision`, up to and including `revision`."""
         reads = sorted(self._reads, key=lambda read: read.revision, reverse=True)
         for event in events:
             at = event.kv.mod_revision
@@ -98,16 +98,16 @@ class History:
             while reads and reads[-1].revision < at:
                 self._check_read(reads.pop())
             self.revision = at
-            self._take(event)
+            self._apply(event)
         while reads and reads[-1].revision <= revision:
             self._check_read(reads.pop())
         self._reads = reads
         self.revision = revision
-        for write in self._due:
+        for write in self._unverified:
             assert write.seen == write.revision, f"acknowledged, and not in the history: {write}"
-        self._due = []
+        self._unverified = []
 
-    def _take(self, event: Event) -> None:
+    def _apply(self, event: Event) -> None:
         kv = event.kv
         before = self.state.get(kv.key)
         if event.type == Event.DELETE:
@@ -116,7 +116,7 @@ class History:
             del self.state[kv.key]
         else:
             found = self._puts.get(kv.value.split(b" ", 1)[0])
-            assert found is not None, f"a value from nowhere: {kv}"
+            assert found is not None, f"a value that was never written: {kv}"
             write = found
             assert kv.key in write.keys, f"{kv} is not {write}"
             assert (kv.value, kv.lease) == (write.value, write.lease), f"{kv} is not {write}"
@@ -129,13 +129,13 @@ class History:
         write.seen = kv.mod_revision
 
     def _deletion(self, kv: KeyValue) -> Write:
-        """Return the request for a deletion: the one that was told this revision, or one without an answer."""
-        asked = self._deletions.get(kv.key, [])
+        """Return the request that caused a delete event: one acknowledged at that revision, or one with no response."""
+        candidates = self._deletions.get(kv.key, [])
         for revision in (kv.mod_revision, 0):
-            for write in asked:
+            for write in candidates:
                 if write.revision == revision and not write.seen:
                     return write
-        raise AssertionError(f"{kv.key!r} was deleted at {kv.mod_revision}, which nobody asked for: {asked}")
+        raise AssertionError(f"{kv.key!r} was deleted at {kv.mod_revision}, without a delete request: {candidates}")
 
     def _check_read(self, read: Read) -> None:
         assert read.revision >= read.floor, f"a stale read: {read}"

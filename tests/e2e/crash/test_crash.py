@@ -9,12 +9,12 @@ from tests.e2e.crash.disturbances import DISTURBANCES
 from tests.e2e.crash.harness import make_plan, run
 from tests.e2e.crash.history import History, Read, Record, Write
 
-SHORT = (
+SHORT_RUN_DISTURBANCES = (
     "kill_the_leader",
     "kill_all",
     "stop_the_leader",
-    "leave_one_behind",
-    "deafen_one",
+    "lag_one_follower",
+    "block_inbound_of_one",
     "promote_a_learner",
     "remove_one",
     "replace_at_once",
@@ -23,26 +23,26 @@ SHORT = (
 
 @pytest.mark.oracle
 @pytest.mark.process
-def test_nothing_acknowledged_is_lost_by_one_member() -> None:
-    made = run("quorate", 1, 1, make_plan(1, 1, 4, ("kill_one", "kill_while_starting")))
-    assert made.history.acknowledged > 100
+def test_single_member_loses_no_acknowledged_write_when_killed() -> None:
+    result = run("quorate", 1, 1, make_plan(1, 1, 4, ("kill_one", "kill_while_starting")))
+    assert result.history.acknowledged > 100
 
 
 @pytest.mark.oracle
 @pytest.mark.process
-def test_nothing_acknowledged_is_lost_by_three_members() -> None:
-    made = run("quorate", 3, 1, make_plan(1, 3, len(SHORT), SHORT))
-    assert made.history.acknowledged > 100
+def test_three_members_lose_no_acknowledged_write_under_faults_and_membership_changes() -> None:
+    result = run("quorate", 3, 1, make_plan(1, 3, len(SHORT_RUN_DISTURBANCES), SHORT_RUN_DISTURBANCES))
+    assert result.history.acknowledged > 100
 
 
-def test_a_seed_is_a_plan_with_every_disturbance_in_it() -> None:
+def test_fault_plan_is_determined_by_seed_and_includes_every_fault() -> None:
     plan = list(make_plan(7, 3, 40))
     assert plan == list(make_plan(7, 3, 40))
     assert plan != list(make_plan(8, 3, 40))
     assert len({step.disturbance.name for step in plan}) == len(DISTURBANCES)
 
 
-# -- The history's checks
+# -- Tests of the history checker
 
 
 def put(key: bytes, tag: bytes, revision: int, created: int = 0, version: int = 1) -> Event:
@@ -60,10 +60,10 @@ def write(key: bytes, tag: bytes, revision: int, floor: int = 1) -> Write:
     return Write((key,), tag, 0, 0, floor, revision)
 
 
-def judge(writes: list[Write], events: list[Event], reads: list[Read] | None = None) -> str:
-    """Return what the history says of these events up to revision 9; "" when all is well."""
+def find_violation(writes: list[Write], events: list[Event], reads: list[Read] | None = None) -> str:
+    """Check the events up to revision 9, and return the violation, or "" if there is none."""
     history = History()
-    history.learn(Record(writes=writes, reads=reads or []))
+    history.add_record(Record(writes=writes, reads=reads or []))
     try:
         history.replay(events, 9)
     except AssertionError as error:
@@ -71,15 +71,15 @@ def judge(writes: list[Write], events: list[Event], reads: list[Read] | None = N
     return ""
 
 
-A, B, C, GONE = write(b"k", b"a", 2), write(b"k", b"b", 3, 2), write(b"k", b"c", 0, 3), write(b"k", b"", 4, 3)
+A, B, C, DELETION = write(b"k", b"a", 2), write(b"k", b"b", 3, 2), write(b"k", b"c", 0, 3), write(b"k", b"", 4, 3)
 
 
-def again(*writes: Write) -> list[Write]:
+def copies(*writes: Write) -> list[Write]:
     return [Write(one.keys, one.tag, one.size, one.lease, one.floor, one.revision) for one in writes]
 
 
 @pytest.mark.parametrize(
-    ("events", "said"),
+    ("events", "expected"),
     [
         ([put(b"k", b"a", 2), put(b"k", b"b", 3, 2, 2), deleted(b"k", 4)], ""),
         ([put(b"k", b"a", 2), put(b"k", b"b", 3, 2, 2), deleted(b"k", 4), put(b"k", b"c", 7)], ""),
@@ -88,20 +88,20 @@ def again(*writes: Write) -> list[Write]:
         ([put(b"k", b"a", 2), put(b"k", b"b", 4, 2, 2)], "found at 4"),
         ([put(b"k", b"a", 2), put(b"k", b"c", 3, 2, 2)], "before others"),
         ([put(b"k", b"a", 2), put(b"k", b"b", 3, 2, 3)], "follows"),
-        ([put(b"k", b"x", 2)], "from nowhere"),
-        ([put(b"k", b"a", 2), deleted(b"k", 3)], "nobody asked for"),
+        ([put(b"k", b"x", 2)], "never written"),
+        ([put(b"k", b"a", 2), deleted(b"k", 3)], "without a delete request"),
         ([put(b"k", b"b", 3), put(b"k", b"a", 2)], "out of order"),
     ],
 )
-def test_the_history_is_judged(events: list[Event], said: str) -> None:
-    found = judge(again(A, B, C, GONE), events)
-    assert said in found
-    assert bool(said) == bool(found)
+def test_history_checker_detects_lost_duplicate_and_reordered_writes(events: list[Event], expected: str) -> None:
+    found = find_violation(copies(A, B, C, DELETION), events)
+    assert expected in found
+    assert bool(expected) == bool(found)
 
 
-def test_reads_are_judged() -> None:
+def test_history_checker_detects_stale_and_wrong_reads() -> None:
     events = [put(b"k", b"a", 2), put(b"k", b"b", 3, 2, 2), deleted(b"k", 4)]
-    for read, said in (
+    for read, expected in (
         (Read(2, 2, b"k", events[0].kv), ""),
         (Read(3, 2, b"k", events[1].kv), ""),
         (Read(9, 2, b"k", None), ""),
@@ -109,4 +109,4 @@ def test_reads_are_judged() -> None:
         (Read(3, 3, b"k", events[0].kv), "Read("),
         (Read(4, 4, b"k", events[1].kv), "Read("),
     ):
-        assert said in judge(again(A, B, GONE), events, [read])
+        assert expected in find_violation(copies(A, B, DELETION), events, [read])

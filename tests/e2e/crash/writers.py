@@ -12,24 +12,24 @@ from typing import Any
 import grpc
 
 from quorate.proto import rpc_pb2 as pb
-from tests.e2e.crash.history import NOTHING, Read, Record, Write
+from tests.e2e.crash.history import NOTHING_DELETED, Read, Record, Write
 from tests.support import rpc
 
 WRITERS = 6
 KEYS_PER_WRITER = 40
-ANSWER_S = 2.0
-PASSING = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
+RESPONSE_TIMEOUT_S = 2.0
+TRANSIENT_CODES = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 # Clients also reach a learner, which refuses most requests until it has applied its promotion.
-PASSING_TEXTS = ("raft: stopped", "etcdserver: rpc not supported for learner")
+TRANSIENT_TEXTS = ("raft: stopped", "etcdserver: rpc not supported for learner")
 
 
-def passing(error: grpc.RpcError) -> bool:
-    """Tell what members say, or gRPC for them, while they come and go; any other refusal is a fault."""
-    return error.code() in PASSING or error.details() in PASSING_TEXTS
+def is_transient(error: grpc.RpcError) -> bool:
+    """Return whether an error is expected while members stop and start. Any other error fails the test."""
+    return error.code() in TRANSIENT_CODES or error.details() in TRANSIENT_TEXTS
 
 
 class Client(rpc.Client):
-    """One member's services; nothing is repeated."""
+    """A gRPC client of one member, without retries."""
 
     def __init__(self, endpoint: str) -> None:
         options = [
@@ -40,19 +40,19 @@ class Client(rpc.Client):
         ]
         super().__init__(endpoint, options)
 
-    def call(self, method: str, request: Any, timeout: float = ANSWER_S, **how: Any) -> Any:
-        return super().call(method, request, timeout, **how)
+    def call(self, method: str, request: Any, timeout: float = RESPONSE_TIMEOUT_S, **options: Any) -> Any:
+        return super().call(method, request, timeout, **options)
 
     def stream(self, method: str, request: Any, timeout: float) -> Any:
-        """Call a method whose response is a stream; so is the request if it is an iterator."""
+        """Call a server-streaming method, or a bidirectional method if `request` is an iterator."""
         kind = self.channel.stream_stream if isinstance(request, Iterator) else self.channel.unary_stream
         return kind(*rpc.parts(method))(request, timeout=timeout)
 
 
 class Worker(threading.Thread):
-    """Does one thing after the other, `limit` times or until it is told to end.
+    """A thread that calls `step` `limit` times, or until it is stopped.
 
-    It stays at one member, and turns to any after each failure.
+    After each failure, it connects to a random member.
     """
 
     def __init__(self, name: str, endpoints: Callable[[], list[str]], seed: int, limit: int = sys.maxsize) -> None:
@@ -61,41 +61,41 @@ class Worker(threading.Thread):
         self.rng = random.Random(seed)
         self.limit = limit
         self.count = 0
-        self.ended = threading.Event()
+        self.stopped = threading.Event()
         self.failed: Exception | None = None
 
     def run(self) -> None:
-        """Work; only what members say while they come and go is passed over."""
+        """Run the steps. Ignore transient errors, and store any other error in `failed`."""
         try:
-            while self._goes_on():
+            while self._should_continue():
                 try:
                     with Client(self.rng.choice(self.endpoints())) as client:
-                        while self._goes_on():
+                        while self._should_continue():
                             self.count += 1
                             self.step(client)
                 except grpc.RpcError as error:
-                    if not self.passing(error):
+                    if not self.is_transient(error):
                         raise
                     time.sleep(0.02)
         except Exception as error:
             self.failed = error
 
-    def _goes_on(self) -> bool:
-        return self.count < self.limit and not self.ended.is_set()
+    def _should_continue(self) -> bool:
+        return self.count < self.limit and not self.stopped.is_set()
 
-    def passing(self, error: grpc.RpcError) -> bool:
-        """Tell whether a failure is nobody's fault."""
-        return passing(error)
+    def is_transient(self, error: grpc.RpcError) -> bool:
+        """Return whether an error is expected during a disturbance."""
+        return is_transient(error)
 
     def step(self, client: Client) -> None:
-        """Do one thing."""
+        """Perform one operation. Subclasses implement this."""
         raise NotImplementedError
 
 
 class Writer(Worker):
-    """Writes and reads keys of its own, and notes what it is told.
+    """Writes and reads its own keys, and records the responses.
 
-    Its name is unique; what stands before the dash is the prefix of its keys, which are nobody else's meanwhile.
+    Its name is unique. The part before the dash is its key prefix, which no concurrent writer uses.
     """
 
     def __init__(
@@ -105,9 +105,9 @@ class Writer(Worker):
         self.record = record
 
     def step(self, client: Client) -> None:
-        """Write or read one key, or two, or grant a lease; now and then take a breath, so that members can keep up."""
+        """Send a random put, transaction, delete, read or lease grant. Pause sometimes, so that members keep up."""
         if self.rng.random() < 0.05:
-            self.ended.wait(0.1)
+            self.stopped.wait(0.1)
         key = b"%s/%d" % (self.name.split("-")[0].encode(), self.rng.randrange(KEYS_PER_WRITER))
         kind = self.rng.random()
         if kind < 0.6:
@@ -132,28 +132,28 @@ class Writer(Worker):
         write = self._write(keys, tag, self.rng.choice((0, 10, 300, 5000)), lease)
         puts = [pb.PutRequest(key=key, value=write.value, lease=lease) for key in keys]
         if len(puts) == 1:
-            answer = client.call("KV/Put", puts[0])
+            response = client.call("KV/Put", puts[0])
         else:
-            answer = client.call("KV/Txn", pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
-        write.revision = answer.header.revision
-        self.record.know(write.revision)
+            response = client.call("KV/Txn", pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
+        write.revision = response.header.revision
+        self.record.note_revision(write.revision)
 
     def delete(self, client: Client, key: bytes) -> None:
-        """Delete a key, which may not be there."""
+        """Delete a key, which may not exist."""
         write = self._write((key,), b"", 0, 0)
-        answer = client.call("KV/DeleteRange", pb.DeleteRangeRequest(key=key))
-        if answer.deleted:
-            write.revision = answer.header.revision
-            self.record.know(write.revision)
+        response = client.call("KV/DeleteRange", pb.DeleteRangeRequest(key=key))
+        if response.deleted:
+            write.revision = response.header.revision
+            self.record.note_revision(write.revision)
         else:
-            write.revision = NOTHING
+            write.revision = NOTHING_DELETED
 
     def get(self, client: Client, key: bytes) -> None:
         """Read a key, linearizably."""
         floor = self.record.revision
-        answer = client.call("KV/Range", pb.RangeRequest(key=key))
-        found = answer.kvs[0] if answer.kvs else None
-        self.record.reads.append(Read(answer.header.revision, floor, key, found))
+        response = client.call("KV/Range", pb.RangeRequest(key=key))
+        found = response.kvs[0] if response.kvs else None
+        self.record.reads.append(Read(response.header.revision, floor, key, found))
 
     def grant(self, client: Client) -> int:
         """Grant a lease that outlives the run."""
@@ -164,7 +164,7 @@ class Writer(Worker):
 
 
 class Load:
-    """Threads that work for the length of a with block; what made one of them fail is raised at its end."""
+    """Runs workers for the duration of a `with` block, and raises a worker's exception at the end."""
 
     def __init__(self, workers: Sequence[Worker]) -> None:
         self.workers = workers
@@ -176,7 +176,7 @@ class Load:
 
     def __exit__(self, *_: object) -> None:
         for worker in self.workers:
-            worker.ended.set()
+            worker.stopped.set()
         for worker in self.workers:
             worker.join(60)
             assert not worker.is_alive(), f"{worker.name} hangs"

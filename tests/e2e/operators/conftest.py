@@ -13,7 +13,7 @@ from tests.e2e.operators.site import Site
 
 @pytest.fixture(scope="module", params=["quorate", "upstream"])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """A site for the tests of a module, with members of ours, then of the real kind."""
+    """A deployment for the tests of one module, which run once with Quorate and once with upstream members."""
     found = Site(request.param, tmp_path_factory.mktemp(f"site-{request.param}"))
     yield found
     found.close()
@@ -21,22 +21,22 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 
 @pytest.fixture(params=["quorate", "upstream"])
 def tool(request: pytest.FixtureRequest) -> str:
-    """The commands that operators type: ours, or the real ones."""
+    """Whether the test runs Quorate's or upstream's etcdctl and etcdutl."""
     chosen: str = request.param
     return chosen
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Path:
-    """A directory for what a test writes."""
+def output_dir(tmp_path: Path) -> Path:
+    """A directory for the test's output files."""
     return tmp_path
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out what shows only that the notes fit real etcd, unless QUORATE_SLOW=1."""
+    """Deselect the cases that run upstream's tools against upstream's members, unless QUORATE_SLOW=1."""
     if os.environ.get("QUORATE_SLOW") == "1":
         return
-    both_real = [
+    upstream_only = [
         item
         for item in items
         if isinstance(item, pytest.Function)
@@ -44,5 +44,5 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         and item.callspec.params.get("site") == "upstream"
         and item.callspec.params.get("tool") == "upstream"
     ]
-    config.hook.pytest_deselected(items=both_real)
-    items[:] = [item for item in items if item not in both_real]
+    config.hook.pytest_deselected(items=upstream_only)
+    items[:] = [item for item in items if item not in upstream_only]

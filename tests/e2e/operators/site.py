@@ -36,15 +36,15 @@ READY_S = 60
 
 
 @dataclass
-class Typed:
-    """What a script came to."""
+class ScriptResult:
+    """The exit status and output of a shell script."""
 
     code: int
     stdout: str
     stderr: str
 
 
-class Running:
+class MemberProcess:
     """One member that was started with a command line and an environment."""
 
     def __init__(self, command: list[str], env: dict[str, str], folder: Path, health: str) -> None:
@@ -54,7 +54,7 @@ class Running:
         self.health = health
         self.process: subprocess.Popen[bytes] | None = None
 
-    def start(self, extra: list[str] | None = None) -> Running:
+    def start(self, extra: list[str] | None = None) -> MemberProcess:
         """Start the process."""
         env = environment({"PYTHONPATH": quorate_path(), **self.env})
         self.folder.mkdir(exist_ok=True)
@@ -64,8 +64,8 @@ class Running:
             )
         return self
 
-    def wait_ready(self) -> Running:
-        """Wait until the member says that it is healthy."""
+    def wait_ready(self) -> MemberProcess:
+        """Wait until the member reports healthy."""
         deadline = time.monotonic() + READY_S
         while '"health":"true"' not in self.get("/health"):
             assert self.process is not None
@@ -75,7 +75,7 @@ class Running:
         return self
 
     def get(self, path: str) -> str:
-        """Return what the metrics listener answers; nothing while nobody listens."""
+        """GET a path from the metrics listener. Return "" if the connection fails."""
         try:
             with urllib.request.urlopen(self.health + path, timeout=15) as answer:
                 text: str = answer.read().decode()
@@ -103,24 +103,24 @@ class Running:
 
 
 class Site:
-    """One site; `kind` is "upstream" or "quorate", for its members."""
+    """A deployment with its members, certificates and tools. `kind` selects "quorate" or "upstream" members."""
 
     def __init__(self, kind: str, folder: Path) -> None:
         self.kind = kind
         self.folder = folder
         self.pki = folder / "pki"
-        self.members: list[Running] = []
+        self.members: list[MemberProcess] = []
         self._ports: dict[str, int] = {}
         for tool in ("quorate", "upstream"):
-            self._put_tools(tool)
+            self._install_tools(tool)
 
-    def _put_tools(self, tool: str) -> None:
-        place = self.folder / f"bin-{tool}"
-        place.mkdir()
+    def _install_tools(self, tool: str) -> None:
+        bin_dir = self.folder / f"bin-{tool}"
+        bin_dir.mkdir()
         for name, quorate in (("etcdctl", QUORATE_ETCDCTL), ("etcdutl", QUORATE_ETCDUTL)):
             command = list(quorate) if tool == "quorate" else [upstream_release("3.5", name)]
-            self._script(place / name, command)
-        self._script(place / "etcd", self.etcd())
+            self._script(bin_dir / name, command)
+        self._script(bin_dir / "etcd", self.etcd())
 
     def _script(self, path: Path, command: list[str]) -> None:
         words = " ".join(f"'{word}'" for word in command)
@@ -132,12 +132,12 @@ class Site:
         return [upstream_release("3.5", "etcd")] if self.kind == "upstream" else quorate_command()
 
     def certificates(self, layout: str, names: str = "localhost,127.0.0.1") -> Path:
-        """Make the certificates of the site."""
+        """Generate the deployment's certificates in kubeadm's or cfssl's layout."""
         make(parse(["--dir", str(self.pki.parent), "--layout", layout, f"{self.pki.name}={names}"]))
         return self.pki
 
-    def here(self, text: str) -> str:
-        """Replace every address with a port by one on loopback, and the directories of the notes by the site's."""
+    def localize(self, text: str) -> str:
+        """Replace the guides' addresses with loopback addresses, and their certificate paths with temporary ones."""
 
         def replace(found: re.Match[str]) -> str:
             return f"127.0.0.1:{self._ports.setdefault(found[0], free_port())}"
@@ -145,12 +145,13 @@ class Site:
         text = text.replace("/etc/kubernetes/pki/etcd", str(self.pki)).replace("/etc/etcd/ssl", str(self.pki))
         return re.sub(r"\b[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+:[0-9]+", replace, text)
 
-    def member(self, name: str, words: list[str], env: dict[str, str] | None = None) -> Running:
-        """Describe a member by the words and variables of the notes, not started yet."""
+    def member(self, name: str, words: list[str], env: dict[str, str] | None = None) -> MemberProcess:
+        """Create a member from a guide's flags and environment variables, without starting it."""
         folder = self.folder / name
-        command = [self.here(word).replace("/var/lib/etcd", str(folder / "data")) for word in words]
+        command = [self.localize(word).replace("/var/lib/etcd", str(folder / "data")) for word in words]
         settings = {
-            key: self.here(value).replace("/var/lib/etcd", str(folder / "data")) for key, value in (env or {}).items()
+            key: self.localize(value).replace("/var/lib/etcd", str(folder / "data"))
+            for key, value in (env or {}).items()
         }
         health = f"http://127.0.0.1:{free_port()}"
         given = [word for word in command if word.startswith("--listen-metrics-urls=")]
@@ -158,46 +159,46 @@ class Site:
             health = given[0].partition("=")[2]
         else:
             command.append(f"--listen-metrics-urls={health}")
-        found = Running([*self.etcd(), *command], settings, folder, health)
+        found = MemberProcess([*self.etcd(), *command], settings, folder, health)
         self.members.append(found)
         return found
 
     def _environment(self, tool: str) -> dict[str, str]:
         return environment({"PATH": f"{self.folder / f'bin-{tool}'}:{os.environ['PATH']}"})
 
-    def _place(self) -> Path:
+    def _working_dir(self) -> Path:
         return self.pki if self.pki.exists() else self.folder
 
-    def shell(self, tool: str, script: str, stdin: str = "", env: dict[str, str] | None = None) -> Typed:
-        """Run a script as an operator types it."""
+    def shell(self, tool: str, script: str, stdin: str = "", env: dict[str, str] | None = None) -> ScriptResult:
+        """Run a bash script with the tools selected by `tool` on the PATH."""
         done = subprocess.run(
-            ["bash", "-O", "expand_aliases", "-c", self.here(script)],
+            ["bash", "-O", "expand_aliases", "-c", self.localize(script)],
             input=stdin,
             env=self._environment(tool) | (env or {}),
-            cwd=self._place(),
+            cwd=self._working_dir(),
             capture_output=True,
             text=True,
             timeout=90,
             check=False,
         )
-        return Typed(done.returncode, done.stdout, done.stderr)
+        return ScriptResult(done.returncode, done.stdout, done.stderr)
 
-    def typed(self, tool: str, script: str, stdin: str = "", env: dict[str, str] | None = None) -> str:
+    def output_of(self, tool: str, script: str, stdin: str = "", env: dict[str, str] | None = None) -> str:
         """Run a script that must succeed and return its output."""
         done = self.shell(tool, script, stdin, env)
         assert done.code == 0, done.stderr + done.stdout
         return level(done.stdout)
 
-    def prompted(self, tool: str, script: str, answers: list[str]) -> Typed:
-        """Run a script at a terminal and answer its questions, one after another, each when it has been asked."""
+    def prompted(self, tool: str, script: str, answers: list[str]) -> ScriptResult:
+        """Run a script on a terminal, and type one of `answers` at each prompt."""
         terminal, end = pty.openpty()
         process = subprocess.Popen(
-            ["bash", "-c", self.here(script)],
+            ["bash", "-c", self.localize(script)],
             stdin=end,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             env=self._environment(tool),
-            cwd=self._place(),
+            cwd=self._working_dir(),
         )
         os.close(end)
         assert process.stdout is not None
@@ -207,7 +208,7 @@ class Site:
                 seen += _read_to(process.stdout.fileno(), b": ")
                 os.write(terminal, answer.encode() + b"\n")
             seen += process.stdout.read()
-            return Typed(process.wait(30), seen.decode(), "")
+            return ScriptResult(process.wait(30), seen.decode(), "")
         finally:
             process.kill()
             process.wait()
@@ -223,7 +224,7 @@ class Site:
 
 
 def _read_to(descriptor: int, mark: bytes) -> bytes:
-    """Read until what was read ends with the mark, or the other side is gone."""
+    """Read until the data ends with `mark`, or until EOF."""
     seen = b""
     while not seen.endswith(mark):
         ready = select.select([descriptor], [], [], READY_S)[0]

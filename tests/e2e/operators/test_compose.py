@@ -16,7 +16,7 @@ CTL = f"etcdctl --cacert ca.crt --cert peer.crt --key peer.key --endpoints {ENDP
 
 @pytest.fixture(scope="module")
 def nodes(site: Site) -> Site:
-    """Three members over TLS that want to see a certificate."""
+    """Three members that use TLS and require client certificates."""
     site.certificates("kubeadm")
     for name, host in HOSTS.items():
         site.member(
@@ -46,23 +46,23 @@ def nodes(site: Site) -> Site:
     return site
 
 
-def test_the_leader_is_found_by_asking_everyone(nodes: Site, tool: str) -> None:
-    table = nodes.typed(tool, f"export ETCDCTL_API=3\n{CTL} endpoint status --write-out=table")
+def test_endpoint_status_table_shows_exactly_one_leader(nodes: Site, tool: str) -> None:
+    table = nodes.output_of(tool, f"export ETCDCTL_API=3\n{CTL} endpoint status --write-out=table")
     rows = [line.split("|") for line in table.splitlines() if "127.0.0.1" in line]
     assert len(rows) == 3
-    heads = next(line.split("|") for line in table.splitlines() if "ENDPOINT" in line)
-    leading = [name.strip() for name in heads].index("IS LEADER")
-    assert sorted(row[leading].strip() for row in rows) == ["false", "false", "true"]
+    headers = next(line.split("|") for line in table.splitlines() if "ENDPOINT" in line)
+    leader_column = [name.strip() for name in headers].index("IS LEADER")
+    assert sorted(row[leader_column].strip() for row in rows) == ["false", "false", "true"]
 
 
-def test_users_are_asked_for_their_passwords(nodes: Site, tool: str) -> None:
+def test_etcdctl_prompts_for_passwords_and_roles_limit_access(nodes: Site, tool: str) -> None:
     added = nodes.prompted(tool, f"{CTL} user add root", ["secret", "secret"])
     assert added.code == 0
-    asked = "Password of root: \nType password of root again for confirmation: \nUser root created\n"
-    assert added.stdout == asked, added.stdout
-    assert nodes.typed(tool, f"{CTL} user grant-role root root") == "Role root is granted to user root\n"
+    prompts = "Password of root: \nType password of root again for confirmation: \nUser root created\n"
+    assert added.stdout == prompts, added.stdout
+    assert nodes.output_of(tool, f"{CTL} user grant-role root root") == "Role root is granted to user root\n"
     try:
-        assert nodes.typed(tool, f"{CTL} auth enable") == "Authentication Enabled\n"
+        assert nodes.output_of(tool, f"{CTL} auth enable") == "Authentication Enabled\n"
         listed = nodes.prompted(tool, f"{CTL} --user root user list", ["secret"])
         assert (listed.code, listed.stdout) == (0, "Password: \nroot\n")
         refused = nodes.prompted(tool, f"{CTL} --user root user list", ["wrong"])
@@ -70,17 +70,18 @@ def test_users_are_asked_for_their_passwords(nodes: Site, tool: str) -> None:
         text = "etcdserver: authentication failed, invalid user ID or password"
         assert text in refused.stdout, refused.stdout
         root = f"{CTL} --user root:secret"
-        nodes.typed(tool, f"{root} role add app")
-        nodes.typed(tool, f"{root} role grant-permission app --prefix=true readwrite app/")
-        nodes.typed(tool, f"{root} user add someone:pw")
-        nodes.typed(tool, f"{root} user grant-role someone app")
-        assert nodes.typed(tool, f"{CTL} --user someone:pw put app/1 x") == "OK\n"
+        nodes.output_of(tool, f"{root} role add app")
+        nodes.output_of(tool, f"{root} role grant-permission app --prefix=true readwrite app/")
+        nodes.output_of(tool, f"{root} user add someone:pw")
+        nodes.output_of(tool, f"{root} user grant-role someone app")
+        assert nodes.output_of(tool, f"{CTL} --user someone:pw put app/1 x") == "OK\n"
         missing = nodes.shell(tool, f"{CTL} --user someone:pw put other x")
         assert missing.code == 1
         assert "etcdserver: permission denied" in missing.stderr
-        nobody = nodes.shell(tool, f"{CTL} get app/1")
-        assert nobody.code == 1
-        assert "etcdserver: permission denied" in nobody.stderr  # to the user that the certificate names
+        without_user = nodes.shell(tool, f"{CTL} get app/1")
+        assert without_user.code == 1
+        # Without --user, the certificate's common name is the user, who has no permissions.
+        assert "etcdserver: permission denied" in without_user.stderr
     finally:
         nodes.shell(tool, f"{CTL} --user root:secret auth disable")
         nodes.shell(

@@ -44,12 +44,12 @@ STATUS_TABLE = r"""\+-+\+-+\+-+\+-+\+(-+\+)?
 \| +[0-9a-f]{1,8} \| +\d+ \| +\d+ \| +[0-9.]+ [kM]B \|( +3.7.0 \|)?
 \+-+\+-+\+-+\+-+\+(-+\+)?
 """
-"""Ours tells the version, as those of 3.6 and later do."""
+"""Quorate's `snapshot status` has a VERSION column, like that of etcd 3.6 and later."""
 
 
 @pytest.fixture(scope="module")
 def pod(site: Site) -> Site:
-    """The manifest's member, with some of what Kubernetes keeps."""
+    """A member started with the static pod's flags, and filled with a few Kubernetes keys."""
     site.certificates("kubeadm")
     site.member("pod", MANIFEST).start().wait_ready()
     for key in (
@@ -58,106 +58,107 @@ def pod(site: Site) -> Site:
         "deployments/default/web",
         "services/specs/default/kubernetes",
     ):
-        site.typed("upstream", f"{ALIAS}\netl put /registry/{key} 'value of {key}'")
+        site.output_of("upstream", f"{ALIAS}\netl put /registry/{key} 'value of {key}'")
     return site
 
 
-def test_the_liveness_probe(pod: Site) -> None:
+def test_http_liveness_probe_reports_healthy(pod: Site) -> None:
     answer = json.loads(pod.members[0].get("/health"))
     assert answer["health"] == "true"
 
 
 def test_keys_are_listed_and_read(pod: Site, tool: str) -> None:
-    listed = pod.typed(tool, f"{ALIAS}\netl get / --prefix --keys-only").split()
+    listed = pod.output_of(tool, f"{ALIAS}\netl get / --prefix --keys-only").split()
     assert "/registry/services/specs/default/kubernetes" in listed
     assert listed == sorted(listed)
-    read = pod.typed(tool, f"{ALIAS}\netl get /registry/services/specs/default/kubernetes")
+    read = pod.output_of(tool, f"{ALIAS}\netl get /registry/services/specs/default/kubernetes")
     name = "services/specs/default/kubernetes"
     assert read == f"/registry/{name}\nvalue of {name}\n"
 
 
-def test_the_options_that_the_notes_list(pod: Site, tool: str) -> None:
+def test_etcdctl_accepts_and_documents_its_global_flags(pod: Site, tool: str) -> None:
     options = (
         "--command-timeout=5s --debug=false --dial-timeout=2s --hex=false --insecure-discovery=true "
         "--insecure-skip-tls-verify=false --insecure-transport=true --keepalive-time=2s --keepalive-timeout=6s "
         "--write-out=simple --discovery-srv= --discovery-srv-name= --user= --password="
     )
-    assert pod.typed(tool, f"{ALIAS}\netl {options} get /registry/namespaces/kube-system --print-value-only") == (
+    assert pod.output_of(tool, f"{ALIAS}\netl {options} get /registry/namespaces/kube-system --print-value-only") == (
         "value of namespaces/kube-system\n"
     )
-    help_text = pod.typed(tool, "etcdctl -h" if tool == "upstream" else "etcdctl options")  # as 3.7's help says
+    # Etcdctl 3.7 lists its global flags under `etcdctl options`.
+    help_text = pod.output_of(tool, "etcdctl -h" if tool == "upstream" else "etcdctl options")
     for option in options.split():
         assert option.partition("=")[0] in help_text
 
 
-def test_the_exec_probe(pod: Site, tool: str) -> None:
+def test_exec_probe_with_etcdctl_get_succeeds(pod: Site, tool: str) -> None:
     probe = (
         "ETCDCTL_API=3 etcdctl --endpoints=https://127.0.0.1:2379 --cacert=/etc/kubernetes/pki/etcd/ca.crt "
         "--cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt --key=/etc/kubernetes/pki/etcd/healthcheck-client.key "
         "get foo"
     )
-    assert pod.typed(tool, f"/bin/sh -ec '{probe}'") == ""
+    assert pod.output_of(tool, f"/bin/sh -ec '{probe}'") == ""
 
 
-def test_keys_are_looked_at_and_deleted(pod: Site, tool: str) -> None:
+def test_registry_keys_are_read_and_deleted_with_the_peer_certificate(pod: Site, tool: str) -> None:
     where = "export ETCDCTL_API=3 ETCDCTL_ENDPOINTS=https://127.0.0.1:2379"
     ctl = f"{where}\netcdctl --cacert ca.crt --cert peer.crt --key peer.key"
-    assert pod.typed(tool, f"{ctl} get /registry/namespaces --prefix --keys-only").split()[0] == (
+    assert pod.output_of(tool, f"{ctl} get /registry/namespaces --prefix --keys-only").split()[0] == (
         "/registry/namespaces/kube-system"
     )
-    assert pod.typed(tool, f"{ctl} get /registry/deployments --prefix --keys-only") == (
+    assert pod.output_of(tool, f"{ctl} get /registry/deployments --prefix --keys-only") == (
         "/registry/deployments/default/web\n\n"
     )
-    found = json.loads(pod.typed(tool, f'{ctl} --write-out="json" get /registry/namespaces/kube-system'))
+    found = json.loads(pod.output_of(tool, f'{ctl} --write-out="json" get /registry/namespaces/kube-system'))
     assert found["count"] == 1
     assert sorted(found["kvs"][0]) == ["create_revision", "key", "mod_revision", "value", "version"]
-    pod.typed(tool, f"{ctl} put /registry/namespaces/gone x")
-    assert pod.typed(tool, f"{ctl} del /registry/namespaces/gone") == "1\n"
+    pod.output_of(tool, f"{ctl} put /registry/namespaces/gone x")
+    assert pod.output_of(tool, f"{ctl} del /registry/namespaces/gone") == "1\n"
 
 
-def test_a_snapshot_is_saved_and_verified(pod: Site, tool: str, place: Path) -> None:
-    path = place / "snapshot-20200312.db"
+def test_a_snapshot_is_saved_and_verified(pod: Site, tool: str, output_dir: Path) -> None:
+    path = output_dir / "snapshot-20200312.db"
     save = f"ENDPOINT=https://127.0.0.1:2379\nETCDCTL_API=3 etcdctl {TLS} --endpoints $ENDPOINT snapshot save {path}"
-    pod.typed(tool, save)
+    pod.output_of(tool, save)
     assert path.stat().st_size > 4096
-    table = pod.typed(tool, f"export ETCDCTL_API=3\netcdctl --write-out=table snapshot status {path}")
+    table = pod.output_of(tool, f"export ETCDCTL_API=3\netcdctl --write-out=table snapshot status {path}")
     assert re.fullmatch(STATUS_TABLE, table), table
     assert ("VERSION" in table) == (tool == pod.kind == "quorate")
 
 
 @pytest.mark.parametrize("where", ["endpoint", "data-dir"])
-def test_a_snapshot_is_restored(pod: Site, tool: str, where: str, place: Path) -> None:
-    pod.typed(tool, f"{ALIAS}\netl snapshot save {place}/snapshotdb")
-    flags = "--endpoints 10.2.0.9:2379" if where == "endpoint" else f"--data-dir {place}/restored"
-    pod.typed(tool, f"cd {place}\nETCDCTL_API=3 etcdctl {flags} snapshot restore snapshotdb")
-    data = place / ("default.etcd" if where == "endpoint" else "restored")
+def test_a_snapshot_is_restored(pod: Site, tool: str, where: str, output_dir: Path) -> None:
+    pod.output_of(tool, f"{ALIAS}\netl snapshot save {output_dir}/snapshotdb")
+    flags = "--endpoints 10.2.0.9:2379" if where == "endpoint" else f"--data-dir {output_dir}/restored"
+    pod.output_of(tool, f"cd {output_dir}\nETCDCTL_API=3 etcdctl {flags} snapshot restore snapshotdb")
+    data = output_dir / ("default.etcd" if where == "endpoint" else "restored")
     member = pod.member(f"restored-{tool}-{where}", [
         f"--data-dir={data}",
         "--listen-client-urls=http://10.2.0.9:2379", "--advertise-client-urls=http://10.2.0.9:2379",
         "--listen-peer-urls=http://10.2.0.9:2380",
     ]).start().wait_ready()  # fmt: skip
     try:
-        read = pod.typed(tool, "etcdctl --endpoints=http://10.2.0.9:2379 get /registry/namespaces/kube-system")
+        read = pod.output_of(tool, "etcdctl --endpoints=http://10.2.0.9:2379 get /registry/namespaces/kube-system")
         assert read == "/registry/namespaces/kube-system\nvalue of namespaces/kube-system\n"
     finally:
         member.stop()
 
 
-def test_only_who_has_a_certificate_of_the_authority_comes_in(pod: Site, tool: str, place: Path) -> None:
-    make(parse(["--dir", str(place), "--layout", "kubeadm", "strange"]))
+def test_connection_requires_certificates_from_the_trusted_ca(pod: Site, tool: str, output_dir: Path) -> None:
+    make(parse(["--dir", str(output_dir), "--layout", "kubeadm", "foreign"]))
     endpoint = "export ETCDCTL_API=3 ETCDCTL_ENDPOINTS=https://127.0.0.1:2379\n"
-    strange = f"--cert={place}/strange/healthcheck-client.crt --key={place}/strange/healthcheck-client.key"
+    foreign = f"--cert={output_dir}/foreign/healthcheck-client.crt --key={output_dir}/foreign/healthcheck-client.key"
     for flags in (
         "--cacert=ca.crt",
-        f"--cacert=ca.crt {strange}",
-        f"--cacert={place}/strange/ca.crt {TLS.split(' ', 1)[1]}",
+        f"--cacert=ca.crt {foreign}",
+        f"--cacert={output_dir}/foreign/ca.crt {TLS.split(' ', 1)[1]}",
     ):
         done = pod.shell(tool, f"{endpoint}etcdctl --command-timeout=2s --dial-timeout=1s {flags} get /")
         assert done.code == 1, flags
         assert done.stdout == ""
         assert "context deadline exceeded" in done.stderr
     assert "bad certificate" in pod.members[0].log() or "certificate" in pod.members[0].log()
-    listed = pod.typed(
+    listed = pod.output_of(
         tool,
         "ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:2379 --cert=/etc/kubernetes/pki/etcd/server.crt "
         "--key=/etc/kubernetes/pki/etcd/server.key --cacert=/etc/kubernetes/pki/etcd/ca.crt member list",

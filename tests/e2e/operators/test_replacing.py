@@ -8,14 +8,14 @@ import time
 
 import pytest
 
-from tests.e2e.operators.site import Running, Site
+from tests.e2e.operators.site import MemberProcess, Site
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 CLUSTER = "member1=http://10.0.0.1:2380,member2=http://10.0.0.2:2380,member3=http://10.0.0.3:2380"
 
 
-def member(site: Site, number: int, cluster: str) -> Running:
+def member(site: Site, number: int, cluster: str) -> MemberProcess:
     own = f"http://10.0.0.{number}"
     return site.member(
         f"member{number}",
@@ -32,7 +32,7 @@ def member(site: Site, number: int, cluster: str) -> Running:
 
 
 def retried(site: Site, tool: str, script: str) -> str:
-    """Type a command again while the others have not yet noticed that a member is gone."""
+    """Retry a command until it succeeds, because the cluster may reject it shortly after a member fails."""
     for _ in range(60):
         done = site.shell(tool, script)
         if done.code == 0:
@@ -47,7 +47,7 @@ def test_a_failed_member_is_replaced(site: Site, tool: str) -> None:
         each.start()
     for each in members:
         each.wait_ready()
-    site.typed(tool, "etcdctl --endpoints=http://10.0.0.2:2379 put kept value")
+    site.output_of(tool, "etcdctl --endpoints=http://10.0.0.2:2379 put kept value")
     members[0].stop(signal.SIGKILL)
     rest = "--endpoints=http://10.0.0.2:2379,http://10.0.0.3:2379"
     listed = retried(site, tool, f"etcdctl {rest} member list")
@@ -67,13 +67,13 @@ def test_a_failed_member_is_replaced(site: Site, tool: str) -> None:
     new = member(site, 4, cluster)
     new.env["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
     new.start().wait_ready()
-    assert site.typed(tool, "etcdctl --endpoints=http://10.0.0.4:2379 get kept") == "kept\nvalue\n"
+    assert site.output_of(tool, "etcdctl --endpoints=http://10.0.0.4:2379 get kept") == "kept\nvalue\n"
     everyone = "--endpoints=http://10.0.0.2:2379,http://10.0.0.3:2379,http://10.0.0.4:2379"
-    table = site.typed(tool, f"export ETCDCTL_API=3\netcdctl {everyone} endpoint status --write-out=table")
+    table = site.output_of(tool, f"export ETCDCTL_API=3\netcdctl {everyone} endpoint status --write-out=table")
     assert table.count("127.0.0.1") == 3
     for name, each in (("member2", members[1]), ("member3", members[2]), ("member4", new)):
         assert each.stop() in (0, -signal.SIGTERM), name
     site.members.clear()
     site.folder.joinpath("done").touch()
     for number in (1, 2, 3, 4):
-        site.typed("upstream", f"rm -rf {site.folder}/member{number}")
+        site.output_of("upstream", f"rm -rf {site.folder}/member{number}")

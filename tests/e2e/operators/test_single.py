@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 @pytest.fixture(scope="module")
 def member(site: Site) -> Site:
-    """`etcd --listen-client-urls=... --advertise-client-urls=...`; the peers' port alone is not the default one."""
+    """A member with two client URLs and default settings, except for a free peer port."""
     site.member(
         "single",
         [
@@ -23,13 +23,13 @@ def member(site: Site) -> Site:
     return site
 
 
-def test_every_address_serves(member: Site, tool: str) -> None:
-    member.typed(tool, "etcdctl --endpoints=http://10.0.0.1:2379 put a b")
+def test_member_serves_on_every_client_url(member: Site, tool: str) -> None:
+    member.output_of(tool, "etcdctl --endpoints=http://10.0.0.1:2379 put a b")
     for address in ("10.0.0.1:2379", "http://10.0.0.2:2379", "10.0.0.1:2379,10.0.0.2:2379"):
-        assert member.typed(tool, f"etcdctl --endpoints={address} get a") == "a\nb\n"
+        assert member.output_of(tool, f"etcdctl --endpoints={address} get a") == "a\nb\n"
 
 
-def test_the_snapshot_of_a_plain_member(member: Site, tool: str) -> None:
+def test_snapshot_save_and_status_work_without_tls(member: Site, tool: str) -> None:
     script = """
         set -e
         ENDPOINT=10.0.0.1:2379
@@ -38,10 +38,10 @@ def test_the_snapshot_of_a_plain_member(member: Site, tool: str) -> None:
         ETCDCTL_API=3 etcdctl -h > help
         grep -q snapshot help
     """
-    assert "| REVISION | TOTAL KEYS | TOTAL SIZE |" in member.typed(tool, script)
+    assert "| REVISION | TOTAL KEYS | TOTAL SIZE |" in member.output_of(tool, script)
 
 
-def test_the_version(member: Site, tool: str) -> None:
-    first, second = member.typed(tool, "export ETCDCTL_API=3\netcdctl version").splitlines()[:2]
+def test_etcdctl_version_prints_tool_and_api_versions(member: Site, tool: str) -> None:
+    first, second = member.output_of(tool, "export ETCDCTL_API=3\netcdctl version").splitlines()[:2]
     assert first.startswith("etcdctl version: 3.")
     assert second.startswith("API version: 3.")

@@ -16,8 +16,8 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 CLUSTER = ",".join(f"master0{number}=https://192.168.100.20{number - 1}:2380" for number in (1, 2, 3))
 
-# What stands in the file without a comment sign.
-SET = {
+# The active settings in the guide's EnvironmentFile.
+ACTIVE = {
     "ETCD_DATA_DIR": "/var/lib/etcd/default.etcd",
     "ETCD_INITIAL_CLUSTER": CLUSTER,
     "ETCD_INITIAL_CLUSTER_STATE": "new",
@@ -33,7 +33,7 @@ SET = {
     "ETCD_PEER_AUTO_TLS": "true",
 }
 
-# What stands there behind one, with the values that it has there.
+# The settings that are commented out in the guide's EnvironmentFile, with the values shown there.
 COMMENTED = {
     "ETCD_WAL_DIR": "",
     "ETCD_SNAPSHOT_COUNT": "10000",
@@ -68,9 +68,9 @@ ENDPOINTS = ",".join(f"https://192.168.100.20{number}:2379" for number in range(
 
 
 def settings(number: int) -> dict[str, str]:
-    """Return the file of one of the machines. It listens on its own address, for all share one here."""
+    """Return one machine's EnvironmentFile. Each member listens on its own address, because all share this host."""
     address = f"192.168.100.20{number - 1}"
-    return SET | {
+    return ACTIVE | {
         "ETCD_NAME": f"master0{number}",
         "ETCD_LISTEN_PEER_URLS": f"https://{address}:2380",
         "ETCD_LISTEN_CLIENT_URLS": f"https://{address}:2379",
@@ -80,44 +80,44 @@ def settings(number: int) -> dict[str, str]:
 
 
 def start(site: Site, folder: str, number: int, more: dict[str, str]) -> None:
-    """Start a member as its unit does: a shell, the settings in the environment, a socket to tell that it is ready."""
+    """Start a member as its systemd unit does: through a shell, with all settings in the environment."""
     member = site.member(f"{folder}{number}", [], settings(number) | more)
     flag = member.command.pop()
     member.env["ETCD_LISTEN_METRICS_URLS"] = flag.partition("=")[2]
-    member.command = ["bash", "-c", f"PATH={site.folder}/bin-ours:$PATH; exec {EXEC_START}"]
+    member.command = ["bash", "-c", f"PATH={site.folder}/bin-quorate:$PATH; exec {EXEC_START}"]
     member.start()
 
 
 @pytest.fixture(scope="module")
 def masters(site: Site) -> Site:
-    """The three members, told ready to systemd's socket, with the commented settings in force on one of them."""
+    """Three members that have sent READY=1 to systemd's socket. One of them also uses the COMMENTED settings."""
     site.certificates("cfssl")
     path = str(site.folder / "notify")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as told:
-        told.bind(path)
-        told.settimeout(READY_S)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify_socket:
+        notify_socket.bind(path)
+        notify_socket.settimeout(READY_S)
         for number in (1, 2, 3):
             start(site, "master", number, {"NOTIFY_SOCKET": path} | (COMMENTED if number == 2 else {}))
         for _ in range(3):
-            assert told.recv(100) == b"READY=1"
+            assert notify_socket.recv(100) == b"READY=1"
     for member in site.members:
         member.wait_ready()
     return site
 
 
-def test_the_certificates_are_those_of_cfssl_s_profiles(masters: Site) -> None:
+def test_generated_certificates_match_cfssl_profiles(masters: Site) -> None:
     pairs = {name for each in ("server", "peer", "client") for name in (f"{each}.pem", f"{each}-key.pem")}
     assert {path.name for path in masters.pki.iterdir()} == {"ca.pem", *pairs}
-    authority = x509.load_pem_x509_certificate((masters.pki / "ca.pem").read_bytes())
+    ca = x509.load_pem_x509_certificate((masters.pki / "ca.pem").read_bytes())
     for name in ("server", "peer", "client"):
         cert = x509.load_pem_x509_certificate((masters.pki / f"{name}.pem").read_bytes())
-        cert.verify_directly_issued_by(authority)
+        cert.verify_directly_issued_by(ca)
         usages = cert.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         assert (ExtendedKeyUsageOID.SERVER_AUTH in usages) == (name != "client")
         assert (cert.not_valid_after_utc - cert.not_valid_before_utc).days == 43800 // 24
 
 
-def test_what_the_members_say_of_their_settings(masters: Site) -> None:
+def test_member_logs_its_environment_variables_and_ignored_auto_tls(masters: Site) -> None:
     log = (masters.members[1].folder / "log").read_text()
     for name in ("ETCD_NAME", "ETCD_INITIAL_CLUSTER", "ETCD_PROXY_FAILURE_WAIT", "ETCD_STRICT_RECONFIG_CHECK"):
         assert f'"variable-name":"{name}"' in log
@@ -126,48 +126,50 @@ def test_what_the_members_say_of_their_settings(masters: Site) -> None:
     assert "ignoring peer auto TLS since certs given" in log
 
 
-def test_the_cluster_works(masters: Site, tool: str) -> None:
-    masters.typed(tool, f"etcdctl {V3} --endpoints {ENDPOINTS} put a b")
-    assert masters.typed(tool, f"etcdctl {V3} --endpoints https://192.168.100.202:2379 get a") == "a\nb\n"
-    listed = masters.typed(tool, f"etcdctl {V3} --endpoints {ENDPOINTS} member list")
+def test_put_get_and_member_list_work_over_tls(masters: Site, tool: str) -> None:
+    masters.output_of(tool, f"etcdctl {V3} --endpoints {ENDPOINTS} put a b")
+    assert masters.output_of(tool, f"etcdctl {V3} --endpoints https://192.168.100.202:2379 get a") == "a\nb\n"
+    listed = masters.output_of(tool, f"etcdctl {V3} --endpoints {ENDPOINTS} member list")
     form = r"([0-9a-f]+, started, master0[123], https://127.0.0.1:\d+, https://127.0.0.1:\d+, false\n){3}"
     assert re.fullmatch(form, listed), listed
 
 
-def test_cluster_health(masters: Site) -> None:
-    healthy = masters.typed("quorate", f"etcdctl {V2} --endpoints {ENDPOINTS} cluster-health")
+def test_v2_cluster_health_command_reports_all_members_healthy(masters: Site) -> None:
+    healthy = masters.output_of("quorate", f"etcdctl {V2} --endpoints {ENDPOINTS} cluster-health")
     lines = healthy.splitlines()
     for line in lines[:3]:
         assert re.fullmatch(r"member [0-9a-f]+ is healthy: got healthy result from https://127.0.0.1:\d+", line), line
     assert lines[3:] == ["cluster is healthy"]
     assert (
-        masters.typed("quorate", f"alias etcdctl='etcdctl {V2} --endpoints {ENDPOINTS}'\netcdctl cluster-health")
+        masters.output_of("quorate", f"alias etcdctl='etcdctl {V2} --endpoints {ENDPOINTS}'\netcdctl cluster-health")
         == healthy
     )
 
 
-def test_members_in_the_older_forms(masters: Site) -> None:
+def test_v2_style_member_commands_list_add_update_and_remove(masters: Site) -> None:
     ctl = f"etcdctl {V2} -endpoints={ENDPOINTS}"
-    listed = masters.typed("quorate", f"{ctl} member list")
+    listed = masters.output_of("quorate", f"{ctl} member list")
     form = r"([0-9a-f]+): name=(\S+) peerURLs=(\S+) clientURLs=(\S+) isLeader=(true|false)"
     found = [re.fullmatch(form, line) for line in listed.splitlines()]
     assert all(found), listed
     assert sorted(each[2] for each in found if each) == ["master01", "master02", "master03"]
     assert [each[5] for each in found if each].count("true") == 1
-    added = masters.typed("quorate", f"{ctl} member add master04 https://192.168.100.203:2380")
+    added = masters.output_of("quorate", f"{ctl} member add master04 https://192.168.100.203:2380")
     match = re.match(r"Added member named master04 with ID ([0-9a-f]+) to cluster\n", added)
     assert match, added
     assert 'ETCD_NAME="master04"' in added
-    updated = masters.typed("quorate", f"{ctl} member update {match[1]} https://192.168.100.204:2380")
+    updated = masters.output_of("quorate", f"{ctl} member update {match[1]} https://192.168.100.204:2380")
     assert updated == f"Updated member with ID {match[1]} in cluster\n"
-    removed = masters.typed("quorate", f"{ctl} member remove {match[1]}")
+    removed = masters.output_of("quorate", f"{ctl} member remove {match[1]}")
     assert removed == f"Removed member {match[1]} from cluster\n"
 
 
-def test_they_stop_in_turn_and_come_back(masters: Site) -> None:
-    masters.typed("quorate", f"etcdctl {V3} --endpoints {ENDPOINTS} put kept b")
+def test_rolling_restart_keeps_data(masters: Site) -> None:
+    masters.output_of("quorate", f"etcdctl {V3} --endpoints {ENDPOINTS} put kept b")
     for member in masters.members:
         status = member.stop()
         assert status in (0, -signal.SIGTERM, 143)
         member.start().wait_ready()
-        assert masters.typed("quorate", f"etcdctl {V3} --endpoints {ENDPOINTS} get kept --print-value-only") == "b\n"
+        assert (
+            masters.output_of("quorate", f"etcdctl {V3} --endpoints {ENDPOINTS} get kept --print-value-only") == "b\n"
+        )

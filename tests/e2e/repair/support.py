@@ -24,8 +24,8 @@ KINDS = [pytest.param("quorate", marks=pytest.mark.long), SLOW_UPSTREAM]
 SLOW_KINDS = [pytest.param("quorate", marks=pytest.mark.slow), SLOW_UPSTREAM]
 
 
-def quorate(at: Member, *words: str, status: int = 0) -> subprocess.CompletedProcess[str]:
-    done = run(QUORATE, *words, f"--endpoints={at.url}", timeout=120)
+def quorate(contact: Member, *words: str, status: int = 0) -> subprocess.CompletedProcess[str]:
+    done = run(QUORATE, *words, f"--endpoints={contact.url}", timeout=120)
     print(f"$ quorate {' '.join(words)}\n{done.stdout}{done.stderr}")
     assert done.returncode == status
     return done
@@ -43,9 +43,9 @@ def start_with(member: Member, printed: str) -> None:
     member.start(wait=False)
 
 
-def listed(at: Member) -> dict[str, tuple[int, bool]]:
+def listed(contact: Member) -> dict[str, tuple[int, bool]]:
     """Return each member's ID and whether it is a learner, by peer URL."""
-    with BlockingClient(at.endpoint, timeout_s=20) as client:
+    with BlockingClient(contact.endpoint, timeout_s=20) as client:
         return {each.peerURLs[0]: (each.ID, each.isLearner) for each in client.members()}
 
 

@@ -30,16 +30,16 @@ def fill(client: BlockingClient) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_one_command_recovers_from_nospace(kind: str) -> None:
+def test_maintain_recovers_cluster_from_nospace(kind: str) -> None:
     with cluster([kind] * 3, [QUOTA]) as made, BlockingClient(made.members[0].endpoint, timeout_s=20) as client:
-        at, leader = made.members[0], made.leader()
+        contact, leader = made.members[0], made.leader()
         client.put("kept", "yes")
         fill(client)
-        assert "Would compact" in quorate(at, "maintain", "--dry-run").stdout
+        assert "Would compact" in quorate(contact, "maintain", "--dry-run").stdout
         assert client.alarms()
         assert client.range("kept", revision=2).kvs
 
-        report = json.loads(quorate(at, "maintain", "-w", "json").stdout)
+        report = json.loads(quorate(contact, "maintain", "-w", "json").stdout)
         defragmented = [each["member"] for each in report["events"] if each["action"] == "defragment"]
         assert sorted(defragmented) == ["m1", "m2", "m3"]
         assert defragmented[-1] == leader.name
@@ -47,12 +47,12 @@ def test_one_command_recovers_from_nospace(kind: str) -> None:
         assert not client.alarms()
         revision = client.put("after", "yes").header.revision
         assert client.range("kept", revision=revision - 5).kvs  # no more was compacted than necessary
-        quiet = quorate(at, "maintain", "--quiet")
+        quiet = quorate(contact, "maintain", "--quiet")
         assert quiet.stdout + quiet.stderr == ""
 
 
 @pytest.mark.parametrize("kind", SLOW_KINDS)
-def test_live_keys_fill_the_quota(kind: str) -> None:
+def test_maintain_keeps_nospace_alarm_while_live_keys_fill_the_quota(kind: str) -> None:
     with cluster([kind], [QUOTA]) as made, BlockingClient(made.members[0].endpoint, timeout_s=20) as client:
         for number in range(40):
             client.put(f"live/{number}", "x" * 100_000)
@@ -72,19 +72,19 @@ def test_live_keys_fill_the_quota(kind: str) -> None:
 @pytest.mark.parametrize("kind", SLOW_KINDS)
 def test_defragmentation_waits_for_all_members_and_loses_no_write(kind: str) -> None:
     with cluster([kind] * 3, ["--quota-backend-bytes=200000000"]) as made, writing(made):
-        at, down = made.leader(), made.followers()[0]
-        with BlockingClient(at.endpoint, timeout_s=20) as client:
+        contact, down = made.leader(), made.followers()[0]
+        with BlockingClient(contact.endpoint, timeout_s=20) as client:
             for number in range(48):
                 revision = client.put(f"k{number % 12}", "x" * 1_000_000).header.revision
             down.stop()
-            done = quorate(at, "maintain", "--keep-revisions=0", status=1)
+            done = quorate(contact, "maintain", "--keep-revisions=0", status=1)
             assert f"not all members are healthy: {down.name}" in done.stderr
             assert "Defragmented" not in done.stdout
             with pytest.raises(CompactedError):
                 client.range("k0", revision=revision - 1)
         down.start()
-        output = quorate(at, "maintain", "--keep=5s").stdout
+        output = quorate(contact, "maintain", "--keep=5s").stdout
         assert output.count("Defragmented") == 3
         assert ("Moved leadership" in output) == (kind == "upstream")
-        done = quorate(at, "maintain", "--keep=1h", status=int(kind == "upstream"))
+        done = quorate(contact, "maintain", "--keep=1h", status=int(kind == "upstream"))
         assert "no revision of that age" in done.stdout + done.stderr

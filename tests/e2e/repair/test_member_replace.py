@@ -28,27 +28,27 @@ pytestmark = pytest.mark.process
 REPLACE = ("member", "replace", "--yes")
 
 
-def finish(at: Member, member: Member, *flags: str) -> None:
+def finish(contact: Member, member: Member, *flags: str) -> None:
     """Run the command, start the member with the printed settings, and run it again."""
     words = (*REPLACE, member.name, f"--peer-urls={member.peer_url}", *flags)
-    start_with(member, quorate(at, *words, "--no-wait").stdout)
-    assert f"Promoted {member.name}." in quorate(at, *words).stderr
+    start_with(member, quorate(contact, *words, "--no-wait").stdout)
+    assert f"Promoted {member.name}." in quorate(contact, *words).stderr
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_dead_member_with_a_mistyped_url_an_interruption_and_a_rerun(kind: str) -> None:
+def test_dead_member_is_replaced_despite_mistyped_url_and_interruption(kind: str) -> None:
     with cluster([kind] * 3) as made, writing(made):
-        dead, at = made.followers()
-        before = listed(at)
+        dead, contact = made.followers()
+        before = listed(contact)
         dead.kill()
-        assert "add --yes" in quorate(at, "member", "replace", dead.name, status=1).stderr
-        assert listed(at) == before
+        assert "add --yes" in quorate(contact, "member", "replace", dead.name, status=1).stderr
+        assert listed(contact) == before
 
         wrong = f"http://127.0.0.1:{free_port()}"
-        assert wrong in quorate(at, *REPLACE, dead.name, f"--peer-urls={wrong}", "--no-wait").stdout
-        assert listed(at)[wrong][1]
+        assert wrong in quorate(contact, *REPLACE, dead.name, f"--peer-urls={wrong}", "--no-wait").stdout
+        assert listed(contact)[wrong][1]
 
-        words = [QUORATE, *REPLACE, dead.name, f"--peer-urls={dead.peer_url}", f"--endpoints={at.url}"]
+        words = [QUORATE, *REPLACE, dead.name, f"--peer-urls={dead.peer_url}", f"--endpoints={contact.url}"]
         pipe = subprocess.PIPE
         with subprocess.Popen(words, stdout=pipe, stderr=pipe, text=True, env=environment()) as process:
             assert process.stdout is not None
@@ -62,12 +62,12 @@ def test_dead_member_with_a_mistyped_url_an_interruption_and_a_rerun(kind: str) 
         done = run(QUORATE, *resume[1:], "--yes", "-w", "json")
         assert [json.loads(line)["event"] for line in done.stdout.splitlines()][-1] == "done", done.stderr
 
-        after = listed(at)
+        after = listed(contact)
         assert after.keys() == before.keys()
         assert after[dead.peer_url] != before[dead.peer_url]
         assert not any(is_learner for _, is_learner in after.values())
-        assert "Nothing was changed" in quorate(at, *REPLACE, dead.name).stderr
-        assert listed(at) == after
+        assert "Nothing was changed" in quorate(contact, *REPLACE, dead.name).stderr
+        assert listed(contact) == after
 
 
 class InterruptError(Exception):
@@ -75,7 +75,7 @@ class InterruptError(Exception):
 
 
 class InterruptedSession(Session):
-    """Ends right after its first successful change, before the command learns the result."""
+    """A session that is interrupted after its first successful change, before the command learns the result."""
 
     async def call(self, *args: Any, **options: Any) -> Any:
         await super().call(*args, **options)
@@ -97,29 +97,29 @@ def one_step(made: Cluster, request: Request) -> None:
 
 @pytest.mark.parametrize("size", [2, 3, 5])
 @pytest.mark.parametrize("kind", SLOW_KINDS)
-def test_running_leader_interrupted_after_each_step(kind: str, size: int) -> None:
+def test_replacement_of_running_leader_resumes_after_interruption_at_each_step(kind: str, size: int) -> None:
     with cluster([kind] * size) as made, writing(made):
-        old, at = made.leader(), made.followers()[0]
+        old, contact = made.leader(), made.followers()[0]
         old_id = made.id_of(old)
         by_name = Request(old.name, (old.peer_url,))
         one_step(made, Request(old_id))
         assert made.leader() is not old
         one_step(made, Request(old_id))
-        assert old.peer_url not in listed(at)
-        assert "no member has the ID" in quorate(at, *REPLACE, old_id, status=1).stderr
-        assert "give --peer-urls" in quorate(at, *REPLACE, old.name, status=1).stderr
+        assert old.peer_url not in listed(contact)
+        assert "no member has the ID" in quorate(contact, *REPLACE, old_id, status=1).stderr
+        assert "give --peer-urls" in quorate(contact, *REPLACE, old.name, status=1).stderr
         old.stop()
         one_step(made, by_name)
-        added = listed(at)[old.peer_url]
-        start_with(old, quorate(at, *REPLACE, old.name, f"--peer-urls={old.peer_url}", "--no-wait").stdout)
+        added = listed(contact)[old.peer_url]
+        start_with(old, quorate(contact, *REPLACE, old.name, f"--peer-urls={old.peer_url}", "--no-wait").stdout)
         one_step(made, by_name)
-        assert "Nothing was changed" in quorate(at, *REPLACE, old.name, f"--peer-urls={old.peer_url}").stderr
+        assert "Nothing was changed" in quorate(contact, *REPLACE, old.name, f"--peer-urls={old.peer_url}").stderr
         assert added[1]
-        assert listed(at)[old.peer_url] == (added[0], False)
+        assert listed(contact)[old.peer_url] == (added[0], False)
 
 
 @pytest.mark.parametrize("kind", SLOW_KINDS)
-def test_the_endpoint_in_use_is_replaced(kind: str) -> None:
+def test_member_that_is_the_only_given_endpoint_can_be_replaced(kind: str) -> None:
     with cluster([kind] * 3) as made, writing(made):
         old = made.leader()
         done = quorate(old, *REPLACE, made.id_of(old), "--no-wait")
@@ -131,27 +131,27 @@ def test_the_endpoint_in_use_is_replaced(kind: str) -> None:
 
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("kind", SLOW_KINDS)
-def test_refusal_when_quorum_is_at_risk_or_lost(kind: str, size: int) -> None:
+def test_replace_is_refused_when_quorum_is_at_risk_or_lost(kind: str, size: int) -> None:
     with cluster([kind] * size) as made, writing(made):
-        at, (last, *others) = made.leader(), made.followers()
-        dead, before, last_id = others[: size // 2], listed(at), made.id_of(last)
+        contact, (last, *others) = made.leader(), made.followers()
+        dead, before, last_id = others[: size // 2], listed(contact), made.id_of(last)
         for member in dead:
             member.kill()
-        refusal = quorate(at, *REPLACE, last_id, status=1).stderr
+        refusal = quorate(contact, *REPLACE, last_id, status=1).stderr
         assert "could lose quorum" in refusal
         assert all(f"{member.name} (cannot connect" in refusal for member in dead)
 
         last.kill()
-        refusal = quorate(at, *REPLACE, last.name, status=2).stderr
+        refusal = quorate(contact, *REPLACE, last.name, status=2).stderr
         assert f"quorum lost: {size // 2} of {size} voters are up. First bring back 1 of" in refusal
         last.start()
-        assert listed(at) == before
+        assert listed(contact) == before
         for member in dead:
-            finish(at, member)
+            finish(contact, member)
 
 
 @pytest.mark.parametrize("kind", SLOW_KINDS)
-def test_one_voter_grows_to_five_with_a_password(kind: str) -> None:
+def test_replace_grows_cluster_from_one_voter_to_five_with_authentication(kind: str) -> None:
     with cluster([kind]) as made:
         (first,) = made.members
         assert "only voter" in quorate(first, *REPLACE, made.id_of(first), status=1).stderr
@@ -183,16 +183,16 @@ def test_learner_that_advertises_a_mistyped_url_is_not_promoted(kind: str) -> No
 @pytest.mark.parametrize("kind", SLOW_KINDS)
 def test_nospace_of_the_removed_member_is_disarmed(kind: str) -> None:
     made = Cluster([kind] * 3)
-    at, _, full = made.members
+    contact, _, full = made.members
     full.flags.append("--quota-backend-bytes=200000")
     try:
         made.start()
         with BlockingClient(full.endpoint) as client, pytest.raises(EtcdError, match="space exceeded"):
             client.put("big", "x" * 300_000)
-        assert "NOSPACE" in made.ctl(at, "alarm", "list")
+        assert "NOSPACE" in made.ctl(contact, "alarm", "list")
         full.kill()
         full.flags.clear()
-        finish(at, full)
-        made.ctl(at, "put", "after", "yes")
+        finish(contact, full)
+        made.ctl(contact, "put", "after", "yes")
     finally:
         made.close()

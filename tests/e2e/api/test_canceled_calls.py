@@ -12,7 +12,7 @@ from tests.support.rpc import unary
 pytestmark = [pytest.mark.process]
 
 
-def test_clients_that_stop_waiting_leave_the_member_alive() -> None:
+def test_member_survives_timed_out_lock_campaign_and_observe_calls() -> None:
     with running("quorate") as member, grpc.insecure_channel(member.endpoint) as channel:
         lock = channel.unary_unary(
             "/v3lockpb.Lock/Lock", v3lock_pb2.LockRequest.SerializeToString, v3lock_pb2.LockResponse.FromString
@@ -39,6 +39,6 @@ def test_clients_that_stop_waiting_leave_the_member_alive() -> None:
                     wait()
                 assert refused.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
         found = unary(channel, "KV/Range")(rpc_pb2.RangeRequest(key=b"l/", range_end=b"l0"), timeout=20)
-        assert len(found.kvs) == 1, "who gave up has taken its key away"
+        assert len(found.kvs) == 1, "a canceled Lock call left its key behind"
         assert member.process is not None
         assert member.process.poll() is None

@@ -1,4 +1,4 @@
-"""A five-member Quorate cluster loses members in various ways under write load, and how a minority responds."""
+"""Five Quorate members: failures under write load, and the responses of a member without quorum."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 ELECTION_S = 1.0
-LOADED_S = 3.0  # the machine runs other tests and five members on few cores; tests/sim/test_failover.py is strict
+BUSY_MARGIN_S = 3.0  # extra failover time on a busy machine; tests/sim/test_failover.py checks the exact limit
 PREFIX = "load"
 PUT = ("KV/Put", PutRequest, PutResponse)
 
 
 @pytest.fixture
-def five() -> Iterator[CuttableCluster]:
+def five_members() -> Iterator[CuttableCluster]:
     made = CuttableCluster(["quorate"] * 5)
     try:
         made.start()
@@ -61,32 +61,32 @@ def unary(channel: grpc.Channel, method: tuple[str, type, type]) -> Callable[...
 
 
 class Writer(threading.Thread):
-    """A client of one member: puts one key after the other, and goes on whatever becomes of them."""
+    """Puts one key after another through one member, and ignores failed puts."""
 
     def __init__(self, member: Member) -> None:
         super().__init__(daemon=True)
         self.member = member
-        self.acknowledged: list[tuple[float, float, str]] = []  # (asked, acknowledged, key)
-        self.ended = threading.Event()
+        self.acknowledged: list[tuple[float, float, str]] = []  # (time sent, time acknowledged, key)
+        self.stopped = threading.Event()
 
     def run(self) -> None:
         options = [("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 200)]
         with grpc.insecure_channel(self.member.endpoint, options=options) as channel:
             put = unary(channel, PUT)
             number = 0
-            while not self.ended.wait(0.02):
+            while not self.stopped.wait(0.02):
                 key = f"{PREFIX}/{self.member.name}/{number}"
-                asked = time.monotonic()
+                sent_at = time.monotonic()
                 number += 1
                 try:
                     put(PutRequest(key=key.encode(), value=b"x"), timeout=0.5)
                 except grpc.RpcError:
                     continue
-                self.acknowledged.append((asked, time.monotonic(), key))
+                self.acknowledged.append((sent_at, time.monotonic(), key))
 
 
 class Load:
-    """Clients of all members."""
+    """One writer thread for each member."""
 
     def __init__(self, made: Cluster) -> None:
         self.made = made
@@ -95,10 +95,10 @@ class Load:
             writer.start()
 
     def resumed(self, since: float, timeout: float = 15) -> float:
-        """Wait for a put that was asked for after `since`; return when the first of these was acknowledged."""
+        """Wait until a put sent after `since` is acknowledged, and return the time of the first acknowledgment."""
         deadline = since + timeout
         while True:
-            done = [at for writer in self.writers for asked, at, _ in writer.acknowledged if asked > since]
+            done = [at for writer in self.writers for sent_at, at, _ in writer.acknowledged if sent_at > since]
             if done:
                 return min(done)
             assert time.monotonic() < deadline, "no writes: " + self.made.members[0].log_tail()
@@ -106,13 +106,13 @@ class Load:
 
     def stop(self) -> None:
         for writer in self.writers:
-            writer.ended.set()
+            writer.stopped.set()
         for writer in self.writers:
             writer.join(10)
             assert not writer.is_alive()
 
     def finish(self) -> None:
-        """Wait until all clients write again; then all members must agree, and have all that was acknowledged."""
+        """Wait until every writer succeeds again, then check that every member has all acknowledged writes."""
         now = time.monotonic()
         until(lambda: all(writer.acknowledged[-1][0] > now for writer in self.writers))
         self.stop()
@@ -128,8 +128,8 @@ class Load:
 
 
 @pytest.fixture
-def load(five: CuttableCluster) -> Iterator[Load]:
-    made = Load(five)
+def load(five_members: CuttableCluster) -> Iterator[Load]:
+    made = Load(five_members)
     try:
         until(lambda: all(writer.acknowledged for writer in made.writers))
         yield made
@@ -137,7 +137,7 @@ def load(five: CuttableCluster) -> Iterator[Load]:
         made.stop()
 
 
-def lose(made: CuttableCluster, member: Member, fault: str) -> float:
+def inject_fault(made: CuttableCluster, member: Member, fault: str) -> float:
     """Inject a fault, and return a time at which it is in effect. Puts sent before that prove nothing."""
     if fault == "kill":
         member.kill()
@@ -149,7 +149,7 @@ def lose(made: CuttableCluster, member: Member, fault: str) -> float:
     return time.monotonic()
 
 
-def regain(made: CuttableCluster, member: Member, fault: str) -> None:
+def end_fault(made: CuttableCluster, member: Member, fault: str) -> None:
     if fault == "kill":
         member.start(wait=False)
     elif fault == "stop":
@@ -160,40 +160,42 @@ def regain(made: CuttableCluster, member: Member, fault: str) -> None:
 
 
 @pytest.mark.parametrize("fault", ["kill", "stop", "cut"])
-def test_writes_go_on_when_members_are_lost(five: CuttableCluster, load: Load, fault: str) -> None:
-    leader = five.leader()
-    follower = next(member for member in five.members if member is not leader)
-    lost_at = lose(five, follower, fault)
+def test_writes_continue_after_follower_failure_and_after_leader_failure(
+    five_members: CuttableCluster, load: Load, fault: str
+) -> None:
+    leader = five_members.leader()
+    follower = next(member for member in five_members.members if member is not leader)
+    lost_at = inject_fault(five_members, follower, fault)
     assert load.resumed(lost_at) - lost_at < ELECTION_S
-    regain(five, follower, fault)
-    until(lambda: load.writers[five.members.index(follower)].acknowledged[-1][0] > lost_at)
-    old = five.status(leader)
-    lost_at = lose(five, leader, fault)
-    assert load.resumed(lost_at) - lost_at < 2 * ELECTION_S + LOADED_S
-    successor = five.status(follower)
+    end_fault(five_members, follower, fault)
+    until(lambda: load.writers[five_members.members.index(follower)].acknowledged[-1][0] > lost_at)
+    old = five_members.status(leader)
+    lost_at = inject_fault(five_members, leader, fault)
+    assert load.resumed(lost_at) - lost_at < 2 * ELECTION_S + BUSY_MARGIN_S
+    successor = five_members.status(follower)
     assert successor["leader"] not in (0, old["leader"])
     assert successor["raftTerm"] > old["raftTerm"]
     if fault == "cut":
-        refuses_what_needs_a_quorum(five, leader)
-    regain(five, leader, fault)
+        assert_serves_only_serializable_reads(five_members, leader)
+    end_fault(five_members, leader, fault)
     load.finish()
 
 
-def refuses_what_needs_a_quorum(made: Cluster, member: Member) -> None:
-    """Check a member that others have left behind: it must not show its old state as the present one."""
+def assert_serves_only_serializable_reads(made: Cluster, member: Member) -> None:
+    """Assert that a partitioned member fails linearizable reads, and still serves serializable reads."""
     with pytest.raises(CommandError, match=r"deadline exceeded|timed out|leader changed"):
         made.ctl(member, "--command-timeout=1s", "get", PREFIX, "--prefix", "--limit=1")
     assert made.ctl(member, "get", PREFIX, "--prefix", "--limit=1", "--keys-only", "--consistency=s").strip()
 
 
-# -- A minority
+# -- Members without quorum
 
 
-def answers(member: Member, metadata: list[tuple[str, str]]) -> dict[str, str]:
-    """Return how a member without a quorum answers each kind of request: "" or code and text."""
+def request_errors(member: Member, metadata: list[tuple[str, str]]) -> dict[str, str]:
+    """Send each kind of request to a member. Return the gRPC code and message of each, or "" for success."""
     txn = TxnRequest(success=[RequestOp(request_put=PutRequest(key=b"t", value=b"1"))])
     read_txn = TxnRequest(success=[RequestOp(request_range=RangeRequest(key=b"known", serializable=True))])
-    asked: dict[str, tuple[tuple[str, type, type], object]] = {
+    requests: dict[str, tuple[tuple[str, type, type], object]] = {
         "put": (PUT, PutRequest(key=b"lost", value=b"1")),
         "delete": (("KV/DeleteRange", DeleteRangeRequest, DeleteRangeResponse), DeleteRangeRequest(key=b"known")),
         "txn": (("KV/Txn", TxnRequest, TxnResponse), txn),
@@ -216,20 +218,20 @@ def answers(member: Member, metadata: list[tuple[str, str]]) -> dict[str, str]:
     }
     with grpc.insecure_channel(member.endpoint) as channel:
         calls = {}
-        for what, ((name, request_type, response_type), request) in asked.items():
+        for label, ((name, request_type, response_type), request) in requests.items():
             call = channel.unary_unary(
                 f"/etcdserverpb.{name}", request_type.SerializeToString, response_type.FromString
             )
-            calls[what] = call.future(request, timeout=20, metadata=metadata)
+            calls[label] = call.future(request, timeout=20, metadata=metadata)
         found = {}
-        for what, future in calls.items():
+        for label, future in calls.items():
             error = future.exception()
-            found[what] = "" if error is None else f"{error.code().name}: {error.details()}"
+            found[label] = "" if error is None else f"{error.code().name}: {error.details()}"
         return found
 
 
-def leave_a_minority(made: Cluster) -> Member:
-    """Kill the leader and others until no quorum is left; return one that lives."""
+def kill_majority(made: Cluster) -> Member:
+    """Kill the leader and enough followers to lose quorum, and return a surviving member."""
     leader = made.leader()
     others = [member for member in made.members if member is not leader]
     survivor = others.pop()
@@ -238,51 +240,54 @@ def leave_a_minority(made: Cluster) -> Member:
     return survivor
 
 
-def test_a_minority_answers_as_etcd_does(five: CuttableCluster) -> None:
+def test_responses_without_quorum_match_upstream(five_members: CuttableCluster) -> None:
     found: dict[str, dict[str, str]] = {}
     with cluster(["upstream"] * 3) as upstream:
-        minorities = []
-        for made in (upstream, five):
+        survivors = []
+        for made in (upstream, five_members):
             made.retry(made.members[0], "put", "known", "1")
             made.agree()
-            minorities.append(leave_a_minority(made))
-        # Until they know it, they wait for a leader.
-        until(lambda: all("leader" not in five.status(member) for member in minorities))
+            survivors.append(kill_majority(made))
+        # Wait until both survivors have noticed that there is no leader.
+        until(lambda: all("leader" not in five_members.status(member) for member in survivors))
 
-        def ask(kind: str, member: Member, metadata: list[tuple[str, str]]) -> None:
-            found[kind + str(metadata)] = answers(member, metadata)
+        def collect(kind: str, member: Member, metadata: list[tuple[str, str]]) -> None:
+            found[kind + str(metadata)] = request_errors(member, metadata)
 
         threads = [
-            threading.Thread(target=ask, args=(kind, member, metadata))
-            for kind, member in zip(("upstream", "quorate"), minorities, strict=True)
+            threading.Thread(target=collect, args=(kind, member, metadata))
+            for kind, member in zip(("upstream", "quorate"), survivors, strict=True)
             for metadata in ([], [("hasleader", "true")])
         ]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join(40)
-    late = "DEADLINE_EXCEEDED: context deadline exceeded"
+    timed_out = "DEADLINE_EXCEEDED: context deadline exceeded"
     if old_real():  # its gRPC has no code for an error that is Go's own
         found["upstream[]"] = {
-            what: said.replace("UNKNOWN: context deadline exceeded", late) for what, said in found["upstream[]"].items()
+            label: said.replace("UNKNOWN: context deadline exceeded", timed_out)
+            for label, said in found["upstream[]"].items()
         }
     assert found["quorate[]"] == found["upstream[]"]
-    assert found["quorate[]"]["put"] == late
+    assert found["quorate[]"]["put"] == timed_out
     assert found["quorate[]"]["get"] == "UNAVAILABLE: etcdserver: request timed out"
     assert found["quorate[]"]["serializable get"] == ""
-    need = "[('hasleader', 'true')]"
-    assert found["quorate" + need] == found["upstream" + need]
-    assert set(found["quorate" + need].values()) == {"UNAVAILABLE: etcdserver: no leader"}
-    for member in five.members:
+    require_leader = "[('hasleader', 'true')]"
+    assert found["quorate" + require_leader] == found["upstream" + require_leader]
+    assert set(found["quorate" + require_leader].values()) == {"UNAVAILABLE: etcdserver: no leader"}
+    for member in five_members.members:
         if member.process is None:
             member.start(wait=False)
-    five.retry(five.members[0], "put", "again", "1")
-    five.agree()
+    five_members.retry(five_members.members[0], "put", "again", "1")
+    five_members.agree()
 
 
-def test_five_come_back_after_all_have_died_under_load(five: CuttableCluster, load: Load) -> None:
-    for member in five.members:
+def test_no_acknowledged_write_is_lost_when_all_members_are_killed_under_load(
+    five_members: CuttableCluster, load: Load
+) -> None:
+    for member in five_members.members:
         member.kill()
-    for member in five.members:
+    for member in five_members.members:
         member.start(wait=False)
     load.finish()

@@ -11,7 +11,7 @@ import struct
 import subprocess
 import tempfile
 
-from tests.e2e.cluster.test_discovery import Found, lone_error, srv_records
+from tests.e2e.cluster.test_discovery import DiscoveryCluster, bootstrap_error, srv_records
 from tests.support.fakes.dns_server import DnsServer
 from tests.support.oracle import old_real
 
@@ -25,7 +25,7 @@ def main() -> None:
         resolver.write("nameserver 127.0.0.1\n")
         resolver.flush()
         subprocess.run(["mount", "--bind", resolver.name, "/etc/resolv.conf"], check=True)
-        made = Found(["quorate", "upstream", "quorate"], ["--discovery-srv=quorate.test"])
+        made = DiscoveryCluster(["quorate", "upstream", "quorate"], ["--discovery-srv=quorate.test"])
         server = DnsServer({**srv_records(made), ("localhost", "A"): ["127.0.0.1"]}, ("127.0.0.1", 53))
         try:
             for member in made.members:
@@ -37,7 +37,7 @@ def main() -> None:
             assert len(ids) == 1, ids
             for domain in ("quorate.test", "nowhere.test"):
                 quorate, upstream = (
-                    lone_error(kind, [f"--discovery-srv={domain}"]) for kind in ("quorate", "upstream")
+                    bootstrap_error(kind, [f"--discovery-srv={domain}"]) for kind in ("quorate", "upstream")
                 )
                 assert quorate == (upstream.replace("; ", "\n") if old_real() else upstream), (quorate, upstream)
         finally:

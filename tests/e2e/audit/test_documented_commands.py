@@ -14,7 +14,7 @@ from tests.e2e.docs.lab import CREATE, START, Lab
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 
-def test_turn_it_on_and_blame(tmp_path: Path) -> None:
+def test_documented_commands_enable_audit_log_and_find_who_deleted_a_key(tmp_path: Path) -> None:
     with closing(Lab(tmp_path)) as lab:
         lab.run(CREATE)
         lab.run(START)
@@ -27,4 +27,5 @@ def test_turn_it_on_and_blame(tmp_path: Path) -> None:
         lab.run("etcdctl del --prefix /config/")
         shown = lab.run(*commands("Find who changed a key", "audit.md"))
     assert shown.startswith("/config/app was deleted by root from 127.0.0.1:")
-    assert re.search(r" root +127\.0\.0\.1:\d+ +put +/config/app\n", shown)  # the certificate's name, before any user
+    # Before authentication is enabled, the recorded user is the client certificate's common name.
+    assert re.search(r" root +127\.0\.0\.1:\d+ +put +/config/app\n", shown)

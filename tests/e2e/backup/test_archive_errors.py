@@ -1,4 +1,4 @@
-"""Damaged archives, encryption, and the errors for bad input."""
+"""Corrupt backup archives, encryption, and the errors for invalid input."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Recorded:
 
 @pytest.fixture(scope="module")
 def recorded(tmp_path_factory):
-    """An encrypted archive by two agents in turn. One snapshot is for a new user, and one is for its age."""
+    """An encrypted archive by consecutive agents, with snapshots caused by a new user and by --snapshot-interval."""
     folder, states = tmp_path_factory.mktemp("recorded"), []
     flags = [f"--recipient={keygen(folder / 'key')}"]
     with running("quorate", flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint) as client:
@@ -67,7 +67,7 @@ def recorded(tmp_path_factory):
             step(agent, b"3")
         with backing_up(folder / "archive", member.endpoint, *flags, "--snapshot-interval=1s") as agent:
             agent.wait(lambda history: "-age-" in history.head.snapshot)
-            agent.stop()  # SIGKILL could leave an object that no head names yet
+            agent.stop()  # SIGKILL could leave an uploaded object that the archive's head file does not list
         with backing_up(folder / "archive", member.endpoint, *flags) as agent:
             step(agent, b"4")
             step(agent, b"5")
@@ -103,7 +103,7 @@ def depends_on(item, history, content):
 
 
 @pytest.mark.parametrize("damage", [flip, truncate, os.unlink])
-def test_verify_names_any_damaged_object_and_other_points_restore(recorded, damage, tmp_path):
+def test_verify_names_each_corrupt_object_and_unaffected_revisions_still_restore(recorded, damage, tmp_path):
     (history,) = load_histories(open_archive(recorded.archive).store)
     for original in files_of(recorded.archive):
         name, copy = str(original.relative_to(recorded.archive)), tmp_path / "archive"
@@ -127,7 +127,7 @@ def test_verify_names_any_damaged_object_and_other_points_restore(recorded, dama
                 assert found.leases == content.leases or name in [each.name for each in restored.damaged]
 
 
-def test_verify_command_exits_1_for_damage_and_restore_leaves_nothing(recorded, tmp_path):
+def test_corrupt_archive_fails_verify_and_restore_leaves_no_files(recorded, tmp_path):
     copy, identity = tmp_path / "archive", f"--identity={recorded.identity}"
     shutil.copytree(recorded.archive, copy)
     assert succeeds("backup", "verify", copy, identity).endswith("OK: the archive restores.\n")
@@ -141,7 +141,7 @@ def test_verify_command_exits_1_for_damage_and_restore_leaves_nothing(recorded, 
     assert os.listdir(tmp_path) == ["archive"]
 
 
-def test_encrypted_archive_has_no_key_value_or_user(recorded):
+def test_encrypted_archive_contains_no_plaintext_key_value_or_user(recorded):
     secrets = [b"confidential", b"confidential".hex().encode(), base64.b64encode(KEY)[:16], b"AGE-SECRET"]
     for path in files_of(recorded.archive):
         content = path.read_bytes()
@@ -152,7 +152,7 @@ def test_encrypted_archive_has_no_key_value_or_user(recorded):
                 codec.zstd().decompress(content)
 
 
-def test_targets(recorded, tmp_path):
+def test_restore_selects_latest_state_a_time_or_the_state_before_a_delete(recorded, tmp_path):
     def restored(*flags):
         (tmp_path / "out.db").unlink(missing_ok=True)
         words = ["--identity", recorded.identity, "--output", tmp_path / "out.db", "-w", "json", *flags]
@@ -185,13 +185,13 @@ def test_targets(recorded, tmp_path):
         (["--name=other"], "--name applies only to --data-dir"),
     ],
 )
-def test_bad_target(recorded, tmp_path, flags, expected):
+def test_restore_rejects_invalid_or_unavailable_target(recorded, tmp_path, flags, expected):
     words = ["--identity", recorded.identity, "--output", tmp_path / "out.db", *flags]
     assert expected in fails("restore", recorded.archive, *words)
     assert os.listdir(tmp_path) == []
 
 
-def test_bad_identity_source_and_destination(recorded, tmp_path):
+def test_commands_reject_wrong_identity_missing_archive_and_existing_output(recorded, tmp_path):
     keygen(tmp_path / "other")
     output, identity = f"--output={tmp_path}/out.db", f"--identity={recorded.identity}"
     assert "--identity FILE" in fails("restore", recorded.archive, output)
@@ -237,7 +237,7 @@ main()
 
 
 @pytest.mark.parametrize("flag", ["--output", "--data-dir"])
-def test_interrupted_restore_leaves_nothing(recorded, tmp_path, flag):
+def test_interrupted_restore_leaves_no_files(recorded, tmp_path, flag):
     words = ["restore", recorded.archive, "--identity", recorded.identity, flag, tmp_path / "out"]
     done = run(sys.executable, "-c", INTERRUPTED, *map(str, words))
     assert (done.returncode, done.stderr) == (128 + signal.SIGTERM, "Error: interrupted\n")
@@ -245,7 +245,7 @@ def test_interrupted_restore_leaves_nothing(recorded, tmp_path, flag):
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_agent_notices_damage_and_takes_a_new_snapshot(tmp_path, encrypted):
+def test_agent_detects_corrupt_archive_and_takes_a_new_snapshot(tmp_path, encrypted):
     flags = ["--verify-interval=1s", *([f"--recipient={keygen(tmp_path / 'key')}"] * encrypted)]
     with running("quorate") as member, BlockingClient(member.endpoint) as client:
         with backing_up(tmp_path / "archive", member.endpoint, *flags) as agent:
@@ -261,7 +261,7 @@ def test_agent_notices_damage_and_takes_a_new_snapshot(tmp_path, encrypted):
 
 
 @pytest.mark.parametrize("pause", [False, True])
-def test_time_at_which_no_agent_was_watching_is_refused(tmp_path, pause):
+def test_restore_rejects_a_time_at_which_no_backup_agent_was_running(tmp_path, pause):
     path, output = tmp_path / "archive", tmp_path / "out.db"
     with (
         running("quorate") as member,
@@ -281,7 +281,7 @@ def test_time_at_which_no_agent_was_watching_is_refused(tmp_path, pause):
     assert "1 key" in succeeds("restore", path, "--output", output, "--revision", revision)
 
 
-def test_a_second_agent_covers_a_paused_one(tmp_path):
+def test_second_agent_keeps_archive_restorable_while_first_is_paused(tmp_path):
     path = tmp_path / "archive"
     with (
         running("quorate") as member,
@@ -302,7 +302,7 @@ def test_a_second_agent_covers_a_paused_one(tmp_path):
     assert restored.time_us < time_us
 
 
-def test_agent_outlasts_a_store_that_fails(tmp_path):
+def test_agent_resumes_uploads_after_store_outage(tmp_path):
     path = tmp_path / "archive"
     with (
         running("quorate") as member,

@@ -38,13 +38,13 @@ from tests.unit.server.world import MS, SECOND, Answer, Node
 Files = dict[str, bytes]
 Dump = dict[str, list[tuple[bytes, bytes]]]
 DB, SNAP, WAL = "d/member/snap/db", "d/member/snap/", "d/member/wal/"
-COMPACTED = 60  # by our members
+COMPACTED = 60  # the compaction revision in the directories that Quorate writes
 VOLATILE = (schema.CONSISTENT_INDEX, schema.TERM, schema.FINISHED_COMPACT_REV, schema.SCHEDULED_COMPACT_REV)
 REFUSALS = (CorruptError, StartError, BackupError, OSError)
 
 
-class Notes(Log):
-    """Keeps what is not ordinary."""
+class WarningLog(Log):
+    """A logger that collects warnings, errors and WAL repair messages."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
@@ -62,28 +62,28 @@ class Notes(Log):
 
 @dataclass
 class Outcome:
-    """What came of a start: refused, or the state it shows; `broken` is an exception that nobody should see."""
+    """The result of starting a member: a refusal, a dump of its state, or an unexpected exception in `broken`."""
 
     refused: str = ""
     broken: str = ""
     dump: Dump = field(default_factory=dict)
-    notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 def start(files: Files) -> Outcome:
-    """Start a member on files and look at everything in it."""
-    notes = Notes()
+    """Start an in-process member on `files`, and dump its state."""
+    warnings = WarningLog()
     disk = MemoryDisk(files)
     try:
-        node = Node(disk=disk, config=ServerConfig(snapshot_count=60, snapshot_catchup_entries=10), log=notes)
+        node = Node(disk=disk, config=ServerConfig(snapshot_count=60, snapshot_catchup_entries=10), log=warnings)
         node.server.start()
         node.loop.run_until(lambda: node.server.members.published or node.loop.dead is not None)
         node.loop.advance(SECOND)
         if node.loop.dead is not None:
             raise node.loop.dead
-        return Outcome(dump=dump_of(node), notes=notes.lines)
+        return Outcome(dump=dump_of(node), warnings=warnings.lines)
     except REFUSALS as error:
-        return Outcome(refused=f"{type(error).__name__}: {error}", notes=notes.lines)
+        return Outcome(refused=f"{type(error).__name__}: {error}", warnings=warnings.lines)
     except Exception as error:
         if isinstance(error.__context__, REFUSALS):
             return Outcome(refused=str(error.__context__))
@@ -107,7 +107,7 @@ def key_rows(dump: Dump) -> list[tuple[bytes, bytes]]:
     return dump.get("key", [])
 
 
-def _work(node: Node, rng: random.Random, count: int, answers: list[Answer]) -> None:
+def _write_randomly(node: Node, rng: random.Random, count: int, answers: list[Answer]) -> None:
     for number in range(count):
         key = b"key%03d" % rng.randrange(120)
         draw = rng.randrange(12)
@@ -130,10 +130,13 @@ def _work(node: Node, rng: random.Random, count: int, answers: list[Answer]) -> 
 
 @functools.cache
 def base(kind: str) -> Files:
-    """Return the files of a member that was killed: "young" without snapshots, "old" with them, "received" between
-    a leader's snapshot and the start that puts its database in place; "upstream" is real etcd's, with snapshots."""
+    """Return the files of a killed member.
+
+    "young" has no Raft snapshots, and "old" has some. "received" has a snapshot from the leader whose database is not
+    installed yet. "upstream" was written by upstream etcd, and has snapshots.
+    """
     if kind == "upstream":
-        return _real()
+        return _upstream_files()
     rng = random.Random(kind)
     count = 1_000_000 if kind == "young" else 60
     disk = MemoryDisk({})
@@ -150,13 +153,13 @@ def base(kind: str) -> Files:
             server.proposer.submit_auth(auth_kind, request, request.SerializeToString(), answer)
             node.loop.run_until(lambda answer=answer: answer.done)  # type: ignore[misc]
     answers: list[Answer] = []
-    _work(node, rng, 150, answers)
+    _write_randomly(node, rng, 150, answers)
     node.submit(COMPACTION, CompactionRequest(revision=COMPACTED))
     node.loop.advance(SECOND)
     early = disk.contents()
-    _work(node, rng, 150, answers)
-    node.loop.advance(SECOND)  # commits; what follows is in the log alone
-    _work(node, rng, 30, answers)
+    _write_randomly(node, rng, 150, answers)
+    node.loop.advance(SECOND)  # the database commits here, so later writes are only in the WAL
+    _write_randomly(node, rng, 30, answers)
     node.loop.run_until(lambda: all(answer.done for answer in answers))
     node.submit(ALARM, AlarmRequest(action=1, memberID=99, alarm=1))
     files = disk.contents()
@@ -165,16 +168,16 @@ def base(kind: str) -> Files:
         index = int(newest[-21:-5], 16)
         files[f"{SNAP}{index:016x}.snap.db"] = files[DB]
         files[DB] = early[DB]
-    return {name: _trimmed(content) for name, content in files.items() if not name.endswith(".tmp")}
+    return {name: _trim_database(content) for name, content in files.items() if not name.endswith(".tmp")}
 
 
-def _real() -> Files:
+def _upstream_files() -> Files:
     member = Member("upstream", flags=["--snapshot-count=60"])
     member.health_path = "/health?exclude=NOSPACE"
     try:
         member.start()
         with Client(member) as client:
-            client.write_history(0)  # with a compaction; its last one is at the end of the third
+            client.write_history(0)  # the history includes compactions
             client.write_history(1)
             client.write_history(2)
         member.kill()
@@ -182,16 +185,18 @@ def _real() -> Files:
         found = {f"d/{path.relative_to(root)}": path.read_bytes() for path in root.rglob("*") if path.is_file()}
     finally:
         member.close()
-    return {name: _trimmed(_cut(name, content)) for name, content in found.items() if not name.endswith(".tmp")}
+    return {
+        name: _trim_database(_trim_wal(name, content)) for name, content in found.items() if not name.endswith(".tmp")
+    }
 
 
-def _cut(name: str, content: bytes) -> bytes:
-    """Drop most of a log's preallocated room."""
+def _trim_wal(name: str, content: bytes) -> bytes:
+    """Drop most of the preallocated space of a WAL file."""
     return content.rstrip(b"\0") + bytes(3 * 512) if name.endswith(".wal") else content
 
 
-def _trimmed(content: bytes) -> bytes:
-    """Drop the room into which a database has not grown yet, so that damage hits what is there."""
+def _trim_database(content: bytes) -> bytes:
+    """Drop the unused space at the end of a database file, so that corruption hits pages with data."""
     if content[16:20] != MAGIC.to_bytes(4, "little"):
         return content
     db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
@@ -199,7 +204,7 @@ def _trimmed(content: bytes) -> bytes:
 
 
 @functools.cache
-def healthy(kind: str) -> Dump:
+def intact_dump(kind: str) -> Dump:
     outcome = start(base(kind))
     assert outcome.dump, outcome
     return outcome.dump
@@ -207,7 +212,7 @@ def healthy(kind: str) -> Dump:
 
 @functools.cache
 def snapshot_file() -> bytes:
-    """Return a snapshot as `snapshot save` leaves it."""
+    """Return a snapshot file in the format of `etcdctl snapshot save`."""
     import hashlib
 
     db = Db.open(MemoryDisk({"db": base("old")[DB]}), "db", NullLog(), read_only=True)
@@ -216,8 +221,11 @@ def snapshot_file() -> bytes:
 
 
 def unprotected(content: bytes) -> set[int]:
-    """Return the bytes of a database that no rule of the format covers: of every leaf page the values, and the keys
-    unless they are revisions; of those up to the compaction, the sub revisions, and all of a tombstone."""
+    """Return the offsets in a database file at which corruption cannot be detected.
+
+    These are the values in leaf pages, and the keys that are not revisions. Up to the compaction revision, they also
+    include the sub revision of each key, and the whole key of a tombstone.
+    """
     db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
     pages = db.pages
     compacted = RecordCheck.of(db.begin_read()).compacted

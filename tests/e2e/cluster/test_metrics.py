@@ -25,7 +25,7 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
-# What the dashboard and the alerts that etcd's repository publishes (contrib/mixin of 3.6) ask for.
+# The series used by etcd's own dashboard and alerts (contrib/mixin in etcd 3.6).
 ERRORS = "Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
 MIXIN = [
     "etcd_server_has_leader",
@@ -56,26 +56,26 @@ MIXIN = [
     "etcd_server_proposals_applied_total",
 ]
 
-# Only there once the thing has happened.
-LATER = ("etcd_debugging_server_alarms", "etcd_network_peer_received_failures_total")
-# Only there with --backup-url. `missing` lists the matchers after a name.
+# These metrics appear only after the first alarm or receive failure.
+CREATED_ON_DEMAND = ("etcd_debugging_server_alarms", "etcd_network_peer_received_failures_total")
+# These metrics appear only with --backup-url. `missing` reports a series as `name[matchers]`.
 BACKUP = tuple(f"{name}[" for _, name, _, _ in METRICS)
 
 
 def dashboard() -> list[str]:
-    """Every expression of our dashboard."""
+    """Return every PromQL expression of Quorate's Grafana dashboard."""
     board = json.loads(Path(ROOT, "deploy/grafana/etcd.json").read_text())
     return [target["expr"] for panel in board["panels"] for target in panel.get("targets", [])]
 
 
 def alerts() -> list[str]:
-    """Every expression of our alerts."""
+    """Return every PromQL expression of Quorate's alert rules."""
     rules = yaml.safe_load(Path(ROOT, "deploy/prometheus/etcd-alerts.yaml").read_text())
     return [rule["expr"] for group in rules["groups"] for rule in group["rules"]]
 
 
 def merged(members: list[Member]) -> dict[str, Family]:
-    """The scrapes of all members as one, as Prometheus holds them."""
+    """Scrape all members, and merge their samples as Prometheus would."""
     found: dict[str, Family] = {}
     for member in members:
         for name, family in scrape(member.url).items():
@@ -85,7 +85,7 @@ def merged(members: list[Member]) -> dict[str, Family]:
 
 @pytest.fixture(scope="module")
 def quorate() -> Iterator[Cluster]:
-    """A cluster that has done some work."""
+    """A three-member cluster that has served some puts."""
     with cluster(["quorate"] * 3, flags=["--metrics=extensive"]) as running:
         running.puts(running.leader(), [f"k{number}" for number in range(20)])
         yield running
@@ -96,16 +96,16 @@ def test_every_expression_of_dashboard_and_alerts_finds_its_series(quorate: Clus
     expressions = dashboard() + alerts()
     assert len(expressions) > 40
     for expression in expressions:
-        lacks = [one for one in missing(expression, scraped) if not one.startswith(LATER + BACKUP)]
-        assert set(lacks) <= {"alarm_type"}, expression
+        absent = [one for one in missing(expression, scraped) if not one.startswith(CREATED_ON_DEMAND + BACKUP)]
+        assert set(absent) <= {"alarm_type"}, expression
 
 
-def test_what_etcd_s_own_dashboard_and_alerts_ask_for_is_there(quorate: Cluster) -> None:
+def test_series_used_by_upstream_dashboard_and_alerts_exist(quorate: Cluster) -> None:
     scraped = merged(quorate.running())
-    assert {expression: lacks for expression in MIXIN if (lacks := missing(expression, scraped))} == {}
+    assert {expression: absent for expression in MIXIN if (absent := missing(expression, scraped))} == {}
 
 
-def test_families_of_3_6_and_its_end_to_end_tests_are_there(quorate: Cluster) -> None:
+def test_peer_metrics_and_metrics_added_in_etcd_3_6_exist(quorate: Cluster) -> None:
     newer = {
         "etcd_disk_wal_write_duration_seconds", "etcd_network_known_peers", "etcd_server_feature_enabled",
         "etcd_server_range_duration_seconds", "go_gc_gogc_percent", "go_gc_gomemlimit_bytes",
@@ -117,19 +117,19 @@ def test_families_of_3_6_and_its_end_to_end_tests_are_there(quorate: Cluster) ->
 
 
 @pytest.mark.parametrize("broken", ["sum(a", "a)", "a{b}", '{b="c"}', "rate(a[5m]) ? 1", "sum by a (b)"])
-def test_the_reader_of_expressions_refuses_what_is_none(broken: str) -> None:
+def test_promql_parser_rejects_invalid_expressions(broken: str) -> None:
     with pytest.raises((ValueError, KeyError)):
         selectors(broken)
 
 
 def shape_of(family: Family) -> set[tuple[str, tuple[tuple[str, str], ...]]]:
-    """The series of a family, with the names of their labels and the bounds of buckets."""
+    """Return the series of a metric family, with their label names and bucket bounds."""
     return {
         (series, tuple((key, text if key == "le" else "") for key, text in labels)) for series, labels in family.samples
     }
 
 
-def test_members_of_both_kinds_say_the_same_of_each_other() -> None:
+def test_network_and_snapshot_metrics_match_upstream_in_mixed_cluster() -> None:
     with cluster(["upstream", "quorate", "upstream"], flags=["--snapshot-count=20", "--metrics=extensive"]) as mixed:
         mixed.puts(mixed.leader(), [f"k{number}" for number in range(50)])
         upstream, quorate = (scrape(member.url) for member in mixed.running()[:2])
@@ -150,39 +150,39 @@ def test_members_of_both_kinds_say_the_same_of_each_other() -> None:
 
 
 @pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.slow)])
-def test_numbers_move_when_a_cluster_is_hurt(kind: str) -> None:
-    with cluster([kind] * 3) as hurt:
-        leader = hurt.leader()
-        before = {member.name: scrape(member.url) for member in hurt.running()}
-        hurt.puts(leader, [f"k{number}" for number in range(25)])
-        for member in hurt.running():
+def test_metrics_reflect_writes_late_heartbeats_quorum_loss_and_leader_loss(kind: str) -> None:
+    with cluster([kind] * 3) as made:
+        leader = made.leader()
+        before = {member.name: scrape(member.url) for member in made.running()}
+        made.puts(leader, [f"k{number}" for number in range(25)])
+        for member in made.running():
             old = before[member.name]
             for name in ("proposals_committed_total", "proposals_applied_total"):
-                grown(member, old, f"etcd_server_{name}", 25)
-            grown(member, old, "etcd_server_apply_duration_seconds_count", 25)
-            grown(member, old, "etcd_disk_wal_fsync_duration_seconds_count", 1)
-            grown(member, old, "etcd_disk_backend_commit_duration_seconds_count", 1)
-            grown(member, old, "etcd_network_peer_received_bytes_total", 25)
+                wait_for_increase(member, old, f"etcd_server_{name}", 25)
+            wait_for_increase(member, old, "etcd_server_apply_duration_seconds_count", 25)
+            wait_for_increase(member, old, "etcd_disk_wal_fsync_duration_seconds_count", 1)
+            wait_for_increase(member, old, "etcd_disk_backend_commit_duration_seconds_count", 1)
+            wait_for_increase(member, old, "etcd_network_peer_received_bytes_total", 25)
 
-        late_heartbeats(hurt, leader)
-        lost_quorum(hurt)
-        lost_leader(hurt)
+        check_late_heartbeats(made, leader)
+        check_quorum_loss(made)
+        check_leader_loss(made)
 
 
-def grown(member: Member, before: dict[str, Family], name: str, by: float, **labels: str) -> None:
-    """Wait until a number has grown by that much."""
+def wait_for_increase(member: Member, before: dict[str, Family], name: str, by: float, **labels: str) -> None:
+    """Wait until a metric has increased by at least `by` since the scrape `before`."""
 
-    def moved() -> bool:
+    def increased() -> bool:
         return value(scrape(member.url), name, **labels) >= value(before, name, **labels) + by
 
-    until(moved, why=f"{name} of {member.kind} {member.name} has not grown by {by}")
+    until(increased, why=f"{name} of {member.kind} {member.name} has not grown by {by}")
 
 
-def late_heartbeats(hurt: Cluster, leader: Member) -> None:
-    """A leader that stands still for half an election timeout."""
+def check_late_heartbeats(made: Cluster, leader: Member) -> None:
+    """Pause the leader for half an election timeout, and check that it counts a late heartbeat."""
     before = scrape(leader.url)
 
-    def stumbled() -> bool:
+    def pause_is_counted() -> bool:
         assert leader.process is not None
         leader.process.send_signal(signal.SIGSTOP)
         time.sleep(0.5)
@@ -190,15 +190,15 @@ def late_heartbeats(hurt: Cluster, leader: Member) -> None:
         name = "etcd_server_heartbeat_send_failures_total"
         return value(scrape(leader.url), name) > value(before, name)
 
-    until(stumbled, why="no late heartbeat was counted")
-    hurt.leader()
+    until(pause_is_counted, why="no late heartbeat was counted")
+    made.leader()
 
 
-def lost_quorum(hurt: Cluster) -> None:
-    """A leader whose followers stand still: what it proposes waits, and fails in the end."""
-    leader = hurt.leader()
+def check_quorum_loss(made: Cluster) -> None:
+    """Pause all followers, and check that the leader counts a proposal as pending and then as failed."""
+    leader = made.leader()
     before = scrape(leader.url)
-    followers = [member for member in hurt.running() if member is not leader]
+    followers = [member for member in made.running() if member is not leader]
     for member in followers:
         assert member.process is not None
         member.process.send_signal(signal.SIGSTOP)
@@ -212,46 +212,46 @@ def lost_quorum(hurt: Cluster) -> None:
             lambda: value(scrape(leader.url), "etcd_server_has_leader") == 0, why="the lone leader has not stepped down"
         )
         assert value(scrape(leader.url), "etcd_server_is_leader") == 0
-        grown(leader, before, "etcd_server_proposals_failed_total", 1)
-        grown(leader, before, "etcd_server_slow_read_indexes_total", 1)
+        wait_for_increase(leader, before, "etcd_server_proposals_failed_total", 1)
+        wait_for_increase(leader, before, "etcd_server_slow_read_indexes_total", 1)
     finally:
         for member in followers:
             assert member.process is not None
             member.process.send_signal(signal.SIGCONT)
         for caller in callers:
             caller.join()
-    hurt.leader()
-    until(lambda: value(scrape(leader.url), "etcd_server_has_leader") == 1, why="no leader again")
-    until(lambda: value(scrape(leader.url), "etcd_server_proposals_pending") == 0, why="a proposal is pending for good")
+    made.leader()
+    until(lambda: value(scrape(leader.url), "etcd_server_has_leader") == 1, why="no leader was elected")
+    until(lambda: value(scrape(leader.url), "etcd_server_proposals_pending") == 0, why="a proposal is still pending")
 
 
-def lost_leader(hurt: Cluster) -> None:
-    """A leader that is killed."""
-    leader = hurt.leader()
-    name = hurt.id_of(leader)
-    others = [member for member in hurt.running() if member is not leader]
+def check_leader_loss(made: Cluster) -> None:
+    """Kill the leader, and check the followers' leader and peer metrics."""
+    leader = made.leader()
+    name = made.id_of(leader)
+    others = [member for member in made.running() if member is not leader]
     before = {member.name: scrape(member.url) for member in others}
     for member in others:
         assert value(before[member.name], "etcd_network_active_peers", Remote=name) == 1
     leader.kill()
     for member in others:
         old = before[member.name]
-        grown(member, old, "etcd_server_leader_changes_seen_total", 1)
+        wait_for_increase(member, old, "etcd_server_leader_changes_seen_total", 1)
         until(lambda member=member: value(scrape(member.url), "etcd_server_has_leader") == 1, why="no new leader")
-        grown(member, old, "etcd_network_disconnected_peers_total", 1, Remote=name)
-        grown(member, old, "etcd_network_peer_sent_failures_total", 1, To=name)
+        wait_for_increase(member, old, "etcd_network_disconnected_peers_total", 1, Remote=name)
+        wait_for_increase(member, old, "etcd_network_peer_sent_failures_total", 1, To=name)
         assert value(scrape(member.url), "etcd_network_active_peers", Remote=name) == 0
     assert sum(value(scrape(member.url), "etcd_server_is_leader") for member in others) == 1
 
 
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_slow_applies_are_counted_and_said(kind: str) -> None:
+def test_slow_applies_are_counted_and_logged_without_values(kind: str) -> None:
     flag = f"--{'experimental-' if old_real() else ''}warning-apply-duration=1ns"
     with cluster([kind], flags=[flag]) as one:
         member = one.members[0]
         before = scrape(member.url)
         one.puts(member, ["a", "b"], value="secret")
-        grown(member, before, "etcd_server_slow_apply_total", 2)
+        wait_for_increase(member, before, "etcd_server_slow_apply_total", 2)
         line = next(
             found
             for text in Path(member.log_path).read_text().splitlines()
