@@ -3,8 +3,8 @@
 The client is etcd's Go client with four connections, and it checks every response. Clients and peers use mutual TLS.
 The servers alternate in each round. A cell is "median (min-max)" of the rounds, and a ratio above 1 favors Quorate.
 CPU time is summed over all members, and includes the work that remains after the last response. Memory is that of the
-member that the client is connected to. Needs Linux, Go and `make real`. QUORATE_ETCD selects Quorate's executable, and
-TMPDIR the file system. `python -m bench.kubernetes.report` turns the JSON file into Markdown tables and a plot.
+member that the client is connected to. Needs Linux, Go and `make upstream`. QUORATE_ETCD selects Quorate's executable,
+and TMPDIR the file system. `python -m bench.kubernetes.report` turns the JSON file into Markdown tables and a plot.
 
 A throughput row is named GROUP/WORKLOAD/REQUESTS-IN-FLIGHT. The groups `leader` and `follower` have three members and
 name the member that the client is connected to; `single` has one member. A `create` row fills each cluster first.
@@ -42,7 +42,7 @@ from bench.kubernetes import rows
 from bench.kubernetes.processes import BenchmarkError, Testbed, workspace
 from bench.kubernetes.results import Results
 from bench.kubernetes.tables import Terminal
-from tests.support.oracle import old_real, quorate_command
+from tests.support.oracle import has_upstream, quorate_command
 
 
 def positive(text: str) -> int:
@@ -130,8 +130,8 @@ def run(args: argparse.Namespace, testbed: Testbed) -> bool:
 def main() -> int:
     args = parse_arguments()
     try:
-        if sys.platform != "linux" or old_real():
-            raise BenchmarkError("this benchmark needs Linux and etcd 3.7, which `make real` builds")
+        if sys.platform != "linux" or not has_upstream():
+            raise BenchmarkError("this benchmark needs Linux and etcd 3.7, which `make upstream` builds")
         with workspace() as folder:
             return 0 if run(args, Testbed(folder, args.value_size, args.put_size)) else 1
     except BenchmarkError as error:

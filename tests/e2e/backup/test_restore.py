@@ -36,7 +36,7 @@ from tests.e2e.backup.harness import (
     succeeds,
 )
 from tests.e2e.cluster.harness import Cluster
-from tests.support.oracle import Member, run, running, today_only, upstream_binary
+from tests.support.oracle import Member, run, running, upstream_binary
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -137,7 +137,6 @@ def disturb(number, cluster, client, agent, work):
         member.wait_healthy()
 
 
-@today_only("etcdutl hashkv needs 3.6")
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind, tmp_path):
@@ -259,7 +258,6 @@ def test_compaction_that_overtakes_the_agent_is_reported_as_a_gap(kind, tmp_path
     assert f"revision {after} " in succeeds("restore", path, "--output", output)
 
 
-@today_only("etcdutl hashkv needs 3.6")
 @pytest.mark.parametrize("kind", KINDS)
 def test_agent_archives_very_large_watch_responses_without_a_new_snapshot(kind, tmp_path):
     """Large values make the agent request watch fragments, and a large deletion makes it lift its size limit."""

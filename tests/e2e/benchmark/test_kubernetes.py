@@ -17,12 +17,12 @@ import pytest
 
 from bench.kubernetes import processes, rows
 from bench.kubernetes.results import METRICS, SERVERS, Results
-from tests.support.oracle import ROOT, environment, today_only
+from tests.support.oracle import ROOT, environment, has_upstream
 from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.oracle,
-    today_only("the benchmark compares with the current etcd"),
+    pytest.mark.skipif(not has_upstream(), reason="the benchmark needs etcd 3.7; run make upstream"),
     pytest.mark.skipif(sys.platform != "linux" or not shutil.which("go"), reason="the benchmark needs Linux and Go"),
 ]
 

@@ -13,7 +13,6 @@ import tempfile
 
 from tests.e2e.cluster.test_discovery import DiscoveryCluster, bootstrap_error, srv_records
 from tests.support.fakes.dns_server import DnsServer
-from tests.support.oracle import old_real
 
 _SIOCSIFFLAGS, _UP_AND_RUNNING = 0x8914, 0x41
 
@@ -39,7 +38,7 @@ def main() -> None:
                 quorate, upstream = (
                     bootstrap_error(kind, [f"--discovery-srv={domain}"]) for kind in ("quorate", "upstream")
                 )
-                assert quorate == (upstream.replace("; ", "\n") if old_real() else upstream), (quorate, upstream)
+                assert quorate == upstream, (quorate, upstream)
         finally:
             made.close()
             server.close()

@@ -10,16 +10,14 @@ from quorate.runtime.disk import OsDisk
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.schema import KEY
 from tests.e2e.cluster.harness import CommandError, cluster
-from tests.support.oracle import Member, old_real
+from tests.support.oracle import Member
 from tests.support.waiting import until
 from tests.unit.server.world import FakeLoop
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
-INITIAL_CHECK = (
-    "--experimental-initial-corrupt-check=true" if old_real() else "--feature-gates=InitialCorruptCheck=true"
-)
-PERIODIC_CHECK = "--experimental-corrupt-check-time=1s" if old_real() else "--corrupt-check-time=1s"
+INITIAL_CHECK = "--feature-gates=InitialCorruptCheck=true"
+PERIODIC_CHECK = "--corrupt-check-time=1s"
 
 
 def tamper(member: Member, key: bytes) -> None:

@@ -17,7 +17,7 @@ import trustme
 
 from tests.e2e.cluster.harness import Cluster
 from tests.support.fakes.dns_server import Records, dns_server
-from tests.support.oracle import ROOT, Member, running
+from tests.support.oracle import ROOT, Member, running, upstream_binary
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
@@ -114,6 +114,7 @@ def can_unshare() -> bool:
 
 @pytest.mark.skipif(not can_unshare(), reason="needs a network namespace to replace upstream etcd's DNS resolver")
 def test_mixed_cluster_bootstraps_from_srv_records() -> None:
+    upstream_binary("etcd")  # skips this test if etcd is not built, which the child process cannot do
     command = ["unshare", "-rmn", sys.executable, "-m", "tests.e2e.cluster.srv_in_namespace"]
     env = {**os.environ, "PYTHONPATH": os.pathsep.join((str(ROOT / "src"), str(ROOT)))}
     done = subprocess.run(command, cwd=ROOT, env=env, check=False, capture_output=True, text=True, timeout=90)

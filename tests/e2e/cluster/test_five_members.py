@@ -31,7 +31,7 @@ from quorate.proto.rpc_pb2 import (
 )
 from tests.e2e.cluster.harness import Cluster, CommandError, cluster
 from tests.e2e.cluster.partition import CuttableCluster
-from tests.support.oracle import Member, old_real
+from tests.support.oracle import Member
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
@@ -264,11 +264,6 @@ def test_responses_without_quorum_match_upstream(five_members: CuttableCluster) 
         for thread in threads:
             thread.join(40)
     timed_out = "DEADLINE_EXCEEDED: context deadline exceeded"
-    if old_real():  # its gRPC has no code for an error that is Go's own
-        found["upstream[]"] = {
-            label: said.replace("UNKNOWN: context deadline exceeded", timed_out)
-            for label, said in found["upstream[]"].items()
-        }
     assert found["quorate[]"] == found["upstream[]"]
     assert found["quorate[]"]["put"] == timed_out
     assert found["quorate[]"]["get"] == "UNAVAILABLE: etcdserver: request timed out"

@@ -20,7 +20,7 @@ from quorate.ops.backup.status import METRICS
 from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
 from tests.e2e.cluster.harness import Cluster, cluster
-from tests.support.oracle import ROOT, Member, old_real
+from tests.support.oracle import ROOT, Member
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
@@ -246,8 +246,7 @@ def check_leader_loss(made: Cluster) -> None:
 
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_slow_applies_are_counted_and_logged_without_values(kind: str) -> None:
-    flag = f"--{'experimental-' if old_real() else ''}warning-apply-duration=1ns"
-    with cluster([kind], flags=[flag]) as one:
+    with cluster([kind], flags=["--warning-apply-duration=1ns"]) as one:
         member = one.members[0]
         before = scrape(member.url)
         one.puts(member, ["a", "b"], value="secret")

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from tests.e2e.cluster.harness import Cluster, cluster, peer_get
-from tests.support.oracle import Member, old_real
+from tests.support.oracle import Member
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
@@ -56,8 +56,7 @@ def test_mixed_cluster_serves_keys_and_leases_with_quorate_or_upstream_leader(ki
         made.ctl(made.members[0], "compact", str(revision - 3), "--physical")
         made.agree()
         for member in made.members:
-            level = "3.5.0" if old_real() else "3.7.0"
-            assert json.loads(peer_get(member, "/version")[2])["etcdcluster"] == level
+            assert json.loads(peer_get(member, "/version")[2])["etcdcluster"] == "3.7.0"
 
 
 def test_quorate_member_joins_upstream_cluster_and_catches_up() -> None:

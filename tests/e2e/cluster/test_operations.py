@@ -14,7 +14,6 @@ import pytest
 
 from tests.compat.etcdutl.side import OURS, run
 from tests.e2e.cluster.harness import Cluster, CommandError, cluster
-from tests.support.oracle import old_real
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
@@ -218,11 +217,6 @@ def membership_change_results(kind: str) -> dict[str, str]:
 
 def test_unsafe_and_invalid_membership_changes_are_rejected_as_upstream_does() -> None:
     quorate, upstream = membership_change_results("quorate"), membership_change_results("upstream")
-    if old_real():  # it wants every voter to be connected, since late 3.6 a quorum is enough
-        assert quorate.pop("add a fifth, the fourth not started") == quorate.pop("remove http://127.0.0.1:2") == "done"
-        assert "not enough started members" in quorate.pop("add a sixth")
-        for label in ("add a fifth, the fourth not started", "add a sixth"):
-            assert "unhealthy cluster" in upstream.pop(label)
     assert quorate == upstream
     assert "unhealthy cluster" in quorate["add a fourth while one is down"]
     assert quorate["remove the dead member"] == "done"

@@ -27,10 +27,10 @@ from quorate.runtime.disk import OsDisk
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
 from tests.e2e.cluster.harness import Cluster, cluster
-from tests.support.oracle import Member, environment, run, today_only
+from tests.support.oracle import Member, environment, run
 from tests.support.waiting import until
 
-pytestmark = today_only("older releases lack --snapshot-catchup-entries")
+pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=8", "--snapshot-catchup-entries=4"]
 QUORATE = (sys.executable, "-m", "quorate.cli.quorate.main")
