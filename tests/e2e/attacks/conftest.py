@@ -1,4 +1,4 @@
-"""One server for the attacks of a module."""
+"""Fixtures for the denial-of-service tests: one member per module, and a high file descriptor limit."""
 
 import resource
 
@@ -9,7 +9,7 @@ from tests.support.oracle import Member
 
 @pytest.fixture(scope="session", autouse=True)
 def descriptors():
-    """An attacker needs many."""
+    """Raise the file descriptor limit, because the tests open thousands of connections."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     yield

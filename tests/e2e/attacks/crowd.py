@@ -15,45 +15,47 @@ import time
 import psutil
 
 from quorate.wire import frames
-from tests.e2e.attacks.rig import KV, MB, Raw, call
+from tests.e2e.attacks.rig import KV, MB, RawConnection, call
 from tests.e2e.attacks.table import ALL, LEADERS, Probe, fill
 from tests.e2e.cluster.harness import cluster
 
 WINDOW = (1 << 31) - 1
-ROOM = 1 << 30  # of the connection: what is granted anew counts heads of frames, too, and may not go beyond WINDOW
-HEAD = 9  # bytes before each frame
+CONNECTION_WINDOW = (
+    1 << 30
+)  # below WINDOW, because the window updates also count frame headers and must not overflow it
+HEAD = 9  # size of an HTTP/2 frame header
 
 
 class Lister:
     """A client that lists everything and reads as fast as it can."""
 
     def __init__(self, port: int) -> None:
-        self.raw = Raw(port)
+        self.raw = RawConnection(port)
         self.raw.send(
             frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, WINDOW)])
-            + frames.window_update(0, ROOM - frames.DEFAULT_WINDOW)
+            + frames.window_update(0, CONNECTION_WINDOW - frames.DEFAULT_WINDOW)
         )
         self.raw.socket.setblocking(False)
         self.stream = 1
-        self.read = 0  # of the present answer
+        self.read = 0  # bytes received of the current response
         self.lists = 0
         self._head = b""
         self._rest = 0
 
-    def ask(self) -> None:
-        """Ask for the list; the connection's window is opened again by what was read."""
+    def request(self) -> None:
+        """Request all keys, and replenish the connection's flow-control window by the bytes read so far."""
         grant = frames.window_update(0, self.read) if self.read else b""
         self.read = 0
         self.raw.send(grant + call(self.stream, KV + b"Range", ALL.SerializeToString()))
         self.raw.socket.setblocking(False)
         self.stream += 2
 
-    def take(self, buffer: bytearray) -> bool:
-        """Read what there is; True when the answer is complete."""
+    def receive(self, buffer: bytearray) -> bool:
+        """Read the available data. Return True when the response is complete."""
         size = self.raw.socket.recv_into(buffer)
         assert size, f"the connection was closed after {self.read} bytes"
         self.read += size
-        at = self._rest  # of the frame under way
+        at = self._rest  # skip the rest of a partly received frame
         ended = False
         while at < size:
             head = self._head + bytes(buffer[at : at + HEAD - len(self._head)])
@@ -71,7 +73,7 @@ class Lister:
 
 
 def main() -> None:
-    """Run it."""
+    """Run the load and print the results."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kind", default="quorate")
     parser.add_argument("--members", type=int, default=1)
@@ -91,16 +93,16 @@ def main() -> None:
         with Probe(members[0].client_port) as probe, selectors.DefaultSelector() as selector:
             for lister in listers:
                 selector.register(lister.raw.socket, selectors.EVENT_READ, lister)
-                lister.ask()
+                lister.request()
             checked = began
             while selector.get_map():
                 for key, _ in selector.select(1):
                     lister = key.data
-                    if not lister.take(buffer):
+                    if not lister.receive(buffer):
                         continue
                     read += lister.read
                     if time.monotonic() - began < chosen.minutes * 60:
-                        lister.ask()
+                        lister.request()
                     else:
                         selector.unregister(lister.raw.socket)
                 if time.monotonic() - checked > 0.2:
@@ -110,7 +112,7 @@ def main() -> None:
         print(
             f"{chosen.kind}, {chosen.members} members: {chosen.clients} clients read {read / 1e9:.1f} GB in "
             f"{sum(lister.lists for lister in listers)} lists, {time.monotonic() - began:.0f} s; probe p50 "
-            f"{probe.at(0.5):.0f} ms, p99 {probe.at(0.99):.0f} ms, worst {max(probe.waits_ms):.0f} ms; memory "
+            f"{probe.at(0.5):.0f} ms, p99 {probe.at(0.99):.0f} ms, worst {max(probe.latencies_ms):.0f} ms; memory "
             f"{peak / MB:.0f} MB; leader changes seen {changes:.0f}"
         )
         for lister in listers:

@@ -1,6 +1,6 @@
 """Monitors a server's memory during an attack, while a well-behaved client keeps using the server.
 
-    with Watch(member, bound_mb=80):
+    with HealthMonitor(member, bound_mb=80):
         ...the attack...
 
 At the end, the server must be running, and its resident memory must never have grown by more than the bound. All puts
@@ -30,7 +30,7 @@ from tests.unit.wire.rig import grpc_message
 
 MB = 1 << 20
 LIMIT_S = 60
-ROUNDS = 5  # of the healthy client, at the least
+ROUNDS = 5  # minimum number of put-and-read rounds that the well-behaved client must complete
 KV = b"/etcdserverpb.KV/"
 
 OPTIONS = [
@@ -40,8 +40,8 @@ OPTIONS = [
 ]
 
 
-class Watch:
-    """Memory and a healthy client during the with block."""
+class HealthMonitor:
+    """Samples the member's memory and runs a well-behaved client during a with block."""
 
     def __init__(self, member: Member, bound_mb: int) -> None:
         assert member.process is not None
@@ -55,7 +55,7 @@ class Watch:
         self._threads = [threading.Thread(target=self._work), threading.Thread(target=self._sample)]
         self._channel = grpc.insecure_channel(member.endpoint, options=OPTIONS)
 
-    def __enter__(self) -> Watch:
+    def __enter__(self) -> HealthMonitor:
         self.round()
         self.base = self._process.memory_info().rss
         for thread in self._threads:
@@ -63,7 +63,7 @@ class Watch:
         return self
 
     def round(self) -> None:
-        """One put and one read of it, as a healthy client does them."""
+        """Put a key and read it back."""
         put = unary(self._channel, "KV/Put")
         get = unary(self._channel, "KV/Range")
         value = os.urandom(8)
@@ -87,11 +87,11 @@ class Watch:
                 time.sleep(0.01)
 
     def grown_mb(self) -> float:
-        """How much memory has grown at the worst moment."""
+        """Return the peak growth of the member's resident memory, in MB."""
         return (max(self.peak, self._process.memory_info().rss) - self.base) / MB
 
-    def served(self, rounds: int = ROUNDS) -> None:
-        """Wait until the healthy client has been served so often since now."""
+    def wait_served(self, rounds: int = ROUNDS) -> None:
+        """Wait until the well-behaved client has completed this many more rounds."""
         target = self.rounds + rounds
         stuck = "the healthy client is stuck"
         until(lambda: self.rounds >= target or self.error is not None, LIMIT_S, stuck)
@@ -101,7 +101,7 @@ class Watch:
     ) -> None:
         try:
             if error is None:
-                self.served()
+                self.wait_served()
                 self.grown = self.grown_mb()
         finally:
             self._stop.set()
@@ -111,12 +111,12 @@ class Watch:
         if error is None:
             assert self.error is None, f"the healthy client failed: {self.error!r}\n{self.member.log_tail(1500)}"
             assert self.member.process is not None
-            assert self.member.process.poll() is None, "the server is gone"
+            assert self.member.process.poll() is None, "the server has exited"
             assert self.grown < self.bound_mb, f"memory has grown by {self.grown:.0f} MB"
 
 
-class Raw:
-    """A connection that sends what it likes."""
+class RawConnection:
+    """A TCP connection for sending arbitrary bytes."""
 
     def __init__(self, port: int, greeting: bytes | None = None, receive_buffer: int = 0) -> None:
         self.socket = socket.socket()
@@ -128,7 +128,7 @@ class Raw:
         self.send(frames.PREFACE + frames.settings_frame([]) if greeting is None else greeting)
 
     def send(self, data: bytes, within: float = LIMIT_S) -> bool:
-        """Send; False when the other side has hung up, or takes no more in that time."""
+        """Send data. Return False if the server has closed the connection, or on timeout."""
         self.socket.settimeout(within)
         try:
             self.socket.sendall(data)
@@ -139,7 +139,7 @@ class Raw:
         return True
 
     def read(self, size: int = 65536) -> bytes:
-        """Read once; b"" when the other side has hung up."""
+        """Read once. Return b"" if the server has closed the connection."""
         try:
             data = self.socket.recv(size)
         except ConnectionError:
@@ -148,16 +148,16 @@ class Raw:
         return data
 
     def read_to_end(self) -> bytes:
-        """Read until the other side hangs up; all that was ever read."""
+        """Read until the server closes the connection, and return everything received on it."""
         while self.read():
             pass
         return self.seen
 
-    def drop(self) -> None:
-        """Read and forget in the background what the server sends."""
-        threading.Thread(target=self._drop, daemon=True).start()
+    def discard_responses(self) -> None:
+        """Read and discard the server's data in a background thread."""
+        threading.Thread(target=self._discard, daemon=True).start()
 
-    def _drop(self) -> None:
+    def _discard(self) -> None:
         with contextlib.suppress(OSError):
             while self.socket.recv(1 << 20):
                 pass
@@ -167,12 +167,14 @@ class Raw:
 
 
 @contextlib.contextmanager
-def raws(port: int, count: int, greeting: bytes | None = None, receive_buffer: int = 0) -> Iterator[list[Raw]]:
-    """Many connections for the length of a with block."""
-    opened: list[Raw] = []
+def raw_connections(
+    port: int, count: int, greeting: bytes | None = None, receive_buffer: int = 0
+) -> Iterator[list[RawConnection]]:
+    """Open `count` connections for the duration of a with block."""
+    opened: list[RawConnection] = []
     try:
         for _ in range(count):
-            opened.append(Raw(port, greeting, receive_buffer))
+            opened.append(RawConnection(port, greeting, receive_buffer))
         yield opened
     finally:
         for one in opened:
@@ -199,5 +201,5 @@ def data(stream: int, message: bytes, end: bool = True) -> bytes:
 
 
 def call(stream: int, path: bytes, message: bytes) -> bytes:
-    """A whole unary call."""
+    """Return the HEADERS and DATA frames of a unary gRPC call."""
     return headers(stream, path) + data(stream, message)

@@ -27,7 +27,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields
 from tests.compat.differential.watch_clients import Connection, prefix_end, put
-from tests.e2e.attacks.rig import LIMIT_S, MB, Raw, data, rpc_fields
+from tests.e2e.attacks.rig import LIMIT_S, MB, RawConnection, data, rpc_fields
 from tests.support import rpc
 from tests.support.oracle import KIND_NAMES, Member, running
 
@@ -61,7 +61,9 @@ class Reader:
     def __init__(self, port: int, fragment: bool) -> None:
         self.fragment = fragment
         settings = frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 1 << 30)])
-        self.raw = Raw(port, frames.PREFACE + settings + frames.window_update(0, 1 << 30), receive_buffer=1 << 17)
+        self.raw = RawConnection(
+            port, frames.PREFACE + settings + frames.window_update(0, 1 << 30), receive_buffer=1 << 17
+        )
         self.wait_for(frames.SETTINGS)
         self.raw.send(frames.SETTINGS_ACK)
 

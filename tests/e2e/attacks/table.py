@@ -1,7 +1,7 @@
 """Measures a client's latency while others send expensive or malformed requests, for Quorate and upstream etcd.
 
     python -m tests.e2e.attacks.table [--keys 150000] [--seconds 5] [--reader-seconds 15]
-        [--kind ours --kind real] [ROW ...]
+        [--kind quorate --kind upstream] [ROW ...]
 
 A probe puts a small key every 5 ms through the JSON gateway, on its own connection. Meanwhile a separate process
 repeats the row's load for --seconds. The table shows the probe's latency, the member's memory growth, and whether the
@@ -29,7 +29,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.v3election_pb2 import LeaderRequest
 from quorate.wire import frames
 from tests.e2e.attacks import slow_readers
-from tests.e2e.attacks.rig import KV, MB, OPTIONS, Raw, call
+from tests.e2e.attacks.rig import KV, MB, OPTIONS, RawConnection, call
 from tests.support import rpc
 from tests.support.oracle import KIND_NAMES, Member
 
@@ -37,7 +37,7 @@ PROBE_EVERY_S = 0.005
 LEADERS = "etcd_server_leader_changes_seen_total"
 VALUE_BYTES = 200
 ALL = pb.RangeRequest(key=b"/list/", range_end=b"/list0")
-PROCLAIMED = pb.PutRequest(key=b"lead/1", value=b"v" * 1_000_000)
+LARGE_PUT = pb.PutRequest(key=b"lead/1", value=b"v" * 1_000_000)
 
 
 def b64(data: bytes) -> str:
@@ -45,7 +45,7 @@ def b64(data: bytes) -> str:
 
 
 def post(port: int, path: str, body: object, timeout_s: float = 120) -> int:
-    """Ask the gateway and read the whole answer; return its length."""
+    """Send a request to the JSON gateway, read the whole response, and return its size."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout_s)
     data = body if isinstance(body, bytes) else json.dumps(body).encode()
     connection.request("POST", path, data, {"Content-Type": "application/json"})
@@ -58,13 +58,13 @@ def post(port: int, path: str, body: object, timeout_s: float = 120) -> int:
 
 
 def unary(port: int, method: str, request: object, timeout_s: float = 120) -> None:
-    """Ask by gRPC and read the whole answer."""
+    """Make a unary gRPC call on a new connection."""
     with grpc.insecure_channel(f"127.0.0.1:{port}", options=OPTIONS) as channel:
         rpc.unary(channel, method)(request, timeout=timeout_s)
 
 
-def at_once(count: int, act: Callable[[], object]) -> None:
-    """Do the same in several threads."""
+def concurrently(count: int, act: Callable[[], object]) -> None:
+    """Run `act` in `count` threads, and wait for them."""
     threads = [threading.Thread(target=act) for _ in range(count)]
     for thread in threads:
         thread.start()
@@ -85,14 +85,14 @@ def lists_in_a_transaction(port: int) -> None:
 
 
 def lists_as_json(port: int) -> None:
-    at_once(2, lambda: post(port, "/v3/kv/range", EVERYTHING))
+    concurrently(2, lambda: post(port, "/v3/kv/range", EVERYTHING))
 
 
 def lists(port: int) -> None:
-    at_once(2, lambda: unary(port, "KV/Range", ALL))
+    concurrently(2, lambda: unary(port, "KV/Range", ALL))
 
 
-def best_values(port: int) -> None:
+def sorted_range(port: int) -> None:
     unary(port, "KV/Range", pb.RangeRequest(key=ALL.key, range_end=ALL.range_end, sort_target=4, limit=10))
 
 
@@ -102,15 +102,15 @@ def numbers(port: int) -> None:
 
 def dribbled_put(port: int) -> None:
     body = json.dumps({"key": b64(b"dribble"), "value": b64(b"v" * 1_000_000)}).encode()
-    client = Raw(port, b"POST /v3/kv/put HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % len(body))
+    client = RawConnection(port, b"POST /v3/kv/put HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % len(body))
     for at in range(0, len(body), 1000):
         client.send(body[at : at + 1000])
     client.read()
     client.close()
 
 
-def nobody_reads(port: int) -> None:
-    clients = [Raw(port, receive_buffer=4096) for _ in range(12)]
+def unread_ranges(port: int) -> None:
+    clients = [RawConnection(port, receive_buffer=4096) for _ in range(12)]
     for client in clients:
         client.send(frames.window_update(0, 1 << 30) + call(1, KV + b"Range", ALL.SerializeToString()))
     time.sleep(3)
@@ -120,7 +120,7 @@ def nobody_reads(port: int) -> None:
 
 def wrong_logins(port: int) -> None:
     request = pb.AuthenticateRequest(name="nobody", password="wrong").SerializeToString()
-    client = Raw(port)
+    client = RawConnection(port)
     for number in range(1000):
         client.send(call(2 * number + 1, b"/etcdserverpb.Auth/Authenticate", request))
     time.sleep(1)
@@ -137,14 +137,14 @@ def deletion(port: int) -> None:
 
 
 def hashes(port: int) -> None:
-    at_once(3, lambda: unary(port, "Maintenance/HashKV", pb.HashKVRequest()))
+    concurrently(3, lambda: unary(port, "Maintenance/HashKV", pb.HashKVRequest()))
 
 
 def unread_streams(port: int, path: bytes, request: bytes) -> None:
-    client = Raw(port)
+    client = RawConnection(port)
     for number in range(1000):
         client.send(call(2 * number + 1, path, request))
-    unary(port, "KV/Put", PROCLAIMED)
+    unary(port, "KV/Put", LARGE_PUT)
     client.close()
 
 
@@ -157,12 +157,12 @@ def snapshots(port: int) -> None:
 
 
 def json_watchers(port: int) -> None:
-    body = json.dumps({"create_request": {"key": b64(PROCLAIMED.key)}}).encode()
+    body = json.dumps({"create_request": {"key": b64(LARGE_PUT.key)}}).encode()
     head = b"POST /v3/watch HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % len(body)
-    clients = [Raw(port, head + body) for _ in range(100)]
+    clients = [RawConnection(port, head + body) for _ in range(100)]
     for client in clients:
         client.socket.recv(1)
-    unary(port, "KV/Put", PROCLAIMED)
+    unary(port, "KV/Put", LARGE_PUT)
     for client in clients:
         client.close()
 
@@ -172,10 +172,10 @@ ROWS: dict[str, tuple[str, Callable[[int], None]]] = {
     "txn": ("1 transaction with 8 keys-only ranges over all keys (JSON)", lists_in_a_transaction),
     "json": ("2 concurrent ranges over all keys (JSON)", lists_as_json),
     "lists": ("2 concurrent ranges over all keys (gRPC)", lists),
-    "sort": ("range over all keys, sorted by value, limit 10", best_values),
+    "sort": ("range over all keys, sorted by value, limit 10", sorted_range),
     "numbers": ("malformed put with a 1.4 MB array of numbers (JSON)", numbers),
     "dribble": ("1 MB put sent in 1 kB pieces (JSON)", dribbled_put),
-    "unread": ("12 clients that request all keys and never read", nobody_reads),
+    "unread": ("12 clients that request all keys and never read", unread_ranges),
     "logins": ("1,000 concurrent failed logins", wrong_logins),
     "delete": ("50,000 keys written, then deleted by prefix", deletion),
     "hash": ("3 concurrent HashKV calls", hashes),
@@ -186,10 +186,10 @@ ROWS: dict[str, tuple[str, Callable[[int], None]]] = {
 
 
 class Probe:
-    """A client that wants little."""
+    """A client that puts a small key every 5 ms and records the latencies."""
 
     def __init__(self, port: int) -> None:
-        self.waits_ms: list[float] = []
+        self.latencies_ms: list[float] = []
         self._port = port
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._work)
@@ -206,7 +206,7 @@ class Probe:
             connection.request("POST", "/v3/kv/put", body)
             connection.getresponse().read()
             took = time.perf_counter() - began
-            self.waits_ms.append(took * 1000)
+            self.latencies_ms.append(took * 1000)
             time.sleep(max(0.0, PROBE_EVERY_S - took))
         connection.close()
 
@@ -215,13 +215,13 @@ class Probe:
         self._thread.join()
 
     def at(self, share: float) -> float:
-        """Return the wait that so many are not above, in milliseconds."""
-        ordered = sorted(self.waits_ms)
+        """Return a latency quantile in milliseconds, for example p99 for 0.99."""
+        ordered = sorted(self.latencies_ms)
         return ordered[min(len(ordered) - 1, int(share * len(ordered)))]
 
 
 def fill(member: Member, keys: int, value_bytes: int = VALUE_BYTES) -> None:
-    """Write what is listed."""
+    """Write the keys that the range requests read."""
     with grpc.insecure_channel(member.endpoint, options=OPTIONS) as channel:
         txn = rpc.unary(channel, "KV/Txn")
         for first in range(0, keys, 100):
@@ -232,7 +232,7 @@ def fill(member: Member, keys: int, value_bytes: int = VALUE_BYTES) -> None:
 
 
 def repeat(row: str, port: int, seconds: float) -> None:
-    """Attack again and again for some time."""
+    """Repeat one table row's load for `seconds`."""
     act = ROWS[row][1]
     end = time.monotonic() + seconds
     while time.monotonic() < end:
@@ -241,7 +241,7 @@ def repeat(row: str, port: int, seconds: float) -> None:
 
 
 def measure(member: Member, row: str, seconds: float) -> tuple[Probe, float, bool]:
-    """Run one row: the probe, how many MB memory has grown by, and whether the leader changed."""
+    """Run one row. Return the probe, the memory growth in MB, and whether the leader changed."""
     assert member.process is not None
     process = psutil.Process(member.process.pid)
     base, peak, before = process.memory_info().rss, 0, member.metric(LEADERS)
@@ -266,7 +266,7 @@ def print_table(rows: list[str], kinds: list[str], keys: int, seconds: float) ->
             fill(member, keys)
             for name in rows:
                 probe, grown, changed = measure(member, name, seconds)
-                waits = f"{probe.at(0.5):.1f} | {probe.at(0.99):.1f} | {max(probe.waits_ms):.0f}"
+                waits = f"{probe.at(0.5):.1f} | {probe.at(0.99):.1f} | {max(probe.latencies_ms):.0f}"
                 leader = "changed" if changed else "unchanged"
                 print(f"| {ROWS[name][0]} | {KIND_NAMES[kind]} | {waits} | {grown:.0f} | {leader} |", flush=True)
         finally:
@@ -280,7 +280,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=5, help="duration of each row of the first table")
     parser.add_argument("--reader-seconds", type=float, default=15, help="duration of each row of the second table")
     parser.add_argument(
-        "--kind", action="append", choices=["quorate", "upstream"], help="ours: Quorate; real: upstream etcd"
+        "--kind", action="append", choices=["quorate", "upstream"], help="the server to measure; default: both"
     )
     parser.add_argument("rows", nargs="*", choices=[*ROWS, *slow_readers.ROWS, []], help="default: all rows")
     chosen = parser.parse_args()

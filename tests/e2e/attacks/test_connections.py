@@ -15,7 +15,7 @@ import pytest
 
 from quorate.proto.rpc_pb2 import AuthenticateRequest, RangeRequest
 from quorate.wire import frames
-from tests.e2e.attacks.rig import KV, Raw, Watch, call, headers, raws
+from tests.e2e.attacks.rig import KV, HealthMonitor, RawConnection, call, headers, raw_connections
 from tests.e2e.attacks.test_floods import whole_frames
 from tests.support.oracle import Member
 from tests.support.waiting import until
@@ -27,28 +27,28 @@ GET = b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n"
 
 
 @pytest.mark.parametrize("greeting", ["nothing", "preface", "half a preface", "half a header", "half a body"])
-def test_two_thousand_connections_that_say_little(member, greeting):
-    says = {
+def test_member_survives_2000_idle_or_incomplete_connections(member, greeting):
+    first_bytes = {
         "nothing": b"",
         "preface": frames.PREFACE + frames.settings_frame([]),
         "half a preface": frames.PREFACE[:10],
         "half a header": GET[:-10],
         "half a body": b"POST /x HTTP/1.1\r\nHost: h\r\nContent-Length: 1000000\r\n\r\nabc",
     }[greeting]
-    with Watch(member, 120) as watch, raws(member.client_port, 2000, says):
-        watch.served()
+    with HealthMonitor(member, 120) as monitor, raw_connections(member.client_port, 2000, first_bytes):
+        monitor.wait_served()
 
 
-def test_connections_that_vanish_without_a_word(member):
-    """RST instead of FIN, in the middle of a request: nothing of them stays."""
-    with Watch(member, 80) as watch:
+def test_reset_connections_leak_no_descriptors(member):
+    """Clients close with RST instead of FIN in the middle of a request."""
+    with HealthMonitor(member, 80) as monitor:
         before = descriptors(member)
         for _ in range(10):
-            with raws(member.client_port, 100) as clients:
+            with raw_connections(member.client_port, 100) as clients:
                 for client in clients:
                     client.send(call(1, KV + b"Range", RangeRequest(key=b"a").SerializeToString())[:-3])
                     client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        watch.served()
+        monitor.wait_served()
         until(lambda: descriptors(member) <= before + 5)
 
 
@@ -56,17 +56,20 @@ def descriptors(member: Member) -> int:
     return psutil.Process(member.process.pid).num_fds()
 
 
-def test_a_request_header_in_crumbs(member):
+def test_member_survives_slowloris_headers(member):
     """Slowloris: each connection sends a byte now and then."""
-    with Watch(member, 60) as watch, raws(member.client_port, 100, b"GET / HTTP/1.1\r\nX-A: ") as clients:
+    with (
+        HealthMonitor(member, 60) as monitor,
+        raw_connections(member.client_port, 100, b"GET / HTTP/1.1\r\nX-A: ") as clients,
+    ):
         for _ in range(20):
             for client in clients:
                 client.send(b"a")
-            watch.served(1)
+            monitor.wait_served(1)
 
 
-def test_endless_headers_and_bodies_over_http1(member):
-    with Watch(member, 60) as watch:
+def test_endless_http1_headers_and_bodies_are_rejected(member):
+    with HealthMonitor(member, 60) as monitor:
         for start, piece in (
             (b"GET / HTTP/1.1\r\n", b"X-A: b\r\n" * 1000),
             (b"GET /", b"x" * 8000),
@@ -74,7 +77,7 @@ def test_endless_headers_and_bodies_over_http1(member):
             (b"POST /x HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n", b"1\r\nx\r\n" * 1000),
             (b"POST /x HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n", b"0" * 8000),
         ):
-            client = Raw(member.client_port, start)
+            client = RawConnection(member.client_port, start)
             reader = threading.Thread(target=client.read_to_end)
             reader.start()
             while client.send(piece):
@@ -82,17 +85,17 @@ def test_endless_headers_and_bodies_over_http1(member):
             reader.join(30)
             assert client.seen.startswith(b"HTTP/1.1 4"), start
             client.close()
-            watch.served(1)
+            monitor.wait_served(1)
 
 
-def test_pings_too_often_end_the_connection_as_in_etcd():
-    """--grpc-keepalive-min-time against real etcd: GOAWAY(ENHANCE_YOUR_CALM, too_many_pings) after the same ping."""
+def test_too_frequent_pings_close_connection_like_upstream():
+    """With --grpc-keepalive-min-time, both servers send GOAWAY (too_many_pings) after about as many pings."""
     found = {}
     for kind in ("upstream", "quorate"):
         member = Member(kind, flags=["--grpc-keepalive-min-time=30s"])
         try:
             member.start()
-            with raws(member.client_port, 1) as [client]:
+            with raw_connections(member.client_port, 1) as [client]:
                 client.send(headers(1, b"/etcdserverpb.Watch/Watch"))
                 answered = 0
                 for number in range(10):
@@ -110,7 +113,7 @@ def test_pings_too_often_end_the_connection_as_in_etcd():
     assert abs(found["quorate"][1] - found["upstream"][1]) <= 1
 
 
-def answers_ping(client: Raw, number: int) -> bool:
+def answers_ping(client: RawConnection, number: int) -> bool:
     """Read until a ping is answered; False when the connection ends instead."""
     wanted = (frames.PING, 1, 0, number.to_bytes(8, "big"))
     while True:
@@ -127,8 +130,8 @@ def end_of_frames(seen: bytes) -> int:
     return sum(9 + len(payload) for *_, payload in whole_frames(seen))
 
 
-def test_more_connections_than_descriptors():
-    """Who is idle makes room: with all descriptors taken by idlers, new clients are still served, and the disk is."""
+def test_idle_connections_are_evicted_when_descriptors_run_out():
+    """New clients are still served and writes still succeed when idle connections exceed the descriptor limit."""
     member = Member("quorate")
     wrapped = subprocess.Popen
 
@@ -144,11 +147,11 @@ def test_more_connections_than_descriptors():
     finally:
         subprocess.Popen = wrapped
     try:
-        with Watch(member, 60) as watch, contextlib.ExitStack() as stack:
+        with HealthMonitor(member, 60) as monitor, contextlib.ExitStack() as stack:
             for greeting in (b"", frames.PREFACE + frames.settings_frame([]), GET):
-                stack.enter_context(raws(member.client_port, 400, greeting))
-                watch.served(2)
-                with Raw(member.client_port, GET).socket as fresh:
+                stack.enter_context(raw_connections(member.client_port, 400, greeting))
+                monitor.wait_served(2)
+                with RawConnection(member.client_port, GET).socket as fresh:
                     fresh.settimeout(30)
                     assert fresh.recv(100).startswith(b"HTTP/1.1 200")
             assert descriptors(member) <= 400
@@ -156,15 +159,15 @@ def test_more_connections_than_descriptors():
         member.close()
 
 
-def test_brute_force_of_passwords(member):
-    """Hundreds of wrong passwords at once: each is a bcrypt check, which others do not feel."""
+def test_login_flood_does_not_block_other_clients(member):
+    """Ten connections each send 100 Authenticate requests with wrong passwords."""
     for words in (["user", "add", "root:secret"], ["user", "grant-role", "root", "root"], ["user", "add", "u:right"]):
         assert member.etcdctl(*words).returncode == 0
-    with Watch(member, 80) as watch, raws(member.client_port, 10) as clients:
+    with HealthMonitor(member, 80) as monitor, raw_connections(member.client_port, 10) as clients:
         assert member.etcdctl("role", "add", "all").returncode == 0
         for client in clients:
-            client.drop()
+            client.discard_responses()
             for stream in range(1, 200, 2):
                 guess = AuthenticateRequest(name="u", password=os.urandom(4).hex()).SerializeToString()
                 client.send(call(stream, b"/etcdserverpb.Auth/Authenticate", guess))
-        watch.served(20)
+        monitor.wait_served(20)

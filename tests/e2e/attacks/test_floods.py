@@ -19,7 +19,18 @@ from quorate.proto.rpc_pb2 import (
 )
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields, encode_integer
-from tests.e2e.attacks.rig import KV, MB, OPTIONS, Raw, Watch, call, data, headers, raws, rpc_fields
+from tests.e2e.attacks.rig import (
+    KV,
+    MB,
+    OPTIONS,
+    HealthMonitor,
+    RawConnection,
+    call,
+    data,
+    headers,
+    raw_connections,
+    rpc_fields,
+)
 from tests.support.rpc import unary
 from tests.unit.wire.rig import goaway_of, split_frames
 
@@ -45,8 +56,8 @@ EXPECTED = {
 }
 
 
-def flood(client: Raw, piece: bytes, count: int) -> None:
-    """Send a piece so often, or until the server has had enough."""
+def flood(client: RawConnection, piece: bytes, count: int) -> None:
+    """Send `piece` about `count` times, or until the server closes the connection."""
     batch = piece * max(1, 65536 // len(piece))
     sent = 0
     while sent < count and client.send(batch):
@@ -54,9 +65,9 @@ def flood(client: Raw, piece: bytes, count: int) -> None:
 
 
 @pytest.mark.parametrize("name", FLOODS)
-def test_frames_that_bring_nothing(member, name):
-    with Watch(member, 40) as watch:
-        client = Raw(member.client_port)
+def test_flood_of_useless_frames_gets_goaway(member, name):
+    with HealthMonitor(member, 40) as monitor:
+        client = RawConnection(member.client_port)
         client.send(OPEN)
         if name == "CONTINUATION":
             client.send(frames.frame(frames.HEADERS, 0, 3, b""))
@@ -71,15 +82,15 @@ def test_frames_that_bring_nothing(member, name):
         seen.join(30)
         assert goaway_of(client.seen)[0] in EXPECTED.get(name, [frames.ENHANCE_YOUR_CALM])
         client.close()
-        watch.served()
+        monitor.wait_served()
 
 
-def test_rapid_reset(member):
-    """Calls that are reset at once; the server says goodbye, again and again."""
-    with Watch(member, 60) as watch:
+def test_member_survives_http2_rapid_reset(member):
+    """Each call is reset immediately. When the server closes the connection, the client opens a new one."""
+    with HealthMonitor(member, 60) as monitor:
         for _ in range(10):
-            client = Raw(member.client_port)
-            client.drop()
+            client = RawConnection(member.client_port)
+            client.discard_responses()
             for start in range(0, 50_000, 100):
                 part = b"".join(
                     [
@@ -91,38 +102,38 @@ def test_rapid_reset(member):
                 if not client.send(part):
                     break
             client.close()
-        watch.served()
+        monitor.wait_served()
 
 
-def test_header_bombs(member):
+def test_hpack_bomb_gets_goaway(member):
     bomb = encode_fields(rpc_fields(KV + b"Range"))
     bomb += b"\x40\x01a" + encode_integer(4000, 0x7F, 0) + b"z" * 4000 + b"\xbe" * 10_000
-    with Watch(member, 60) as watch:
+    with HealthMonitor(member, 60) as monitor:
         for _ in range(200):
-            client = Raw(member.client_port)
+            client = RawConnection(member.client_port)
             client.send(frames.frame(frames.HEADERS, 5, 1, bomb))
             assert goaway_of(client.read_to_end())[0] == frames.ENHANCE_YOUR_CALM
             client.close()
-        watch.served()
+        monitor.wait_served()
 
 
-def test_large_header_lists_that_are_all_different(member):
-    """Each list is as large as is allowed, and fills the caches of a connection."""
-    with Watch(member, 120) as watch, raws(member.client_port, 20) as clients:
+def test_distinct_large_header_lists_use_bounded_memory(member):
+    """Each header list is close to the size limit, and fills the connection's header caches."""
+    with HealthMonitor(member, 120) as monitor, raw_connections(member.client_port, 20) as clients:
         for client in clients:
-            client.drop()
+            client.discard_responses()
             for number in range(100):
                 more = (b"x-%d" % number, b"v" * 900)
                 client.send(headers(2 * number + 1, KV + b"Range", more, (b"x-big", b"w" * 12_000), end=True))
-        watch.served()
+        monitor.wait_served()
 
 
-def test_half_received_messages_of_many_streams(member):
-    """Requests that never end: a connection keeps at most so much of them, and the listener too."""
+def test_incomplete_messages_on_many_streams_use_bounded_memory(member):
+    """Both the connection and the listener limit the memory for partly received requests."""
     prefix = b"\0" + (2_000_000).to_bytes(4, "big")
-    with Watch(member, 250) as watch, raws(member.client_port, 2) as clients:
+    with HealthMonitor(member, 250) as monitor, raw_connections(member.client_port, 2) as clients:
         for client in clients:
-            client.drop()
+            client.discard_responses()
             client.send(frames.window_update(0, 1 << 20))
             for number in range(100):
                 stream = 2 * number + 1
@@ -130,17 +141,17 @@ def test_half_received_messages_of_many_streams(member):
                 part += frames.frame(frames.DATA, 0, stream, b"x" * 16384) * 60
                 if not client.send(part):
                     break
-        watch.served()
+        monitor.wait_served()
 
 
-def test_gzip_bombs_and_garbage(member):
+def test_member_survives_gzip_bombs_and_invalid_gzip(member):
     import gzip
 
     bomb = gzip.compress(bytes(200 * MB), 9, mtime=0)
     assert len(bomb) < MB
-    with Watch(member, 80) as watch:
-        client = Raw(member.client_port)
-        client.drop()
+    with HealthMonitor(member, 80) as monitor:
+        client = RawConnection(member.client_port)
+        client.discard_responses()
         for number in range(30):
             stream = 2 * number + 1
             message = bomb if number % 2 else bytes(range(256)) * 100
@@ -149,12 +160,12 @@ def test_gzip_bombs_and_garbage(member):
             for at in range(0, len(body), 16384):
                 piece = body[at : at + 16384]
                 client.send(frames.frame(frames.DATA, 1 if at + 16384 >= len(body) else 0, stream, piece))
-        watch.served()
+        monitor.wait_served()
         client.close()
 
 
 def deep_txn(levels: int) -> bytes:
-    """Txn{success: [request_txn: Txn{...}]} so many levels deep."""
+    """Encode a TxnRequest with transactions nested `levels` deep."""
 
     def field(number: int, content: bytes) -> bytes:
         return encode_integer(number << 3 | 2, 0x7F, 0) + varint(len(content)) + content
@@ -172,61 +183,61 @@ def deep_txn(levels: int) -> bytes:
     return body
 
 
-def test_deeply_nested_transactions_and_many_groups(member):
-    with Watch(member, 220) as watch:
-        client = Raw(member.client_port)
-        client.drop()
+def test_member_survives_deeply_nested_transactions_and_protobuf_groups(member):
+    with HealthMonitor(member, 220) as monitor:
+        client = RawConnection(member.client_port)
+        client.discard_responses()
         for number, body in enumerate([deep_txn(40), deep_txn(5000), b"\x0b" * 500_000, b"\x12\x00" * 700_000] * 3):
             client.send(call(2 * number + 1, KV + b"Txn", body))
-        watch.served()
+        monitor.wait_served()
         client.close()
 
 
-def test_many_watchers_on_one_stream_and_many_streams(member):
+def test_thousands_of_watchers_and_watch_streams_use_bounded_memory(member):
     create = WatchRequest(create_request=WatchCreateRequest(key=b"w", range_end=b"x")).SerializeToString()
-    with Watch(member, 200) as watch:
-        client = Raw(member.client_port)
-        client.drop()
+    with HealthMonitor(member, 200) as monitor:
+        client = RawConnection(member.client_port)
+        client.discard_responses()
         client.send(frames.window_update(0, 1 << 30) + frames.settings_frame([(4, 1 << 30)]) + OPEN)
         for _ in range(20):
             client.send(data(1, create, end=False) * 500)
-            watch.served(1)
+            monitor.wait_served(1)
         for stream in range(3, 4003, 2):
             client.send(headers(stream, WATCH) + data(stream, create, end=False))
         with grpc.insecure_channel(member.endpoint, options=OPTIONS) as channel:
             put = unary(channel, "KV/Put")
             for _ in range(5):
                 put(PutRequest(key=b"w1", value=b"v"), timeout=60)
-        watch.served()
+        monitor.wait_served()
         client.close()
 
 
-def test_leases_and_small_transactions_by_the_thousand(member):
-    with Watch(member, 120) as watch:
-        clients = [Raw(member.client_port) for _ in range(4)]
+def test_member_survives_flood_of_lease_grants_and_transactions(member):
+    with HealthMonitor(member, 120) as monitor:
+        clients = [RawConnection(member.client_port) for _ in range(4)]
         compare = Compare(key=b"t", target=Compare.VERSION, version=0)
         op = RequestOp(request_put=PutRequest(key=b"t", value=b"1"))
         txn = TxnRequest(compare=[compare], failure=[op]).SerializeToString()
         grant = LeaseGrantRequest(TTL=600).SerializeToString()
         for client in clients:
-            client.drop()
+            client.discard_responses()
             for number in range(2000):
                 stream = 4 * number + 1
                 part = call(stream, b"/etcdserverpb.Lease/LeaseGrant", grant)
                 client.send(part + call(stream + 2, KV + b"Txn", txn))
-        watch.served()
+        monitor.wait_served()
         for client in clients:
             client.close()
 
 
-def test_stream_limit():
-    """--max-concurrent-streams is told and kept."""
+def test_max_concurrent_streams_is_advertised_and_enforced():
+    """The limit appears in SETTINGS, and streams above it get REFUSED_STREAM."""
     from tests.support.oracle import Member
 
     small = Member("quorate", flags=["--max-concurrent-streams=10"])
     try:
         small.start()
-        client = Raw(small.client_port)
+        client = RawConnection(small.client_port)
         for stream in range(1, 41, 2):
             client.send(headers(stream, WATCH))
         client.send(call(41, b"/etcdserverpb.Nothing/Here", b""))
@@ -244,7 +255,7 @@ def test_stream_limit():
 
 
 def whole_frames(seen: bytes) -> list[tuple[int, int, int, bytes]]:
-    """The frames in what was read so far, without one that is not all there yet."""
+    """Parse the frames in `seen`, ignoring an incomplete frame at the end."""
     at = 0
     while len(seen) - at >= 9 and len(seen) - at >= 9 + int.from_bytes(seen[at : at + 3], "big"):
         at += 9 + int.from_bytes(seen[at : at + 3], "big")

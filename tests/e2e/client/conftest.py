@@ -1,4 +1,4 @@
-"""One member of each kind for the whole room."""
+"""One upstream member and one Quorate member, shared by all client tests."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""make client-faults: what becomes of watches, locks and reads when things go wrong, with each Python client of etcd.
+"""make client-faults: how watches, locks and reads behave under faults, with each Python client for etcd.
 
-Prints a Markdown table. Each cell is one run against a member of its own; CLIENTS is a folder with a folder
+Prints a Markdown table. Each cell is one run against a new member. CLIENTS is a directory with a subdirectory
 for each client that pip could install. Arguments: member kind ("upstream" or "quorate"), then clients; none means all.
-ROWS chooses rows by the beginning of their names, "lock" for one.
+ROWS selects rows by name prefix, for example "lock".
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from quorate.client import Client
-from tests.e2e.client.others import READS, TTL_S, WORK_S
+from tests.e2e.client.programs import READS, TTL_S, WORK_S
 from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import ROOT, Member
 
 CLIENTS = Path(os.environ.get("CLIENTS", "clients"))
 EVENTS = 1000
-QUIET_S = 6.0  # so long without a line means that no more will come
+QUIET_S = 6.0  # a program that prints nothing for this long is considered stuck
 
 
 class Program:
-    """One of the programs in `others`, and what it has written."""
+    """A running program from `programs.py`, and its output lines."""
 
     def __init__(self, client: str, what: str, endpoints: str) -> None:
         paths = [str(ROOT / "src"), str(ROOT)] if client == "quorate" else [str(CLIENTS / client), str(ROOT)]
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "tests.e2e.client.others", client, what, endpoints],
+            [sys.executable, "-m", "tests.e2e.client.programs", client, what, endpoints],
             env={**os.environ, "PYTHONPATH": ":".join(paths), "GRPC_VERBOSITY": "NONE"},
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -47,15 +47,15 @@ class Program:
         for line in self.process.stdout:
             self.lines.append(line.strip())
 
-    async def begins(self, limit_s: float = 60.0) -> bool:
-        """Wait for the first line; False when it ends without, or takes too long."""
+    async def wait_started(self, limit_s: float = 60.0) -> bool:
+        """Wait for the first output line. Return False if the program exits first, or on timeout."""
         until_s = time.monotonic() + limit_s
         while not self.lines and self.process.poll() is None and time.monotonic() < until_s:
             await asyncio.sleep(0.01)
         return bool(self.lines)
 
     async def wait(self, lines: int) -> bool:
-        """Wait for so many lines; False when it ended or fell silent before."""
+        """Wait for this many output lines. Return False if the program exits or stops printing first."""
         seen, since_s = -1, time.monotonic()
         while len(self.lines) < lines:
             if len(self.lines) != seen:
@@ -66,35 +66,35 @@ class Program:
         return True
 
     async def end(self) -> str:
-        """Stop it; return why it had ended before, in one line."""
+        """Kill the program. If it had already exited, return the last line of its stderr."""
         ended = self.process.poll() is not None
         self.process.kill()
         self.process.wait()
         await self._reading
         assert self.process.stderr is not None
-        words = self.process.stderr.read().strip().splitlines()[-1:]
-        return (words[0] if words else "without a word") if ended else ""
+        last_lines = self.process.stderr.read().strip().splitlines()[-1:]
+        return (last_lines[0] if last_lines else "no error output") if ended else ""
 
 
-async def watch(name: str, member: Member, trouble: Callable[[int, Client, Proxy], Awaitable[None]]) -> str:
-    """Write events through trouble, and tell how many a watch has seen."""
+async def watch(name: str, member: Member, fault: Callable[[int, Client, Proxy], Awaitable[None]]) -> str:
+    """Write keys while injecting faults, and report how many events the watch received."""
     proxy = await Proxy(member.client_port).start()
     program = Program(name, "watch", proxy.endpoint)
     try:
-        if not await program.begins():
+        if not await program.wait_started():
             return "does not begin: " + (await program.end())[:60]
-        await asyncio.sleep(0.5)  # not each of them can say when the server has the watch
+        await asyncio.sleep(0.5)  # some clients cannot report when the watch is created
         async with Client(member.endpoint, timeout_s=30) as writer:
             for number in range(EVENTS):
                 await writer.put(f"w/{number:05}", "x")
-                await trouble(number, writer, proxy)
-        whole = await program.wait(1 + EVENTS)
+                await fault(number, writer, proxy)
+        complete = await program.wait(1 + EVENTS)
         await asyncio.sleep(0.2)
         seen = program.lines[1:]
-        said = await program.end()
-        if whole and seen == sorted(set(seen)):
+        error_line = await program.end()
+        if complete and seen == sorted(set(seen)):
             return "all events, once, in order"
-        if said:
+        if error_line:
             return f"ends after {len(seen)} of {EVENTS}, and says so"
         if seen and seen[-1] == f"w/{EVENTS - 1:05}":
             return f"**loses {EVENTS - len(set(seen))} of {EVENTS} silently**"
@@ -107,28 +107,28 @@ async def watch(name: str, member: Member, trouble: Callable[[int, Client, Proxy
 async def watch_cuts(name: str, member: Member) -> str:
     """A watch, its connection cut ten times."""
 
-    async def trouble(number: int, _: Client, proxy: Proxy) -> None:
+    async def fault(number: int, _: Client, proxy: Proxy) -> None:
         if number % 100 == 50:
             proxy.cut(reset=number % 200 == 50)
 
-    return await watch(name, member, trouble)
+    return await watch(name, member, fault)
 
 
 async def watch_restart(name: str, member: Member) -> str:
     """A watch, its member killed and started."""
 
-    async def trouble(number: int, _: Client, __: Proxy) -> None:
+    async def fault(number: int, _: Client, __: Proxy) -> None:
         if number == EVENTS // 2:
             await asyncio.to_thread(member.stop, signal.SIGKILL)
             await asyncio.to_thread(member.start)
 
-    return await watch(name, member, trouble)
+    return await watch(name, member, fault)
 
 
 async def watch_compaction(name: str, member: Member) -> str:
-    """A watch that was away while history was compacted. It cannot have everything, and must say so."""
+    """A watch that is disconnected during a compaction. It misses events, and must report an error."""
 
-    async def trouble(number: int, writer: Client, proxy: Proxy) -> None:
+    async def fault(number: int, writer: Client, proxy: Proxy) -> None:
         if number == 500:
             proxy.refusing = True
             proxy.cut()
@@ -136,28 +136,28 @@ async def watch_compaction(name: str, member: Member) -> str:
             await writer.compact((await writer.put("elsewhere", "x")).header.revision)
             proxy.refusing = False
 
-    return await watch(name, member, trouble)
+    return await watch(name, member, fault)
 
 
-async def lock(name: str, member: Member, trouble: Callable[[Program, Proxy, Client], Awaitable[None]]) -> str:
-    """Have one program at work and another one wait; tell how long both are at work."""
+async def lock(name: str, member: Member, fault: Callable[[Program, Proxy, Client], Awaitable[None]]) -> str:
+    """Let one program hold a lock while another waits. Inject a fault, and report how long both hold the lock."""
     proxy = await Proxy(member.client_port).start()
     first = Program(name, "lock", proxy.endpoint)
     second = None
     try:
-        if not await first.begins():
+        if not await first.wait_started():
             return "does not begin: " + (await first.end())[:60]
         second = Program(name, "lock", member.endpoint)
         await asyncio.sleep(1.0)
         async with Client(member.endpoint) as client:
-            await trouble(first, proxy, client)
-        if not await second.begins():
-            said = await second.end()
-            return f"the next one fails ({said[:60]})" if said else "the next one waits in vain"
+            await fault(first, proxy, client)
+        if not await second.wait_started():
+            error_line = await second.end()
+            return f"the waiter fails ({error_line[:60]})" if error_line else "the waiter never gets the lock"
         while first.process.poll() is None and time.monotonic() - float(first.lines[-1]) < QUIET_S:
             await asyncio.sleep(0.1)
-        together_s = float(first.lines[-1]) - float(second.lines[0])
-        return "one at a time" if together_s <= 0 else f"**both at work for {together_s:.1f} s**"
+        overlap_s = float(first.lines[-1]) - float(second.lines[0])
+        return "one at a time" if overlap_s <= 0 else f"**two holders for {overlap_s:.1f} s**"
     finally:
         await first.end()
         if second is not None:
@@ -168,66 +168,66 @@ async def lock(name: str, member: Member, trouble: Callable[[Program, Proxy, Cli
 async def lock_undisturbed(name: str, member: Member) -> str:
     """A lock that is held for longer than its TTL."""
 
-    async def trouble(first: Program, _: Proxy, __: Client) -> None:
+    async def fault(first: Program, _: Proxy, __: Client) -> None:
         while time.monotonic() - float(first.lines[0]) < TTL_S + 2:
             await asyncio.sleep(0.1)
 
     assert WORK_S > TTL_S + 2
-    return await lock(name, member, trouble)
+    return await lock(name, member, fault)
 
 
 async def lock_stopped(name: str, member: Member) -> str:
     """A lock whose holder is stopped (SIGSTOP) for longer than its TTL."""
 
-    async def trouble(first: Program, _: Proxy, __: Client) -> None:
+    async def fault(first: Program, _: Proxy, __: Client) -> None:
         first.process.send_signal(signal.SIGSTOP)
         await asyncio.sleep(TTL_S + 2)
         first.process.send_signal(signal.SIGCONT)
 
-    return await lock(name, member, trouble)
+    return await lock(name, member, fault)
 
 
 async def lock_revoked(name: str, member: Member) -> str:
     """A lock whose holder's lease is revoked."""
 
-    async def trouble(_: Program, __: Proxy, client: Client) -> None:
+    async def fault(_: Program, __: Proxy, client: Client) -> None:
         found = await client.range("", prefix=True, order="ascend", sort_by="create")
         held = [kv.lease for kv in found.kvs if kv.lease]
         if held:
             await client.lease_revoke(held[0])
 
-    return await lock(name, member, trouble)
+    return await lock(name, member, fault)
 
 
-async def lock_cut_off(name: str, member: Member) -> str:
-    """A lock whose holder is cut off."""
+async def lock_partitioned(name: str, member: Member) -> str:
+    """A lock whose holder is partitioned from the member."""
 
-    async def trouble(_: Program, proxy: Proxy, __: Client) -> None:
-        proxy.swallow_answers(True)
+    async def fault(_: Program, proxy: Proxy, __: Client) -> None:
+        proxy.hold_responses(True)
         proxy.refusing = True
 
-    return await lock(name, member, trouble)
+    return await lock(name, member, fault)
 
 
 async def hung_member(name: str, member: Member) -> str:
-    """20 reads of 1 s each, one of two endpoints hung."""
+    """20 reads with a 1 s timeout, while one of two endpoints hangs."""
     with socket.socket() as hung:
         hung.bind(("127.0.0.1", 0))
         hung.listen()
         program = Program(name, "read", f"127.0.0.1:{hung.getsockname()[1]},{member.endpoint}")
-        begun = await program.begins()
+        begun = await program.wait_started()
         await program.wait(READS)
-        said = await program.end()
-        if "KeyError" in said:
+        error_line = await program.end()
+        if "KeyError" in error_line:
             return "takes one endpoint only"
         if not begun:
-            return "does not begin: " + said[:60]
+            return "does not begin: " + error_line[:60]
         return f"{program.lines.count('ok')} of {READS} succeed"
 
 
 ROWS = [
     watch_cuts, watch_restart, watch_compaction,
-    lock_undisturbed, lock_stopped, lock_revoked, lock_cut_off,
+    lock_undisturbed, lock_stopped, lock_revoked, lock_partitioned,
     hung_member,
 ]  # fmt: skip
 

@@ -1,4 +1,4 @@
-"""Interrupts at chosen moments: the n-th at which Python looks for signals, the n-th at which a task waits."""
+"""Injects an interrupt at the interpreter's n-th signal check, or a cancellation at a task's n-th await."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from collections.abc import Callable, Coroutine, Generator
 from types import FrameType
 from typing import Any
 
-# Instructions behind which Python handles signals. It does so at the beginning of a function, too.
+# CPython runs signal handlers after these bytecode instructions, and on function entry.
 CHECKED = ("CALL", "JUMP_BACKWARD")
-SWALLOWING = ("weakref", "importlib")  # what is raised in their callbacks goes nowhere
+SWALLOWING = ("weakref", "importlib")  # exceptions raised in these modules' callbacks are ignored
 
 
 class Moments:
-    """Counts the moments at which a signal's handler could run in this thread, and runs `handler` at one of them.
+    """Counts the points at which a signal handler could run in this thread, and runs `handler` at point `at`.
 
-    Not counted: behind a call of a Python function, where CPython looks for no signals.
+    The return from a Python function is not counted, because CPython does not check for signals there.
     """
 
     def __init__(self, at: int, handler: Callable[[], object]) -> None:
         self._left = at
         self._handler = handler
-        self._checked: FrameType | None = None  # whose last instruction was one of those
+        self._checked: FrameType | None = None  # the frame that has just executed a CHECKED instruction
         self.has_come = False
 
     def __enter__(self) -> Moments:
@@ -56,15 +56,15 @@ class Moments:
 
 
 def interrupt() -> None:
-    """Do what Ctrl-C does."""
+    """Raise KeyboardInterrupt, as Ctrl-C does."""
     raise KeyboardInterrupt
 
 
 @types.coroutine
 def canceled_at(work: Coroutine[Any, Any, None], at: int, late: bool) -> Generator[Any, Any, bool]:
-    """Run a coroutine in this task; cancel it while it waits for the n-th time, or just when that wait has ended.
+    """Run a coroutine in this task, and cancel it during await number `at` (with `late`, right after that await).
 
-    Return whether it waited so often.
+    Return whether the coroutine reached that await.
     """
     task = asyncio.current_task()
     assert task is not None

@@ -1,4 +1,4 @@
-"""A TCP proxy that cuts, resets, stalls and refuses, for the client's tests."""
+"""A TCP proxy that can close, reset, stall or refuse connections, to inject network faults."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import struct
 
 
 class Proxy:
-    """Forwards connections to a port until it is told to misbehave."""
+    """Forwards connections to a local port, and injects faults on request."""
 
     def __init__(self, port: int) -> None:
         self.target = port
@@ -59,7 +59,7 @@ class Proxy:
                 await writer.drain()
 
     def cut(self, reset: bool = False) -> None:
-        """End all connections, politely or with a reset."""
+        """Close all connections, with FIN or with RST."""
         for pair in list(self._pairs):
             for writer in pair:
                 if reset:
@@ -69,9 +69,9 @@ class Proxy:
                 else:
                     writer.close()
 
-    def swallow_answers(self, swallow: bool) -> None:
-        """Hold back what the server says."""
-        if swallow:
+    def hold_responses(self, hold: bool) -> None:
+        """Start or stop holding back the data that the server sends."""
+        if hold:
             self._answering.clear()
         else:
             self._answering.set()

@@ -1,4 +1,4 @@
-"""What the test's own process holds: open descriptors and threads."""
+"""Counts the open file descriptors and threads of the test process, to detect leaks."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from collections import Counter
 
 
 def resources() -> Counter[str]:
-    """Count the open descriptors by what they are, and the threads.
+    """Count the threads, and the open file descriptors by target.
 
-    What is counted later and not before (`later - before`) has been left; earlier tests' remains may end meanwhile.
+    To find leaks, use `after - before`. It ignores resources of earlier tests that were released in between.
     """
     gc.collect()
     held = Counter({"thread": threading.active_count()})
     for each in os.listdir("/proc/self/fd"):
-        with contextlib.suppress(OSError):  # the one that lists them
+        with contextlib.suppress(OSError):  # listdir's own descriptor is already closed
             held[os.readlink(f"/proc/self/fd/{each}").partition("[")[0]] += 1
     return held

@@ -1,4 +1,4 @@
-"""Users: logging in, tokens that stop being good, and what is refused; calls, watches and leases alike."""
+"""Client authentication: logins, invalidated tokens and permission errors, for calls, watches and leases."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
 @pytest.fixture(scope="module", params=["upstream", "quorate"])
-def guarded(request: pytest.FixtureRequest) -> Iterator[Member]:
-    """A member that knows root and alice; alice may do everything below a/."""
+def auth_member(request: pytest.FixtureRequest) -> Iterator[Member]:
+    """A member with authentication enabled and the users root and alice. Alice can read and write the prefix a/."""
     with running(request.param, flags=["--bcrypt-cost=4"]) as member:
         with BlockingClient(member.endpoint) as client:
             client.user_add("root", "toor")
@@ -29,25 +29,25 @@ def guarded(request: pytest.FixtureRequest) -> Iterator[Member]:
         yield member
 
 
-def void_tokens(member: Member) -> None:
-    """A new password, even the same one, makes all of a user's tokens bad."""
+def invalidate_tokens(member: Member) -> None:
+    """Invalidate all of alice's tokens by setting her password again."""
     with BlockingClient(member.endpoint, user="root", password="toor") as root:
         root.user_change_password("alice", "secret")
 
 
-def test_what_is_refused(guarded: Member) -> None:
+def test_calls_and_watches_fail_without_valid_credentials_or_permission(auth_member: Member) -> None:
     async def run() -> None:
-        async with Client(guarded.endpoint, user="alice", password="wrong") as client:
+        async with Client(auth_member.endpoint, user="alice", password="wrong") as client:
             with pytest.raises(PermissionDeniedError, match="authentication failed"):
                 await client.get("a/1")
             with pytest.raises(PermissionDeniedError, match="authentication failed"):
                 await client.watch("a/1").next(5)
-        async with Client(guarded.endpoint) as client:
+        async with Client(auth_member.endpoint) as client:
             with pytest.raises(PermissionDeniedError, match="user name is empty"):
                 await client.put("a/1", "x")
             with pytest.raises(PermissionDeniedError, match=r"^etcdserver: user name is empty$"):
                 await client.watch("a/1").next(5)
-        async with Client(guarded.endpoint, user="alice", password="secret") as client:
+        async with Client(auth_member.endpoint, user="alice", password="secret") as client:
             await client.put("a/1", "x")
             with pytest.raises(PermissionDeniedError) as caught:
                 await client.put("b/1", "x")
@@ -59,11 +59,11 @@ def test_what_is_refused(guarded: Member) -> None:
     asyncio.run(run())
 
 
-def test_calls_log_in_again(guarded: Member) -> None:
+def test_calls_reauthenticate_after_token_is_invalidated(auth_member: Member) -> None:
     async def run() -> None:
-        async with Client(guarded.endpoint, user="alice", password="secret") as client:
+        async with Client(auth_member.endpoint, user="alice", password="secret") as client:
             first = await client.put("a/n", "0")
-            await asyncio.to_thread(void_tokens, guarded)
+            await asyncio.to_thread(invalidate_tokens, auth_member)
             await asyncio.gather(*[client.put("a/n", str(number)) for number in range(20)])
             found = await client.get("a/n")
             assert found is not None
@@ -72,15 +72,15 @@ def test_calls_log_in_again(guarded: Member) -> None:
     asyncio.run(run())
 
 
-def test_users_before_and_after_auth_is_switched_on(guarded: Member) -> None:
+def test_client_authenticates_once_auth_is_enabled(auth_member: Member) -> None:
     async def run() -> None:
         async with (
-            Client(guarded.endpoint, user="root", password="toor") as root,
-            Client(guarded.endpoint, user="alice", password="secret") as alice,
+            Client(auth_member.endpoint, user="root", password="toor") as root,
+            Client(auth_member.endpoint, user="alice", password="secret") as alice,
         ):
             await root.auth_disable()
             try:
-                await alice.put("b/1", "x")  # anybody may do anything
+                await alice.put("b/1", "x")  # allowed because authentication is disabled
             finally:
                 await root.auth_enable()
             async with alice.watch("a/", prefix=True):
@@ -92,30 +92,32 @@ def test_users_before_and_after_auth_is_switched_on(guarded: Member) -> None:
     asyncio.run(run())
 
 
-def test_a_lease_alone_logs_in_again(guarded: Member) -> None:
-    """A program that only holds a lock makes no other call that would do it."""
+def test_lease_keepalive_reauthenticates_without_other_calls(auth_member: Member) -> None:
+    """A program that only holds a lock makes no other call that would refresh its token."""
 
     async def run() -> None:
         async with (
-            Client(guarded.endpoint, user="alice", password="secret") as client,
+            Client(auth_member.endpoint, user="alice", password="secret") as client,
             client.lock("a/job", ttl_s=3) as lock,
         ):
-            await asyncio.to_thread(void_tokens, guarded)
+            await asyncio.to_thread(invalidate_tokens, auth_member)
             await asyncio.sleep(5)
             assert lock.held
 
     asyncio.run(run())
 
 
-def test_watches_leases_and_snapshots_log_in_again(guarded: Member, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_watches_leases_and_snapshots_reauthenticate(
+    auth_member: Member, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     async def run() -> None:
-        proxy = await Proxy(guarded.client_port).start()
+        proxy = await Proxy(auth_member.client_port).start()
         try:
             async with Client(proxy.endpoint, user="alice", password="secret") as client:
                 lease = await client.lease(3)
                 async with client.watch("a/w/", prefix=True) as watcher:
                     for number in range(3):
-                        await asyncio.to_thread(void_tokens, guarded)
+                        await asyncio.to_thread(invalidate_tokens, auth_member)
                         proxy.cut()
                         await asyncio.sleep(1)
                         await client.put(f"a/w/{number}", "x", lease=lease.id)
@@ -128,7 +130,7 @@ def test_watches_leases_and_snapshots_log_in_again(guarded: Member, tmp_path_fac
             path = tmp_path_factory.mktemp("auth") / "snap.db"
             async with Client(proxy.endpoint, user="root", password="toor") as root:
                 await root.get("a")
-                with BlockingClient(guarded.endpoint, user="root", password="toor") as other:
+                with BlockingClient(auth_member.endpoint, user="root", password="toor") as other:
                     await asyncio.to_thread(other.user_change_password, "root", "toor")
                 assert await root.snapshot(str(path)) == path.stat().st_size
         finally:
@@ -137,16 +139,16 @@ def test_watches_leases_and_snapshots_log_in_again(guarded: Member, tmp_path_fac
     asyncio.run(run())
 
 
-def test_watches_outlive_a_member_that_forgets_its_tokens(guarded: Member) -> None:
+def test_watches_survive_member_restart_that_invalidates_tokens(auth_member: Member) -> None:
     async def run() -> None:
         async with (
-            Client(guarded.endpoint, user="alice", password="secret") as client,
-            Client(guarded.endpoint, user="alice", password="secret") as other,
+            Client(auth_member.endpoint, user="alice", password="secret") as client,
+            Client(auth_member.endpoint, user="alice", password="secret") as other,
             client.watch("a/r/1") as first,
             client.watch("a/r/2") as second,
         ):
-            await asyncio.to_thread(guarded.stop)
-            await asyncio.to_thread(guarded.start)
+            await asyncio.to_thread(auth_member.stop)
+            await asyncio.to_thread(auth_member.start)
             for number, watcher in enumerate((first, second), 1):
                 await other.put(f"a/r/{number}", "x")
                 batch = await watcher.next(30)
@@ -156,19 +158,19 @@ def test_watches_outlive_a_member_that_forgets_its_tokens(guarded: Member) -> No
     asyncio.run(run())
 
 
-TO_COME = b"abcdefghijklmnop.99999999"
-"""The token of a cluster before its restore: real etcd keeps calls waiting until its log has so many entries."""
+FUTURE_INDEX_TOKEN = b"abcdefghijklmnop.99999999"
+"""A token from before a snapshot restore. Members block calls until they have applied the index in the token."""
 
 
-def test_who_was_logged_in_before_a_restore_logs_in_again(guarded: Member) -> None:
+def test_client_replaces_token_issued_before_snapshot_restore(auth_member: Member) -> None:
     async def restore(client: Client, proxy: Proxy) -> None:
         link = await client.channel.link()
-        client.channel._token = TO_COME
+        client.channel._token = FUTURE_INDEX_TOKEN
         proxy.cut()
         await link.gone
 
     async def run() -> None:
-        proxy = await Proxy(guarded.client_port).start()
+        proxy = await Proxy(auth_member.client_port).start()
         try:
             async with Client(proxy.endpoint, user="alice", password="secret", timeout_s=1) as client:
                 await client.put("a/old", "0")
@@ -181,26 +183,27 @@ def test_who_was_logged_in_before_a_restore_logs_in_again(guarded: Member) -> No
                 async with asyncio.timeout(5):
                     await asyncio.gather(*[watcher.ready() for watcher in watchers])
                 streams = [watcher._stream for watcher in watchers]
-                assert len({str(stream.headers) for stream in streams if stream is not None}) == 1  # by one login
+                # All watches share one new token.
+                assert len({str(stream.headers) for stream in streams if stream is not None}) == 1
         finally:
             await proxy.close()
 
     asyncio.run(run())
 
 
-def test_a_login_goes_on_when_the_call_is_given_up(guarded: Member) -> None:
-    """So whoever has less patience than a login takes gets in, too."""
+def test_login_continues_after_triggering_call_times_out(auth_member: Member) -> None:
+    """This lets a client authenticate even if its call timeout is shorter than a login."""
 
     async def run() -> None:
-        proxy = await Proxy(guarded.client_port).start()
+        proxy = await Proxy(auth_member.client_port).start()
         try:
             async with Client(proxy.endpoint, user="alice", password="secret") as client:
                 await client.channel.link()
-                proxy.swallow_answers(True)
+                proxy.hold_responses(True)
                 with pytest.raises(DeadlineError):
                     await client.get("a/old", timeout_s=0.2)
                 assert client.channel._token is None
-                proxy.swallow_answers(False)
+                proxy.hold_responses(False)
                 await asyncio.sleep(1)
                 assert client.channel._token
         finally:

@@ -1,4 +1,4 @@
-"""The blocking client: the same names and signatures as the asyncio one's, and working."""
+"""The blocking client works, and has the same methods and signatures as the asyncio client."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.oracle import Member, free_port
 from tests.support.waiting import until
 
 CLASSES = ("Client", "Watcher", "Lease", "Mirror", "Lock", "Election", "Barrier", "Transaction", "Transactions")
-NO_CALLS = {"close", "request_progress"}  # they ask the server nothing that they would wait for
+WITHOUT_TIMEOUT = {"close", "request_progress"}  # these methods wait for no response, so they need no timeout
 
 
 def methods(name: str) -> Iterator[tuple[str, inspect.Signature, bool]]:
@@ -28,15 +28,15 @@ def methods(name: str) -> Iterator[tuple[str, inspect.Signature, bool]]:
 
 
 @pytest.mark.parametrize("name", CLASSES)
-def test_every_call_takes_the_same_options(name: str) -> None:
-    twins = {each: signature for each, signature, _ in methods(f"Blocking{name}")}
+def test_blocking_and_asyncio_methods_have_same_parameters(name: str) -> None:
+    blocking = {each: signature for each, signature, _ in methods(f"Blocking{name}")}
     for each, signature, is_call in methods(name):
-        assert twins.pop(each).parameters == signature.parameters
-        assert not is_call or each in NO_CALLS or "timeout_s" in signature.parameters, each
-    assert not twins
+        assert blocking.pop(each).parameters == signature.parameters
+        assert not is_call or each in WITHOUT_TIMEOUT or "timeout_s" in signature.parameters, each
+    assert not blocking
 
 
-def test_the_constructor_takes_and_says_the_same() -> None:
+def test_blocking_and_asyncio_constructors_have_same_signature_and_docstring() -> None:
     assert inspect.signature(BlockingClient, eval_str=True) == inspect.signature(Client, eval_str=True)
     assert BlockingClient.__doc__ == Client.__doc__
 
@@ -48,13 +48,13 @@ def test_everything_public_has_a_docstring(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", CLASSES)
-def test_nobody_takes_a_blocking_method_for_a_coroutine_function(name: str) -> None:
-    """Frameworks such as FastAPI unwrap a function before they look."""
+def test_blocking_methods_do_not_unwrap_to_coroutine_functions(name: str) -> None:
+    """Frameworks such as FastAPI unwrap a function before they check whether it is async."""
     for _, function in inspect.getmembers(getattr(public, f"Blocking{name}"), inspect.isfunction):
         assert not inspect.iscoroutinefunction(inspect.unwrap(function))
 
 
-def test_types_and_help_are_those_of_the_blocking_client() -> None:
+def test_type_hints_and_help_show_blocking_types() -> None:
     assert get_type_hints(BlockingClient.get)["return"] == KeyValue | None
     assert get_type_hints(BlockingClient.watch)["return"] is BlockingWatcher
     shown = pydoc.plain(pydoc.render_doc(BlockingClient.lock))
@@ -98,7 +98,7 @@ def test_close_ends_the_calls_of_other_threads(member: Member) -> None:
 
 @pytest.mark.oracle
 @pytest.mark.process
-def test_a_client_that_nobody_closes_leaves_nothing(member: Member) -> None:
+def test_unclosed_client_leaks_no_threads_or_descriptors(member: Member) -> None:
     others = set(threading.enumerate())
     BlockingClient(member.endpoint).put("k", "v")
     until(lambda: others.issuperset(threading.enumerate()))
@@ -124,7 +124,7 @@ def test_a_blocking_watch_is_closed_by_another_thread() -> None:
 
 @pytest.mark.oracle
 @pytest.mark.process
-def test_blocking(member: Member) -> None:
+def test_blocking_client_supports_keys_watches_leases_transactions_and_locks(member: Member) -> None:
     with BlockingClient(member.endpoint) as client:
         client.delete("", prefix=True)
         client.put("k", "v")
@@ -140,8 +140,8 @@ def test_blocking(member: Member) -> None:
                 assert batch.events[0].kv.key == b"w1"
                 break
         with client.lease(10) as lease:
-            client.put("mortal", "x", lease=lease.id)
-        assert client.get("mortal") is None
+            client.put("leased", "x", lease=lease.id)
+        assert client.get("leased") is None
         for attempt in client.transactions():
             attempt.put("n", str(int(attempt.get("n") or 0) + 1))
         order: list[int] = []

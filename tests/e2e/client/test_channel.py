@@ -1,4 +1,4 @@
-"""Which member a client talks to: silent ones, names with a dead address, and what becomes of it all at the end."""
+"""Endpoint selection and failover: unresponsive members, learners, dead addresses, and closing the client."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from quorate.client.methods import AUTHENTICATE, LEASE_KEEP_ALIVE, PUT, RANGE, W
 from quorate.errors import RpcError
 from quorate.wire import frames
 from tests.e2e.client.proxy import Proxy
-from tests.e2e.proxy.played import Method, Mute, learner
-from tests.e2e.proxy.played import member as played_member
+from tests.e2e.proxy.fakes import HangingHandler, Method, learner
+from tests.e2e.proxy.fakes import member as fake_member
 from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port
 from tests.support.oracle import run as run_etcdctl
 
@@ -30,14 +30,14 @@ CONNECT_S = 20.0
 
 @pytest.fixture
 def hung() -> Iterator[str]:
-    """Where the kernel takes connections for a process that never looks."""
+    """An endpoint that accepts TCP connections but never responds."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
         yield f"127.0.0.1:{listener.getsockname()[1]}"
 
 
-def test_files_that_cannot_be_used_are_named_at_once(tmp_path: Path) -> None:
+def test_constructor_error_names_missing_or_invalid_tls_file(tmp_path: Path) -> None:
     none, text = tmp_path / "none.pem", tmp_path / "text.pem"
     text.write_text("no certificate")
     for tls in (TlsOptions(ca_file=str(none)), TlsOptions(cert_file=str(text), key_file=str(none))):
@@ -50,9 +50,9 @@ def test_files_that_cannot_be_used_are_named_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.oracle
 @pytest.mark.process
-def test_a_hung_member_costs_no_call(member: Member, hung: str) -> None:
+def test_call_succeeds_when_one_endpoint_hangs(member: Member, hung: str) -> None:
     async def run() -> None:
-        for _ in range(6):  # whichever endpoint is the first
+        for _ in range(6):  # repeated because the client picks its first endpoint at random
             async with Client([hung, member.endpoint], timeout_s=10, connect_timeout_s=CONNECT_S) as client:
                 await client.get("k")
 
@@ -61,18 +61,18 @@ def test_a_hung_member_costs_no_call(member: Member, hung: str) -> None:
 
 @pytest.mark.oracle
 @pytest.mark.process
-def test_a_member_that_falls_silent_is_left(member: Member) -> None:
+def test_client_fails_over_when_member_stops_responding(member: Member) -> None:
     async def run() -> None:
         one, two = [await Proxy(member.client_port).start() for _ in range(2)]
         async with Client([one.endpoint, two.endpoint], timeout_s=10) as client:
             await client.get("k")
             used = one if one.connections else two
-            used.swallow_answers(True)
+            used.hold_responses(True)
             with pytest.raises(DeadlineError):
                 await client.get("k", timeout_s=0.5)
             await client.get("k")
             await client.put("k", "v")
-            used.swallow_answers(False)
+            used.hold_responses(False)
         await one.close()
         await two.close()
 
@@ -81,7 +81,7 @@ def test_a_member_that_falls_silent_is_left(member: Member) -> None:
 
 @pytest.mark.oracle
 @pytest.mark.process
-def test_a_name_whose_first_address_is_dead(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_tries_next_address_of_host_when_first_hangs(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
     async def run() -> None:
         with socket.socket() as dead:
             dead.bind(("127.0.0.9", member.client_port))
@@ -105,7 +105,7 @@ def test_a_name_whose_first_address_is_dead(member: Member, monkeypatch: pytest.
 @pytest.mark.oracle
 @pytest.mark.process
 @pytest.mark.parametrize("loops", ["asyncio", "uvloop"])
-def test_one_client_in_several_runs(member: Member, loops: str) -> None:
+def test_client_can_be_reused_across_event_loops(member: Member, loops: str) -> None:
     client = Client(member.endpoint)
     run = importlib.import_module(loops).run
     for number in range(3):
@@ -120,7 +120,7 @@ def test_one_client_in_several_runs(member: Member, loops: str) -> None:
     asyncio.run(late())
 
 
-def test_closing_ends_what_waits() -> None:
+def test_close_ends_pending_calls_and_watches() -> None:
     async def run() -> None:
         client = Client(f"127.0.0.1:{free_port()}", timeout_s=60)
         watcher = client.watch("k")
@@ -138,7 +138,7 @@ def test_closing_ends_what_waits() -> None:
     asyncio.run(run())
 
 
-def test_a_watch_that_breaks_at_once_takes_longer_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watch_backoff_grows_when_stream_fails_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
     """A member without a leader ends each watch as soon as it begins."""
     pauses: list[int] = []
 
@@ -164,21 +164,21 @@ def test_a_watch_that_breaks_at_once_takes_longer_pauses(monkeypatch: pytest.Mon
     assert pauses == sorted(set(pauses))
 
 
-def test_a_member_is_not_asked_to_cut_what_it_sends() -> None:
-    """Real etcd takes a time for it that grows with the square of the events."""
-    asked: list[watch.pb.WatchRequest] = []
+def test_watch_does_not_request_fragmentation() -> None:
+    """Upstream etcd's fragmentation takes time that is quadratic in the number of events."""
+    received: list[watch.pb.WatchRequest] = []
 
     def begin(requests: Iterator[bytes], _: object) -> Iterator[bytes]:
-        asked.append(watch.pb.WatchRequest.FromString(next(requests)))
+        received.append(watch.pb.WatchRequest.FromString(next(requests)))
         yield watch.pb.WatchResponse(created=True).SerializeToString()
 
-    with played_member({WATCH.path: begin}) as endpoint, BlockingClient(endpoint) as client:
+    with fake_member({WATCH.path: begin}) as endpoint, BlockingClient(endpoint) as client:
         client.watch("k").ready()
-    assert (asked[0].create_request.key, asked[0].create_request.fragment) == (b"k", False)
+    assert (received[0].create_request.key, received[0].create_request.fragment) == (b"k", False)
 
 
-def test_a_member_is_left_that_answers_only_what_it_can_alone() -> None:
-    mute = Mute()
+def test_client_fails_over_from_member_that_serves_only_serializable_reads() -> None:
+    hanging = HangingHandler()
 
     def found(requests: Iterator[bytes], _: object) -> Iterator[bytes]:
         next(requests)
@@ -188,28 +188,28 @@ def test_a_member_is_left_that_answers_only_what_it_can_alone() -> None:
         async with Client(endpoint) as client:
             used = await client.channel.link()
             put = asyncio.create_task(client.put("k", "v", timeout_s=2))
-            assert await asyncio.to_thread(mute.asked.wait, 20)
+            assert await asyncio.to_thread(hanging.called.wait, 20)
             await client.get("k", serializable=True)
             with pytest.raises(DeadlineError):
                 await put
             assert client.channel.present() is not used
 
-    with played_member({PUT.path: mute, RANGE.path: found}) as endpoint:
+    with fake_member({PUT.path: hanging, RANGE.path: found}) as endpoint:
         asyncio.run(run(endpoint))
 
 
-def test_a_watch_ends_at_a_response_that_is_too_long() -> None:
+def test_watch_fails_on_response_above_max_receive_size() -> None:
     def begin(requests: Iterator[bytes], _: object) -> Iterator[bytes]:
         next(requests)
         yield watch.pb.WatchResponse(cancel_reason="x" * 1000).SerializeToString()
 
-    with played_member({WATCH.path: begin}) as endpoint, BlockingClient(endpoint, max_receive_bytes=999) as client:
+    with fake_member({WATCH.path: begin}) as endpoint, BlockingClient(endpoint, max_receive_bytes=999) as client:
         watcher = client.watch("k")
         with pytest.raises(EtcdError, match="received message larger than max"):
             watcher.next(timeout_s=20)
 
 
-def test_a_server_is_pinged_less_often_when_that_was_too_often() -> None:
+def test_keepalive_interval_doubles_after_too_many_pings() -> None:
     async def run(endpoint: str) -> None:
         async with Client(endpoint, keepalive_s=10) as client:
             for limit_s in (10, 20, 40):
@@ -217,11 +217,11 @@ def test_a_server_is_pinged_less_often_when_that_was_too_often() -> None:
                 assert link.http.limits.keepalive_ns == limit_s * 10**9
                 link.http.receive(frames.goaway(0, frames.ENHANCE_YOUR_CALM, b"too_many_pings"))
 
-    with played_member({}) as endpoint:
+    with fake_member({}) as endpoint:
         asyncio.run(run(endpoint))
 
 
-def test_both_connections_to_a_member_that_hangs_are_left() -> None:
+def test_failover_abandons_both_connections_to_hung_member() -> None:
     async def run(endpoint: str) -> None:
         async with Client(endpoint) as client:
             near_stream_limit = await client.channel.link()
@@ -236,14 +236,14 @@ def test_both_connections_to_a_member_that_hangs_are_left() -> None:
             assert client.channel.present() is None
             assert present.http.limits is near_stream_limit.http.limits is client.channel._draining_limits
 
-    with played_member({}) as endpoint:
+    with fake_member({}) as endpoint:
         asyncio.run(run(endpoint))
 
 
-def test_a_learner_is_left_for_a_member_that_votes() -> None:
+def test_client_fails_over_from_learner_to_voter() -> None:
     """A learner refuses even logins."""
 
-    def say(answer: Any) -> Method:
+    def respond_with(answer: Any) -> Method:
         def method(requests: Iterator[bytes], _: object) -> Iterator[bytes]:
             for _request in requests:
                 yield answer.SerializeToString()
@@ -251,10 +251,10 @@ def test_a_learner_is_left_for_a_member_that_votes() -> None:
         return method
 
     answers = {
-        AUTHENTICATE.path: say(watch.pb.AuthenticateResponse(token="t")),
-        PUT.path: say(watch.pb.PutResponse()),
-        WATCH.path: say(watch.pb.WatchResponse(created=True)),
-        LEASE_KEEP_ALIVE.path: say(watch.pb.LeaseKeepAliveResponse(ID=7, TTL=60)),
+        AUTHENTICATE.path: respond_with(watch.pb.AuthenticateResponse(token="t")),
+        PUT.path: respond_with(watch.pb.PutResponse()),
+        WATCH.path: respond_with(watch.pb.WatchResponse(created=True)),
+        LEASE_KEEP_ALIVE.path: respond_with(watch.pb.LeaseKeepAliveResponse(ID=7, TTL=60)),
     }
 
     async def run(work: Callable[[Client], Awaitable[object]], user: str, *endpoints: str) -> None:
@@ -263,7 +263,7 @@ def test_a_learner_is_left_for_a_member_that_votes() -> None:
                 client.channel.leave(link)
             await work(client)
 
-    with played_member(dict.fromkeys(answers, learner)) as other, played_member(answers) as voter:
+    with fake_member(dict.fromkeys(answers, learner)) as other, fake_member(answers) as voter:
         for user in ("", "u"):
             asyncio.run(run(lambda client: client.put("k", "v"), user, other, voter))
             asyncio.run(run(lambda client: client.watch("k").ready(timeout_s=20), user, other, voter))

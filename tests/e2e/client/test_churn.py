@@ -1,7 +1,7 @@
-"""Many cancellations, closings and reconnects at random moments leave nothing behind.
+"""Random cancellations, closes and reconnects leak no task, thread, file descriptor, lease or key.
 
-No task, thread, descriptor, lease or key. QUORATE_CHURN sets how many (make client-churn: 100,000), QUORATE_SEED
-repeats a run.
+QUORATE_CHURN sets the number of operations (100,000 in make client-churn). QUORATE_SEED sets the random seed, which
+reproduces a run.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from tests.support.oracle import Member
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 ROUNDS = int(os.environ.get("QUORATE_CHURN", "1000"))
 SEED = int(os.environ.get("QUORATE_SEED", "0")) or random.randrange(1, 10**6)
-AT_ONCE = 10
-TTL_S = 600  # what is left behind stays to be seen
+CONCURRENCY = 10
+TTL_S = 600  # long enough that a leaked lease does not expire before the check
 
 
 async def locked(client: Client) -> None:
@@ -58,8 +58,8 @@ async def plain(client: Client) -> None:
 WORK: list[Callable[[Client], Awaitable[None]]] = [locked, leading, leased, watched, mirrored, plain, plain]
 
 
-async def churn(endpoint: str, dice: random.Random, rounds: int) -> None:
-    """Begin work and cancel it; now and then cut the connection, or close the client under it all."""
+async def churn(endpoint: str, rng: random.Random, rounds: int) -> None:
+    """Start and cancel operations. Occasionally abort the connection or close the client while they run."""
     client = Client(endpoint, timeout_s=20)
     left = rounds
 
@@ -67,13 +67,13 @@ async def churn(endpoint: str, dice: random.Random, rounds: int) -> None:
         nonlocal client, left
         while left > 0:
             left -= 1
-            task = asyncio.ensure_future(dice.choice(WORK)(client))
-            await asyncio.sleep(dice.random() ** 2 * 0.02)
-            fate = dice.random()
+            task = asyncio.ensure_future(rng.choice(WORK)(client))
+            await asyncio.sleep(rng.random() ** 2 * 0.02)
+            roll = rng.random()
             link = client.channel.present()
-            if fate < 0.02 and link is not None:
+            if roll < 0.02 and link is not None:
                 link.abort()
-            elif fate < 0.03:
+            elif roll < 0.03:
                 closing, client = client, Client(endpoint, timeout_s=20)
                 await closing.close()
             task.cancel()
@@ -82,18 +82,18 @@ async def churn(endpoint: str, dice: random.Random, rounds: int) -> None:
             error = None if task.cancelled() else task.exception()
             assert error is None or isinstance(error, EtcdError), repr(error)
 
-    await asyncio.gather(*[one() for _ in range(AT_ONCE)])
+    await asyncio.gather(*[one() for _ in range(CONCURRENCY)])
     await client.close()
     await asyncio.sleep(0)
     assert asyncio.all_tasks() == {asyncio.current_task()}
 
 
-def test_churn_leaves_nothing(member: Member) -> None:
+def test_random_cancellations_and_reconnects_leak_nothing(member: Member) -> None:
     with BlockingClient(member.endpoint) as client:
         client.delete("", prefix=True)
         assert client.leases() == []
     before = resources()
-    begun_s = time.monotonic()
+    started_s = time.monotonic()
     asyncio.run(churn(member.endpoint, random.Random(SEED), ROUNDS))
     with BlockingClient(member.endpoint) as client:
         assert client.leases() == [], f"seed {SEED}"
@@ -103,4 +103,4 @@ def test_churn_leaves_nothing(member: Member) -> None:
         blocking.lock("churn", ttl_s=TTL_S).acquire(20)
         blocking.close()
     assert not resources() - before, f"seed {SEED}"
-    print(f"{ROUNDS} rounds in {time.monotonic() - begun_s:.0f} s, nothing left")
+    print(f"{ROUNDS} rounds in {time.monotonic() - started_s:.0f} s, no leaks")

@@ -1,4 +1,4 @@
-"""The asyncio client against real etcd and ours: calls, failover, and what is repeated when connections break."""
+"""The asyncio client against upstream etcd and Quorate: calls, failover, and retries after connection loss."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def through_proxy(member: Member, body: Body, timeout_s: float = 5.0) -> None:
     asyncio.run(run())
 
 
-def test_keys(member: Member) -> None:
+def test_put_get_range_and_delete(member: Member) -> None:
     async def body(client: Client, _: Proxy) -> None:
         assert await client.get("k") is None
         first = await client.put("k", "v1")
@@ -57,22 +57,22 @@ def test_keys(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_a_range_in_pieces(member: Member) -> None:
-    """Members before 3.7 cannot send pieces, and are asked as ever."""
+def test_streamed_range_equals_unary_range(member: Member) -> None:
+    """With a member older than 3.7, which has no RangeStream, the client falls back to Range."""
 
     async def body(client: Client, _: Proxy) -> None:
         for number in range(40):
             await client.put(f"p{number:02}", "v" * 1000)
         for fields in ({}, {"limit": 30}, {"order": "descend"}, {"min_mod_revision": 10}, {"key": "none"}):
-            asked = {"key": "p", "prefix": True, **fields}
-            assert await client.range(**asked, stream=True) == await client.range(**asked)
+            options = {"key": "p", "prefix": True, **fields}
+            assert await client.range(**options, stream=True) == await client.range(**options)
         with pytest.raises(EtcdError, match="required revision is a future revision"):
             await client.range("p", prefix=True, revision=10**9, stream=True)
 
     through_proxy(member, body)
 
 
-def test_txn(member: Member) -> None:
+def test_txn_evaluates_compares_and_nested_operations(member: Member) -> None:
     async def body(client: Client, _: Proxy) -> None:
         await client.put("k", "1")
         done = await client.txn(
@@ -102,7 +102,7 @@ def test_optimistic_transactions_lose_no_increment(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_reads_survive_cuts_and_resets(member: Member) -> None:
+def test_reads_are_retried_after_connection_close_or_reset(member: Member) -> None:
     async def body(client: Client, proxy: Proxy) -> None:
         await client.put("k", "v")
         for turn in range(10):
@@ -117,14 +117,14 @@ def test_reads_survive_cuts_and_resets(member: Member) -> None:
     through_proxy(member, body, 10)
 
 
-def test_a_write_whose_answer_is_lost_is_not_repeated(member: Member) -> None:
+def test_write_is_not_retried_when_response_is_lost(member: Member) -> None:
     async def body(client: Client, proxy: Proxy) -> None:
         await client.put("k", "v")
-        proxy.swallow_answers(True)
+        proxy.hold_responses(True)
         write = asyncio.create_task(client.put("k", "w"))
         await asyncio.sleep(0.2)
         proxy.cut()
-        proxy.swallow_answers(False)
+        proxy.hold_responses(False)
         with pytest.raises(EtcdError) as caught:
             await write
         assert caught.value.maybe_applied
@@ -135,59 +135,63 @@ def test_a_write_whose_answer_is_lost_is_not_repeated(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_what_is_said_of_each_write_is_true(member: Member) -> None:
-    """Done once, not done, or perhaps; whatever becomes of connections in between."""
+def test_reported_write_outcome_matches_store_under_network_faults(member: Member) -> None:
+    """A successful write is applied once. A failed write is applied only if its error has `maybe_applied` set."""
 
     async def body(client: Client, proxy: Proxy) -> None:
-        said: dict[bytes, set[int]] = {}
+        allowed_versions: dict[bytes, set[int]] = {}
 
         async def put(number: int) -> None:
             key = f"w/{number}"
             try:
                 await client.put(key, "x", timeout_s=[0.02, 0.1, 1][number % 3])
-                said[key.encode()] = {1}
+                allowed_versions[key.encode()] = {1}
             except EtcdError as error:
-                said[key.encode()] = {0, 1} if error.maybe_applied else {0}
+                allowed_versions[key.encode()] = {0, 1} if error.maybe_applied else {0}
 
         for turn in range(40):
             writing = asyncio.gather(*[put(turn * 20 + number) for number in range(20)])
             await asyncio.sleep(0.001 * (turn % 5))
             proxy.refusing = turn % 4 == 0
-            proxy.swallow_answers(turn % 4 == 1)
+            proxy.hold_responses(turn % 4 == 1)
             if turn % 4 != 1:
                 proxy.cut(reset=turn % 4 == 2)
             await asyncio.sleep(0.05)
             proxy.refusing = False
-            proxy.swallow_answers(False)
+            proxy.hold_responses(False)
             await writing
         versions = {kv.key: kv.version for kv in (await client.range("w/", prefix=True)).kvs}
-        assert {key: versions.get(key, 0) for key, may in said.items() if versions.get(key, 0) not in may} == {}
-        assert {0} in said.values()
+        assert {
+            key: versions.get(key, 0)
+            for key, allowed in allowed_versions.items()
+            if versions.get(key, 0) not in allowed
+        } == {}
+        assert {0} in allowed_versions.values()
 
     through_proxy(member, body)
 
 
-def test_a_call_ends_in_time(member: Member) -> None:
+def test_call_times_out_when_member_does_not_respond(member: Member) -> None:
     async def body(client: Client, proxy: Proxy) -> None:
         await client.get("k")
-        proxy.swallow_answers(True)
+        proxy.hold_responses(True)
         begun = asyncio.get_running_loop().time()
         with pytest.raises(EtcdError, match="context deadline exceeded") as caught:
             await client.put("k", "v", timeout_s=0.3)
         assert asyncio.get_running_loop().time() - begun < 1
         assert caught.value.maybe_applied
-        proxy.swallow_answers(False)
+        proxy.hold_responses(False)
 
     through_proxy(member, body)
 
 
-def test_a_cancelled_call_ends(member: Member) -> None:
+def test_call_can_be_cancelled_at_any_time(member: Member) -> None:
     async def body(client: Client, _: Proxy) -> None:
         async def read() -> None:
             while True:
                 await client.get("k")
 
-        for turn in range(100):  # whatever the call is just waiting for
+        for turn in range(100):  # vary the delay to cancel at different stages of the call
             task = asyncio.create_task(read())
             await asyncio.sleep(0.0002 * (turn % 20))
             task.cancel()
@@ -197,7 +201,7 @@ def test_a_cancelled_call_ends(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_failover_and_nobody_there(member: Member) -> None:
+def test_client_skips_dead_endpoints_and_times_out_if_all_are_dead(member: Member) -> None:
     async def run() -> None:
         dead = f"127.0.0.1:{free_port()}"
         async with Client([dead, member.endpoint, dead]) as client:
@@ -210,7 +214,7 @@ def test_failover_and_nobody_there(member: Member) -> None:
     asyncio.run(run())
 
 
-def test_watch_goes_on_through_cuts(member: Member) -> None:
+def test_watch_resumes_after_disconnects_without_losing_events(member: Member) -> None:
     async def body(client: Client, proxy: Proxy) -> None:
         seen: list[tuple[bytes, int]] = []
         async with Client(member.endpoint) as writer, client.watch("w/", prefix=True) as watcher:
@@ -236,7 +240,7 @@ def test_watch_goes_on_through_cuts(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_watch_of_a_big_transaction_comes_whole(member: Member) -> None:
+def test_watch_delivers_large_transaction_in_one_batch(member: Member) -> None:
     async def body(client: Client, _: Proxy) -> None:
         async with client.watch("big/", prefix=True) as watcher:
             parts = [ops.put(f"big/{number}", b"x" * 14_000) for number in range(100)]
@@ -248,13 +252,14 @@ def test_watch_of_a_big_transaction_comes_whole(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_a_reader_that_falls_behind_gets_everything(member: Member) -> None:
+def test_slow_watch_consumer_receives_all_events(member: Member) -> None:
     async def run() -> None:
         async with Client(member.endpoint) as client, Client(member.endpoint) as other, client.watch("big") as watcher:
             for _ in range(100):
-                await other.put("big", b"x" * 20_000)  # more than a frame each, and together more than may wait
+                # Each event exceeds an HTTP/2 frame, and together they exceed the client's buffer.
+                await other.put("big", b"x" * 20_000)
             for _ in range(10):
-                await client.get("big")  # the events have come before
+                await client.get("big")  # these round trips give the events time to arrive
             seen = 0
             while seen < 100:
                 batch = await watcher.next(10)
@@ -264,7 +269,7 @@ def test_a_reader_that_falls_behind_gets_everything(member: Member) -> None:
     asyncio.run(run())
 
 
-def test_watch_says_compacted_and_filters(member: Member) -> None:
+def test_watch_reports_compaction_and_applies_filters(member: Member) -> None:
     async def body(client: Client, _: Proxy) -> None:
         revision = 0
         for number in range(5):
@@ -283,7 +288,7 @@ def test_watch_says_compacted_and_filters(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_watch_progress(member: Member) -> None:
+def test_watch_progress_request_returns_current_revision(member: Member) -> None:
     async def body(client: Client, _: Proxy) -> None:
         async with client.watch("quiet") as watcher:
             revision = (await client.put("elsewhere", "x")).header.revision
@@ -299,24 +304,24 @@ def test_watch_progress(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_lease_stays_alive_through_cuts_and_is_revoked(member: Member) -> None:
+def test_lease_survives_disconnects_and_is_revoked_on_exit(member: Member) -> None:
     async def body(client: Client, proxy: Proxy) -> None:
         async with await client.lease(2) as lease:
-            await client.put("mortal", "x", lease=lease.id)
+            await client.put("leased", "x", lease=lease.id)
             for _ in range(5):
                 await asyncio.sleep(0.8)
                 proxy.cut()
             assert not lease.lost
-            assert await client.get("mortal") is not None
+            assert await client.get("leased") is not None
             left = await client.lease_time_to_live(lease.id, keys=True)
-            assert (left.grantedTTL, list(left.keys)) == (2, [b"mortal"])
-        assert await client.get("mortal") is None
+            assert (left.grantedTTL, list(left.keys)) == (2, [b"leased"])
+        assert await client.get("leased") is None
         assert lease.id not in await client.leases()
 
     through_proxy(member, body)
 
 
-def test_lease_revoked_by_others_is_lost(member: Member) -> None:
+def test_externally_revoked_lease_is_reported_lost(member: Member) -> None:
     async def body(client: Client, _: Proxy) -> None:
         lease = await client.lease(2)
         await client.lease_revoke(lease.id)
@@ -326,25 +331,25 @@ def test_lease_revoked_by_others_is_lost(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_locks_exclude(member: Member) -> None:
+def test_lock_has_one_holder_at_a_time(member: Member) -> None:
     async def body(client: Client, proxy: Proxy) -> None:
-        holders = most = turns = 0
+        holders = max_holders = acquisitions = 0
 
         async def work() -> None:
-            nonlocal holders, most, turns
+            nonlocal holders, max_holders, acquisitions
             async with client.lock("job", ttl_s=5) as lock:
                 assert not lock.lost
                 holders += 1
-                most = max(most, holders)
+                max_holders = max(max_holders, holders)
                 await asyncio.sleep(0.01)
                 holders -= 1
-                turns += 1
+                acquisitions += 1
 
         tasks = [asyncio.create_task(work()) for _ in range(8)]
         await asyncio.sleep(0.03)
         proxy.cut()
         await asyncio.gather(*tasks)
-        assert (most, turns) == (1, 8)
+        assert (max_holders, acquisitions) == (1, 8)
         async with client.lock("job"):
             with pytest.raises(TimeoutError):
                 await client.lock("job").acquire(0.2)
@@ -353,7 +358,7 @@ def test_locks_exclude(member: Member) -> None:
     through_proxy(member, body, 10)
 
 
-def test_wait_leader_after_a_revision(client: BlockingClient) -> None:
+def test_wait_leader_returns_only_leader_newer_than_given_revision(client: BlockingClient) -> None:
     election = client.election("after")
     election.campaign("one")
     revision = election.leader().mod_revision
@@ -369,7 +374,7 @@ def test_wait_leader_after_a_revision(client: BlockingClient) -> None:
     election.resign()
 
 
-def test_election_and_barrier(member: Member) -> None:
+def test_election_hands_over_leadership_and_barrier_blocks_until_released(member: Member) -> None:
     async def body(client: Client, _: Proxy) -> None:
         first, second = client.election("e"), client.election("e")
         await first.campaign("one")
@@ -381,7 +386,7 @@ def test_election_and_barrier(member: Member) -> None:
         assert leader.value == b"uno"
         await first.resign()
         await waiting
-        # It queued up before the other one spoke last.
+        # The new leader is found although its key is older than the previous leader's last proclaim.
         assert (await first.wait_leader(leader, timeout_s=10)).value == b"two"
         await second.resign()
         barrier = client.barrier("b")
@@ -396,16 +401,16 @@ def test_election_and_barrier(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_a_snapshot_starts_over(member: Member, tmp_path: Path) -> None:
+def test_snapshot_download_restarts_after_disconnect(member: Member, tmp_path: Path) -> None:
     async def body(client: Client, proxy: Proxy) -> None:
         await client.put("k", "v" * 1_000_000)
         path = tmp_path / "snap.db"
         for reset in (False, True):
-            proxy.swallow_answers(True)
+            proxy.hold_responses(True)
             saving = asyncio.create_task(client.snapshot(str(path)))
             await asyncio.sleep(0.2)
             proxy.cut(reset)
-            proxy.swallow_answers(False)
+            proxy.hold_responses(False)
             size = await saving
             data = path.read_bytes()
             assert (len(data), hashlib.sha256(data[:-32]).digest()) == (size, data[-32:])
@@ -415,13 +420,13 @@ def test_a_snapshot_starts_over(member: Member, tmp_path: Path) -> None:
     through_proxy(member, body, 20)
 
 
-def test_a_snapshot_of_nobody_ends(tmp_path: Path) -> None:
+def test_snapshot_times_out_when_endpoint_is_down(tmp_path: Path) -> None:
     with BlockingClient(f"127.0.0.1:{free_port()}", timeout_s=0.3) as client, pytest.raises(EtcdError) as error:
         client.snapshot(tmp_path / "snap.db")
     assert error.value.code == errors.DEADLINE_EXCEEDED
 
 
-def test_maintenance(member: Member, tmp_path: Path) -> None:
+def test_status_alarms_hash_defragment_and_snapshot_calls_succeed(member: Member, tmp_path: Path) -> None:
     async def body(client: Client, proxy: Proxy) -> None:
         await client.put("k", "v" * 100_000)
         members = await client.members()

@@ -1,4 +1,4 @@
-"""Whatever is interrupted or cancelled, at whichever moment, leaves no lease, key, task or thread behind."""
+"""An interrupt or a cancellation at any point leaks no lease, key, task or thread."""
 
 from __future__ import annotations
 
@@ -21,44 +21,44 @@ from tests.support.waiting import until
 pytestmark = [
     pytest.mark.oracle,
     pytest.mark.process,
-    # Python says so of what an interrupt has kept from beginning, and that is all that comes of it.
+    # An interrupt can arrive before a coroutine has started. The resulting warning is harmless.
     pytest.mark.filterwarnings("ignore:coroutine .* was never awaited"),
 ]
-TTL_S = 600  # what is left behind stays to be seen
+TTL_S = 600  # long enough that a leaked lease does not expire before the check
 LIMIT_S = 20
 Work = Callable[[Client], Coroutine[Any, Any, None]]
 
 
-def nothing_left(client: BlockingClient) -> None:
+def assert_no_keys_or_leases(client: BlockingClient) -> None:
     assert client.range("", prefix=True, keys_only=True).count == 0
-    until(lambda: not client.leases(), LIMIT_S)  # a revocation may go on behind a call
+    until(lambda: not client.leases(), LIMIT_S)  # a revocation may finish in the background
 
 
 def clear(member: Member) -> None:
-    """Take away every key and lease."""
+    """Delete all keys and revoke all leases."""
     with BlockingClient(member.endpoint) as client:
         client.delete("", prefix=True)
         for lease in client.leases():
-            with suppress(EtcdError):  # it may run out by itself
+            with suppress(EtcdError):  # the lease may have expired in the meantime
                 client.lease_revoke(lease)
 
 
 @pytest.fixture
-def bare(member: Member) -> Iterator[Member]:
-    """The room's member with nothing in it, neither before nor afterwards."""
+def empty_member(member: Member) -> Iterator[Member]:
+    """The shared member, with all keys and leases removed before and after the test."""
     clear(member)
     yield member
     clear(member)
 
 
 @pytest.fixture
-def client(bare: Member) -> Iterator[BlockingClient]:
-    with BlockingClient(bare.endpoint) as client:
+def client(empty_member: Member) -> Iterator[BlockingClient]:
+    with BlockingClient(empty_member.endpoint) as client:
         yield client
 
 
-def each_moment(handler: Callable[[], object]) -> Iterator[Moments]:
-    """Yield the first moment, the second one, ..., until one does not come any more."""
+def each_signal_check(handler: Callable[[], object]) -> Iterator[Moments]:
+    """Yield an injector for each successive signal check, until the code under test ends before reaching it."""
     for at in count():
         moment = Moments(at, handler)
         yield moment
@@ -67,27 +67,27 @@ def each_moment(handler: Callable[[], object]) -> Iterator[Moments]:
             return
 
 
-BEGINNINGS: dict[str, Callable[[BlockingClient], object]] = {
+ACQUISITIONS: dict[str, Callable[[BlockingClient], object]] = {
     "acquire": lambda client: client.lock("moment", ttl_s=TTL_S).acquire(),
     "with lock": lambda client: client.lock("moment", ttl_s=TTL_S).__enter__(),
     "campaign": lambda client: client.election("moment", ttl_s=TTL_S).campaign("me"),
     "with lead": lambda client: client.lead("moment", "me", ttl_s=TTL_S).__enter__(),
-    "lease": lambda client: client.lease(TTL_S),  # which outlives the client
+    "lease": lambda client: client.lease(TTL_S),  # closing the client does not revoke this lease
 }
 
 
-@pytest.mark.parametrize("what", BEGINNINGS)
-def test_what_an_interrupt_hinders_has_not_begun(client: BlockingClient, what: str) -> None:
-    for moment in each_moment(interrupt):
+@pytest.mark.parametrize("what", ACQUISITIONS)
+def test_interrupted_lock_campaign_or_grant_leaves_no_key_or_lease(client: BlockingClient, what: str) -> None:
+    for moment in each_signal_check(interrupt):
         with suppress(KeyboardInterrupt), moment:
-            BEGINNINGS[what](client)
+            ACQUISITIONS[what](client)
         if moment.has_come:
-            nothing_left(client)
+            assert_no_keys_or_leases(client)
 
 
 @pytest.mark.parametrize("block", [False, True])
-def test_an_interrupted_release_can_be_repeated(client: BlockingClient, block: bool) -> None:
-    for moment in each_moment(interrupt):
+def test_interrupted_lock_release_can_be_retried(client: BlockingClient, block: bool) -> None:
+    for moment in each_signal_check(interrupt):
         lock = client.lock("moment", ttl_s=TTL_S)
         if block:
             lock.__enter__()
@@ -99,13 +99,13 @@ def test_an_interrupted_release_can_be_repeated(client: BlockingClient, block: b
             else:
                 lock.release()
         lock.release()
-        nothing_left(client)
+        assert_no_keys_or_leases(client)
 
 
-def test_a_signal_handler_closes_the_client(bare: Member) -> None:
+def test_client_can_be_closed_from_signal_handler(empty_member: Member) -> None:
     threads = {*threading.enumerate()}
     for at in count():
-        client = BlockingClient(bare.endpoint)
+        client = BlockingClient(empty_member.endpoint)
         client.get("k")
         moment = Moments(at, client.close)
         with suppress(EtcdError, RuntimeError), moment:
@@ -114,8 +114,8 @@ def test_a_signal_handler_closes_the_client(bare: Member) -> None:
         assert threads.issuperset(threading.enumerate())
         if not moment.has_come:
             break
-    with BlockingClient(bare.endpoint) as client:
-        nothing_left(client)
+    with BlockingClient(empty_member.endpoint) as client:
+        assert_no_keys_or_leases(client)
 
 
 async def held(client: Client) -> None:
@@ -124,7 +124,7 @@ async def held(client: Client) -> None:
 
 
 async def waited(client: Client) -> None:
-    """Wait for a lock that another one gives back meanwhile."""
+    """Wait for a lock whose holder releases it shortly afterwards."""
     first = client.lock("step", ttl_s=TTL_S)
     await first.acquire()
     releasing = asyncio.get_running_loop().call_later(0.005, lambda: asyncio.ensure_future(first.release()))
@@ -160,9 +160,9 @@ async def mirrored(client: Client) -> None:
 
 @pytest.mark.parametrize("late", [False, True])
 @pytest.mark.parametrize("work", [held, waited, led, leased, watched, mirrored], ids=lambda work: work.__name__)
-def test_cancelled_at_each_step(bare: Member, work: Work, late: bool) -> None:
+def test_cancellation_at_any_await_leaks_no_task_lease_or_key(empty_member: Member, work: Work, late: bool) -> None:
     async def main() -> None:
-        async with Client(bare.endpoint) as client:
+        async with Client(empty_member.endpoint) as client:
             for at in count():
                 before = asyncio.all_tasks()
                 try:
@@ -181,8 +181,8 @@ def test_cancelled_at_each_step(bare: Member, work: Work, late: bool) -> None:
 
 
 @pytest.mark.parametrize("late", [False, True])
-def test_a_connection_that_nobody_gets_is_cut(late: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The second address answers while the first one is still silent, and the call is given up."""
+def test_cancelled_connect_aborts_connections_it_opened(late: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The second address connects while the first is still pending, and then the caller is cancelled."""
     monkeypatch.setattr(link, "STAGGER_S", 0.001)
     made: list[Mock] = []
 
@@ -208,9 +208,9 @@ def test_a_connection_that_nobody_gets_is_cut(late: bool, monkeypatch: pytest.Mo
     asyncio.run(main())
 
 
-def test_a_mirror_whose_end_is_cancelled_is_not_read_any_more(bare: Member) -> None:
+def test_mirror_is_closed_even_if_its_exit_is_cancelled(empty_member: Member) -> None:
     async def main() -> None:
-        async with Client(bare.endpoint) as client:
+        async with Client(empty_member.endpoint) as client:
             live = client.mirror("ended")
             await live.__aenter__()
             with pytest.raises(asyncio.CancelledError):
@@ -221,9 +221,9 @@ def test_a_mirror_whose_end_is_cancelled_is_not_read_any_more(bare: Member) -> N
     asyncio.run(main())
 
 
-def test_an_interrupted_watch_gives_its_events_out_all_the_same(client: BlockingClient) -> None:
+def test_interrupted_watch_read_loses_no_events(client: BlockingClient) -> None:
     with client.watch("watched") as watcher:
-        for moment in each_moment(interrupt):
+        for moment in each_signal_check(interrupt):
             client.put("watched", "x")
             with suppress(KeyboardInterrupt), moment:
                 watcher.next(LIMIT_S)

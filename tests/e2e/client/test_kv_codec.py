@@ -1,4 +1,4 @@
-"""Requests that are written, and answers that are read without protobuf, say what protobuf's would."""
+"""The lightweight KV codec encodes requests and decodes responses exactly as protobuf does."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _PAIR = kv_pb2.KeyValue(
         (pb.DeleteRangeRequest, kv_codec.DELETE_RANGE_FIELDS),
     ],
 )
-def test_each_field_is_read_under_its_name(message: type[Message], names: tuple[str, ...]) -> None:
+def test_protobuf_decodes_every_encoded_request_field(message: type[Message], names: tuple[str, ...]) -> None:
     sent = {field.name: _value(field) for field in message.DESCRIPTOR.fields}
     for order in (sent, reversed(sent)):
         request = kv_codec.Request(names, **{each: sent[each] for each in order})
@@ -41,13 +41,13 @@ def test_each_field_is_read_under_its_name(message: type[Message], names: tuple[
     ("method", "answer"),
     [
         (kv_codec.RANGE, pb.RangeResponse(kvs=[_PAIR, kv_pb2.KeyValue(key=b"b")], more=True, count=7)),
-        (kv_codec.RANGE, pb.RangeResponse(kvs=[_PAIR] * 1000)),  # for which protobuf is loaded
+        (kv_codec.RANGE, pb.RangeResponse(kvs=[_PAIR] * 1000)),  # large enough that the codec falls back to protobuf
         (kv_codec.PUT, pb.PutResponse()),
         (kv_codec.PUT, pb.PutResponse(prev_kv=_PAIR)),
         (kv_codec.DELETE_RANGE, pb.DeleteRangeResponse(deleted=1, prev_kvs=[_PAIR])),
     ],
 )
-def test_answers_are_printed_as_json_like_protobufs(
+def test_decoded_responses_print_same_json_as_protobuf_messages(
     method: Method[Any], answer: Any, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     answer.header.CopyFrom(pb.ResponseHeader(cluster_id=(1 << 64) - 1, member_id=1 << 63, revision=9, raft_term=2))

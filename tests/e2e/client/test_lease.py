@@ -1,4 +1,4 @@
-"""Whether a lease still stands is judged by the clock, whatever has become of the loop or the task that renews it."""
+"""The client detects lease expiry from the clock, even if the event loop or the keepalive task is not running."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TTL_S = 10
 
 
 class Clock:
-    """Stands still until it is told."""
+    """A fake clock that only the test advances."""
 
     def __init__(self) -> None:
         self.now_s = 1000.0
@@ -28,8 +28,8 @@ class Clock:
         self.now_s += seconds
 
 
-class Silent:
-    """A channel to nobody."""
+class HangingChannel:
+    """A fake channel whose streams never open."""
 
     def __init__(self) -> None:
         self.on_close: set[object] = set()
@@ -49,27 +49,27 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 
 def granted(clock: Clock) -> Lease:
-    return Lease(cast(Channel, Silent()), 7, TTL_S, clock())
+    return Lease(cast(Channel, HangingChannel()), 7, TTL_S, clock())
 
 
-def test_a_lease_that_nobody_could_renew_is_lost_at_once(clock: Clock) -> None:
+def test_unrenewed_lease_is_lost_as_soon_as_ttl_passes(clock: Clock) -> None:
     async def run() -> None:
         held = granted(clock)
         clock.now_s += TTL_S - 1
         assert not held.lost
-        clock.now_s += 1  # the loop had no turn: it was blocked, or the process stopped
+        clock.now_s += 1  # time passes while the event loop does not run, as in a paused process
         assert held.lost
         assert held.left_s == 0
         await held.wait_lost(timeout_s=30)
         clock.now_s -= TTL_S
-        assert held.lost  # for good
+        assert held.lost  # a lost lease stays lost even if the clock goes back
         await held.close()
 
     asyncio.run(run())
 
 
 @pytest.mark.parametrize("how", ["closed", "cancelled"])
-def test_a_lease_without_its_task_is_lost_in_time(clock: Clock, how: str) -> None:
+def test_lease_is_lost_after_ttl_when_keepalive_task_has_stopped(clock: Clock, how: str) -> None:
     async def run() -> None:
         held = granted(clock)
         if how == "closed":
@@ -85,17 +85,17 @@ def test_a_lease_without_its_task_is_lost_in_time(clock: Clock, how: str) -> Non
     asyncio.run(run())
 
 
-def test_what_a_lease_guards_is_cancelled_with_it(clock: Clock) -> None:
+def test_guarded_block_is_cancelled_when_lease_expires(clock: Clock) -> None:
     async def run() -> None:
         held = granted(clock)
         clock.now_s += TTL_S - 0.05
         with pytest.raises(LeaseLostError):
             async with Guard(held):
                 await asyncio.sleep(30)
-        assert held.lost  # although our clock stands still
+        assert held.lost  # the event loop's timer fired, although the fake clock did not advance
         with pytest.raises(LeaseLostError):
             async with Guard(granted(clock)):
-                clock.now_s += TTL_S  # a body that never awaits comes to its end
+                clock.now_s += TTL_S  # a block without an await cannot be cancelled, so it fails on exit
         with pytest.raises(ValueError, match="its own"):
             async with Guard(granted(clock)):
                 raise ValueError("its own")
@@ -103,10 +103,11 @@ def test_what_a_lease_guards_is_cancelled_with_it(clock: Clock) -> None:
     asyncio.run(run())
 
 
-def test_what_a_lease_guards_is_cancelled_when_the_machine_has_slept(clock: Clock) -> None:
+def test_guarded_block_is_cancelled_when_lease_expires_during_system_suspend(clock: Clock) -> None:
     async def run() -> None:
         held = granted(clock)
-        asyncio.get_running_loop().call_soon(clock.sleep, TTL_S)  # of which the event loop's clock knows nothing
+        # As in a system suspend, the event loop's clock does not advance.
+        asyncio.get_running_loop().call_soon(clock.sleep, TTL_S)
         with pytest.raises(LeaseLostError):
             async with Guard(held):
                 await asyncio.sleep(TTL_S / 2)

@@ -1,4 +1,4 @@
-"""Locks and elections when things go wrong: one holder at a time, and nothing left in the queue."""
+"""Locks and elections under faults: there is one holder at a time, and no waiter's key is leaked."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def run(member: Member, body: Callable[[Client], Awaitable[None]]) -> None:
     asyncio.run(main())
 
 
-async def queue(client: Client, name: str, length: int) -> list[int]:
-    """Wait until so many stand in line; return their leases, the holder's first."""
+async def wait_for_queue(client: Client, name: str, length: int) -> list[int]:
+    """Wait until the lock queue has `length` keys. Return their leases, the holder's first."""
     while True:
         found = await client.range(f"{name}/", prefix=True, order="ascend", sort_by="create")
         if len(found.kvs) == length:
@@ -38,20 +38,20 @@ async def queue(client: Client, name: str, length: int) -> list[int]:
         await asyncio.sleep(0.01)
 
 
-async def no_leases(client: Client) -> None:
-    """Wait until all are revoked: on a slow machine that goes on behind the release."""
+async def wait_for_no_leases(client: Client) -> None:
+    """Wait until all leases are revoked. On a slow machine, revocation can finish after `release` returns."""
     while await client.leases():
         await asyncio.sleep(0.01)
 
 
-def test_a_waiter_whose_lease_is_revoked_does_not_hold(member: Member) -> None:
+def test_waiter_with_revoked_lease_does_not_acquire_lock(member: Member) -> None:
     async def body(client: Client) -> None:
         first, second, third = [client.lock("revoked") for _ in range(3)]
         await first.acquire()
         waiting = asyncio.create_task(second.acquire())
-        await client.lease_revoke((await queue(client, "revoked", 2))[1])
+        await client.lease_revoke((await wait_for_queue(client, "revoked", 2))[1])
         last = asyncio.create_task(third.acquire())
-        await queue(client, "revoked", 2)
+        await wait_for_queue(client, "revoked", 2)
         await first.release()
         with pytest.raises(LeaseLostError):
             await waiting
@@ -62,31 +62,31 @@ def test_a_waiter_whose_lease_is_revoked_does_not_hold(member: Member) -> None:
     run(member, body)
 
 
-def test_a_holder_whose_lease_is_revoked_is_stopped(member: Member) -> None:
+def test_lock_holder_is_cancelled_when_its_lease_is_revoked(member: Member) -> None:
     async def body(client: Client) -> None:
-        async def work(turn: Lock | Election) -> None:
-            async with turn:
-                await client.lease_revoke((await queue(client, "stopped", 1))[0])
+        async def work(mutex: Lock | Election) -> None:
+            async with mutex:
+                await client.lease_revoke((await wait_for_queue(client, "stopped", 1))[0])
                 await asyncio.sleep(LIMIT_S)
 
-        for turn in (client.lock("stopped"), client.lead("stopped", "me")):
+        for mutex in (client.lock("stopped"), client.lead("stopped", "me")):
             with pytest.raises(LeaseLostError):
-                await work(turn)
-            assert not turn.held
+                await work(mutex)
+            assert not mutex.held
 
         lock = client.lock("stopped")
         await lock.acquire()
         await client.compact((await client.put("elsewhere", "x")).header.revision)
         await client.delete(lock.key)
         await lock.wait_lost(timeout_s=LIMIT_S)
-        await lock.acquire(10)  # what was lost needs no release
+        await lock.acquire(10)  # a lost lock can be acquired again without a release
         assert lock.held
         await lock.release()
 
     run(member, body)
 
 
-def test_one_object_is_one_place(member: Member) -> None:
+def test_tasks_sharing_one_lock_object_exclude_each_other(member: Member) -> None:
     async def body(client: Client) -> None:
         lock = client.lock("shared", ttl_s=3)
         inside: list[int] = []
@@ -97,11 +97,11 @@ def test_one_object_is_one_place(member: Member) -> None:
                 inside.append(number)
                 await asyncio.sleep(0.01)
                 if number % 2:
-                    await lock.release()  # early, and the end of the block does no harm to the next one
+                    await lock.release()  # after this early release, leaving the block must not affect the next holder
                 inside.remove(number)
 
         await asyncio.gather(*[work(number) for number in range(6)])
-        await no_leases(client)
+        await wait_for_no_leases(client)
         async with lock:
             with pytest.raises(RuntimeError, match="this task"):
                 await lock.acquire()
@@ -113,12 +113,12 @@ def test_one_object_is_one_place(member: Member) -> None:
             await asyncio.create_task(election.campaign("two", 0.1))
         assert (await election.leader()).value == b"one"
         await election.resign()
-        await no_leases(client)
+        await wait_for_no_leases(client)
 
     run(member, body)
 
 
-def test_who_waits_for_a_lost_lock_does_not_let_its_block_go_on(
+def test_reacquiring_expired_lock_first_cancels_previous_holder(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def body(client: Client) -> None:
@@ -133,7 +133,7 @@ def test_who_waits_for_a_lost_lock_does_not_let_its_block_go_on(
         working = asyncio.create_task(work())
         await inside.wait()
         monkeypatch.setattr(lease, "clock_s", lambda: clock_s() + 60)
-        await lock.acquire(LIMIT_S / 2)  # before the event loop could end the block
+        await lock.acquire(LIMIT_S / 2)  # called before the event loop has noticed the expiry
         assert working.done()
         with pytest.raises(LeaseLostError):
             await working
@@ -142,7 +142,7 @@ def test_who_waits_for_a_lost_lock_does_not_let_its_block_go_on(
     run(member, body)
 
 
-def test_a_block_ends_when_another_task_gives_its_lock_back(member: Member) -> None:
+def test_holder_is_cancelled_when_another_task_releases_its_lock(member: Member) -> None:
     async def body(client: Client) -> None:
         lock = client.lock("given back")
         inside = asyncio.Event()
@@ -154,7 +154,7 @@ def test_a_block_ends_when_another_task_gives_its_lock_back(member: Member) -> N
 
         working = asyncio.create_task(work())
         await inside.wait()
-        await lock.release()  # as who had it before, and has not seen that it was lost
+        await lock.release()  # as a previous holder would, if it has not noticed that it lost the lock
         with pytest.raises(LeaseLostError):
             await working
         async with lock:
@@ -163,8 +163,8 @@ def test_a_block_ends_when_another_task_gives_its_lock_back(member: Member) -> N
     run(member, body)
 
 
-def test_threads_that_share_a_lock(member: Member) -> None:
-    """One that has lost it, or did not get it, cannot give back what another one has."""
+def test_thread_cannot_release_lock_held_by_another_thread(member: Member) -> None:
+    """This covers a thread that has lost the lock, and a thread that failed to acquire it."""
     with BlockingClient(member.endpoint) as client:
         lock = client.lock("threads", timeout_s=LIMIT_S)
         seen: list[object] = []
@@ -201,16 +201,16 @@ def test_threads_that_share_a_lock(member: Member) -> None:
         thread.start()
         thread.join(LIMIT_S)
         assert lock.held
-        lock.release()  # what an ended thread has left
+        lock.release()  # allowed because the thread that acquired the lock has exited
         assert not lock.held
 
 
-def test_an_election_is_given_up_by_another_task(member: Member) -> None:
+def test_resign_from_another_task_aborts_pending_campaign(member: Member) -> None:
     async def body(client: Client) -> None:
         async with client.lead("given up"):
             second = client.election("given up")
             waiting = asyncio.create_task(second.campaign("two"))
-            await queue(client, "given up", 2)
+            await wait_for_queue(client, "given up", 2)
             await second.resign()
             with pytest.raises(TimeoutError):
                 await waiting
@@ -221,25 +221,26 @@ def test_an_election_is_given_up_by_another_task(member: Member) -> None:
                 await waiting
         await second.campaign("again", 10)
         await second.resign()
-        await no_leases(client)
+        await wait_for_no_leases(client)
 
     run(member, body)
 
 
-def test_a_block_that_wakes_without_its_lock_does_nothing_more(member: Member) -> None:
-    """As after SIGSTOP: everything that the event loop had to do is due at once."""
+def test_holder_does_not_resume_after_pause_longer_than_ttl(member: Member) -> None:
+    """Simulates SIGSTOP and SIGCONT: after the pause, all timers of the event loop are due at once."""
 
     async def body(client: Client) -> None:
         late: list[float] = []
 
         async def work() -> None:
             async with client.lock("asleep", ttl_s=2):
-                begun_s = time.monotonic()
-                # Nothing of the block is due when the loop stands still: what is, takes its step before any limit.
+                started_s = time.monotonic()
+                # Block the event loop while this task sleeps. A task that is already runnable would run before the
+                # expiry timer.
                 asyncio.get_running_loop().call_soon(time.sleep, 3)
                 while not late:
                     await asyncio.sleep(1)
-                    late.extend([time.monotonic() - begun_s] if time.monotonic() - begun_s > 2 else [])
+                    late.extend([time.monotonic() - started_s] if time.monotonic() - started_s > 2 else [])
 
         with pytest.raises(LeaseLostError):
             await work()
@@ -249,27 +250,27 @@ def test_a_block_that_wakes_without_its_lock_does_nothing_more(member: Member) -
 
 
 @pytest.mark.parametrize("how", ["timeout", "cancel"])
-def test_giving_up_is_quick_when_the_server_is_silent(member: Member, how: str) -> None:
+def test_lock_wait_ends_promptly_on_timeout_or_cancel_when_server_hangs(member: Member, how: str) -> None:
     async def body(client: Client) -> None:
         proxy = await Proxy(member.client_port).start()
         async with client.lock("silent"), Client(proxy.endpoint) as other:
             waiting = asyncio.create_task(other.lock("silent").acquire(1.0 if how == "timeout" else None))
-            await queue(client, "silent", 2)
-            proxy.swallow_answers(True)
-            begun_s = time.monotonic()
+            await wait_for_queue(client, "silent", 2)
+            proxy.hold_responses(True)
+            started_s = time.monotonic()
             if how == "cancel":
                 waiting.cancel()
             with pytest.raises(TimeoutError if how == "timeout" else asyncio.CancelledError):
                 await waiting
-            assert time.monotonic() - begun_s < 4.5  # less than a call's own limit, and there were many
-            proxy.swallow_answers(False)
-            await queue(client, "silent", 1)
+            assert time.monotonic() - started_s < 4.5  # the cleanup must not wait for the 5 s call timeout
+            proxy.hold_responses(False)
+            await wait_for_queue(client, "silent", 1)
         await proxy.close()
 
     run(member, body)
 
 
-def test_waiting_survives_compaction_and_cuts(member: Member) -> None:
+def test_lock_and_barrier_waiters_survive_compaction_and_disconnects(member: Member) -> None:
     async def body(client: Client) -> None:
         proxy = await Proxy(member.client_port).start()
         first = client.lock("compacted")
@@ -278,7 +279,7 @@ def test_waiting_survives_compaction_and_cuts(member: Member) -> None:
             second = other.lock("compacted")
             waiting = asyncio.create_task(second.acquire())
             passing = asyncio.create_task(other.barrier(first.key).wait())
-            await queue(client, "compacted", 2)
+            await wait_for_queue(client, "compacted", 2)
             for _ in range(3):
                 written = await client.put("elsewhere", "x")
                 await client.compact(written.header.revision)
@@ -296,30 +297,30 @@ def test_waiting_survives_compaction_and_cuts(member: Member) -> None:
     run(member, body)
 
 
-def test_a_cut_while_the_lease_is_granted(member: Member) -> None:
-    """The answer is lost; the wait goes on with another lease, and the first one is taken back."""
+def test_lock_is_acquired_when_lease_grant_response_is_lost(member: Member) -> None:
+    """The client grants a second lease for the lock, and revokes the first."""
 
     async def body(client: Client) -> None:
         proxy = await Proxy(member.client_port).start()
         async with Client(proxy.endpoint) as other:
             await other.get("k")
-            proxy.swallow_answers(True)
+            proxy.hold_responses(True)
             lock = other.lock("granted")
             waiting = asyncio.create_task(lock.acquire())
             while not await client.leases():
                 await asyncio.sleep(0.01)
             proxy.cut()
-            proxy.swallow_answers(False)
+            proxy.hold_responses(False)
             await waiting
             assert lock.held
             await lock.release()
-            await no_leases(client)
+            await wait_for_no_leases(client)
         await proxy.close()
 
     run(member, body)
 
 
-def test_a_lease_by_number_that_was_given_up_is_not_renewed(member: Member) -> None:
+def test_cancelled_grant_with_explicit_id_leaves_no_lease(member: Member) -> None:
     async def body(client: Client) -> None:
         granting = asyncio.create_task(client.lease(60, lease_id=7))
         await asyncio.sleep(0)
@@ -332,42 +333,42 @@ def test_a_lease_by_number_that_was_given_up_is_not_renewed(member: Member) -> N
     run(member, body)
 
 
-def test_a_body_keeps_its_own_error_when_the_server_is_away(member: Member) -> None:
+def test_exception_in_lock_block_propagates_when_server_hangs(member: Member) -> None:
     async def body(client: Client) -> None:
         proxy = await Proxy(member.client_port).start()
 
         async def fail(other: Client) -> None:
             async with other.lock("error"):
-                proxy.swallow_answers(True)
+                proxy.hold_responses(True)
                 raise ValueError("its own")
 
         async with Client(proxy.endpoint) as other:
             with pytest.raises(ValueError, match="its own"):
                 await fail(other)
-            proxy.swallow_answers(False)
+            proxy.hold_responses(False)
         await proxy.close()
 
     run(member, body)
 
 
-def test_closing_the_client_gives_locks_back(member: Member) -> None:
+def test_closing_client_releases_its_locks(member: Member) -> None:
     async def body(client: Client) -> None:
         other = Client(member.endpoint)
         held, waited = other.lock("closed"), other.lock("closed")
         await held.acquire()
         waiting = asyncio.create_task(waited.acquire())
-        await queue(client, "closed", 2)
+        await wait_for_queue(client, "closed", 2)
         await other.close()
         with pytest.raises(EtcdError):
             await waiting
-        await queue(client, "closed", 0)
-        await no_leases(client)
+        await wait_for_queue(client, "closed", 0)
+        await wait_for_no_leases(client)
 
     run(member, body)
 
 
-def test_an_interrupted_wait_leaves_the_queue(member: Member) -> None:
-    """Ctrl-C while a blocking client waits for a lock, at which the program ends."""
+def test_ctrl_c_removes_waiter_from_lock_queue(member: Member) -> None:
+    """Ctrl-C ends a program while its blocking client waits for a lock."""
 
     def wait() -> None:
         with BlockingClient(member.endpoint) as other:
@@ -388,11 +389,11 @@ def test_an_interrupted_wait_leaves_the_queue(member: Member) -> None:
         thread.join()
 
 
-def test_a_turn_that_nobody_took_is_not_held() -> None:
+def test_new_lock_and_election_are_not_held() -> None:
     async def body() -> None:
         client = Client("127.0.0.1:1")
-        turns: list[Mutex] = [client.lock("none"), client.election("none")]
-        assert [(turn.held, turn.lost, turn.key) for turn in turns] == [(False, True, b"")] * 2
+        mutexes: list[Mutex] = [client.lock("none"), client.election("none")]
+        assert [(mutex.held, mutex.lost, mutex.key) for mutex in mutexes] == [(False, True, b"")] * 2
         await client.lock("none").release()
         await client.close()
 

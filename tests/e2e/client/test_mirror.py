@@ -1,6 +1,6 @@
-"""A mirror is what the store held at the revision it names, through cuts, silence, compactions and stopped members.
+"""A mirror equals the store at the revision it reports, despite disconnects, compactions and paused members.
 
-QUORATE_MIRROR sets how many rounds there are of the random faults, QUORATE_SEED repeats one.
+QUORATE_MIRROR sets the number of rounds with random faults. QUORATE_SEED reproduces a round.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ async def store_at(client: Client, revision: int) -> dict[bytes, bytes]:
     return {kv.key: kv.value for kv in found.kvs}
 
 
-def test_a_mirror_follows(member: Member) -> None:
+def test_mirror_applies_puts_and_deletes_under_its_prefix(member: Member) -> None:
     async def body(writer: Client, client: Client, _: Proxy) -> None:
         await writer.put("m/a", "1")
         seen: list[dict[bytes, bytes | None]] = []
@@ -53,7 +53,7 @@ def test_a_mirror_follows(member: Member) -> None:
             await live.wait_for(written.header.revision, timeout_s=20)
             assert (live["m/b"], live.get("m/a"), "m/b" in live, len(live)) == (b"2", None, True, 1)
             assert seen == [{b"m/a": b"1"}, {b"m/b": b"2", b"m/a": None}]
-            elsewhere = await writer.put("n", "not ours")
+            elsewhere = await writer.put("n", "outside the prefix")
             await live.wait_for(elsewhere.header.revision, timeout_s=20)
             assert live.snapshot() == (elsewhere.header.revision, {b"m/b": b"2"})
             with pytest.raises(TimeoutError):
@@ -65,21 +65,21 @@ def test_a_mirror_follows(member: Member) -> None:
     through_proxy(member, body)
 
 
-async def haunt(dice: random.Random, member: Member, proxy: Proxy) -> None:
-    """Trouble the mirror's connection and the member itself, for as long as it may."""
+async def inject_faults(rng: random.Random, member: Member, proxy: Proxy) -> None:
+    """Inject random faults into the mirror's connection and the member, until cancelled."""
     assert member.process is not None
     try:
         while True:
-            await asyncio.sleep(dice.random() * 0.2)
-            trouble = dice.choice(["cut", "reset", "refuse", "silence", "stop"])
-            if trouble == "silence":
-                proxy.swallow_answers(True)
-            elif trouble == "stop":
+            await asyncio.sleep(rng.random() * 0.2)
+            fault = rng.choice(["cut", "reset", "refuse", "silence", "stop"])
+            if fault == "silence":
+                proxy.hold_responses(True)
+            elif fault == "stop":
                 member.process.send_signal(signal.SIGSTOP)
             else:
-                proxy.refusing = trouble == "refuse"
-                proxy.cut(reset=trouble == "reset")
-            await asyncio.sleep(dice.random() * 0.2)
+                proxy.refusing = fault == "refuse"
+                proxy.cut(reset=fault == "reset")
+            await asyncio.sleep(rng.random() * 0.2)
             recover(member, proxy)
     finally:
         recover(member, proxy)
@@ -88,59 +88,59 @@ async def haunt(dice: random.Random, member: Member, proxy: Proxy) -> None:
 def recover(member: Member, proxy: Proxy) -> None:
     assert member.process is not None
     member.process.send_signal(signal.SIGCONT)
-    proxy.swallow_answers(False)
+    proxy.hold_responses(False)
     proxy.refusing = False
 
 
-async def write(dice: random.Random, writer: Client, truth: dict[int, dict[bytes, bytes]]) -> int:
-    """Change something; note what the store then holds, and return its revision."""
-    known = dict(truth[max(truth)])
-    keys = [b"m/%d" % dice.randrange(20) for _ in range(dice.choice([1, 1, 1, 5]))]
-    if dice.random() < 0.05:
+async def write(rng: random.Random, writer: Client, expected: dict[int, dict[bytes, bytes]]) -> int:
+    """Make a random write, record the expected store contents, and return the new revision."""
+    known = dict(expected[max(expected)])
+    keys = [b"m/%d" % rng.randrange(20) for _ in range(rng.choice([1, 1, 1, 5]))]
+    if rng.random() < 0.05:
         revision = (await writer.delete("m/", prefix=True)).header.revision
         known = {}
-    elif dice.random() < 0.1:
+    elif rng.random() < 0.1:
         revision = (await writer.put("elsewhere", "x")).header.revision
     else:
-        new = {key: None if dice.random() < 0.3 else b"%f" % dice.random() for key in keys}
+        new = {key: None if rng.random() < 0.3 else b"%f" % rng.random() for key in keys}
         parts = [ops.delete(key) if value is None else ops.put(key, value) for key, value in new.items()]
         revision = (await writer.txn([], parts)).header.revision
         known = {key: value for key, value in (known | new).items() if value is not None}
-    truth[revision] = known
-    if dice.random() < 0.05:
+    expected[revision] = known
+    if rng.random() < 0.05:
         # Etcd 3.5.1 forgets the deletions of the very revision that it compacts to, so that must be one without any.
         revision = (await writer.put("elsewhere", "x")).header.revision
-        truth[revision] = known
+        expected[revision] = known
         await writer.compact(revision)
     return revision
 
 
 async def follow(seed: int, member: Member, writer: Client, client: Client, proxy: Proxy) -> int:
-    """Write through trouble, and look at a mirror at each step; return how many revisions it has named."""
-    dice = random.Random(seed)
-    truth: dict[int, dict[bytes, bytes]] = {(await writer.put("elsewhere", "x")).header.revision: {}}
-    named: list[tuple[int, dict[bytes, bytes]]] = []
-    async with client.mirror("m/", on_change=lambda _: named.append(live.snapshot())) as live:
-        haunting = asyncio.create_task(haunt(dice, member, proxy))
+    """Write under faults, and check the mirror after each write. Return the number of revisions checked."""
+    rng = random.Random(seed)
+    expected: dict[int, dict[bytes, bytes]] = {(await writer.put("elsewhere", "x")).header.revision: {}}
+    observed: list[tuple[int, dict[bytes, bytes]]] = []
+    async with client.mirror("m/", on_change=lambda _: observed.append(live.snapshot())) as live:
+        injecting = asyncio.create_task(inject_faults(rng, member, proxy))
         revision = 0
         for _ in range(300):
-            revision = await write(dice, writer, truth)
-            named.append(live.snapshot())
-        haunting.cancel()
-        await asyncio.wait({haunting})
+            revision = await write(rng, writer, expected)
+            observed.append(live.snapshot())
+        injecting.cancel()
+        await asyncio.wait({injecting})
         await live.wait_for(revision, timeout_s=30)
         assert live.snapshot() == (revision, await store_at(writer, revision))
-    assert truth[revision] == named[-1][1]
-    assert [at for at, values in named if truth[at] != values] == [], f"seed {seed}"
-    return len({at for at, _ in named})
+    assert expected[revision] == observed[-1][1]
+    assert [at for at, values in observed if expected[at] != values] == [], f"seed {seed}"
+    return len({at for at, _ in observed})
 
 
 def test_a_mirror_equals_the_store_at_each_revision(member: Member) -> None:
     seen = sum(through_proxy(member, partial(follow, seed, member)) for seed in range(SEED, SEED + ROUNDS))
-    print(f"{ROUNDS} rounds from seed {SEED}: right at {seen} revisions")
+    print(f"{ROUNDS} rounds from seed {SEED}: correct at {seen} revisions")
 
 
-def test_who_waits_for_a_mirror_hears_of_its_end(member: Member) -> None:
+def test_closing_mirror_fails_pending_wait_for(member: Member) -> None:
     async def body(writer: Client, client: Client, _: Proxy) -> None:
         async with client.mirror("m/") as live:
             waiting = asyncio.create_task(live.wait_for(live.revision + 1))
@@ -154,10 +154,10 @@ def test_who_waits_for_a_mirror_hears_of_its_end(member: Member) -> None:
     through_proxy(member, body)
 
 
-def test_a_blocking_mirror(member: Member) -> None:
+def test_blocking_mirror_loads_several_pages_and_applies_deletes(member: Member) -> None:
     with BlockingClient(member.endpoint) as client:
         client.delete("", prefix=True)
-        for start in range(0, 2500, 100):  # more than a page
+        for start in range(0, 2500, 100):  # more keys than the mirror loads in one range request
             client.txn([], [ops.put(f"m/{number:04}", "x") for number in range(start, start + 100)])
         with client.mirror("m/") as live:
             assert len(live) == 2500
@@ -167,8 +167,8 @@ def test_a_blocking_mirror(member: Member) -> None:
                 client.get("m/", revision=10**9)
 
 
-def test_a_mirror_without_permission_says_so(member: Member) -> None:
-    """It may read its keys at first, and then no more."""
+def test_mirror_fails_without_read_permission(member: Member) -> None:
+    """Alice can mirror only the prefix that her role can read."""
     with BlockingClient(member.endpoint) as admin:
         admin.user_add("root", "pw")
         admin.user_grant_role("root", "root")

@@ -1,4 +1,4 @@
-"""Readers that stall, break off or are forgotten: the member and the client keep nothing for them."""
+"""Stalled, aborted or abandoned reads leak no resources in the member or the client."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ SYNC_S = 3.0
 
 
 @pytest.fixture(scope="module", params=["upstream", "quorate"])
-def full(request: pytest.FixtureRequest) -> Iterator[Member]:
-    """A member with much to read."""
+def large_member(request: pytest.FixtureRequest) -> Iterator[Member]:
+    """A member with 40 MB of values."""
     with running(request.param) as member:
         with BlockingClient(member.endpoint, timeout_s=30) as client:
             for number in range(VALUES):
@@ -37,7 +37,7 @@ def full(request: pytest.FixtureRequest) -> Iterator[Member]:
         yield member
 
 
-def test_a_watch_that_nobody_has_any_more_ends(member: Member) -> None:
+def test_unreferenced_watch_is_cancelled_on_server(member: Member) -> None:
     async def run() -> None:
         async with Client(member.endpoint) as client:
             first = (await client.put("left", "x")).header.revision
@@ -63,26 +63,28 @@ async def snapshot(client: Client, path: Path) -> object:
     return await client.snapshot(path)
 
 
-async def pieces(client: Client, _: Path) -> object:
+async def range_stream(client: Client, _: Path) -> object:
     return await client.range("big/", prefix=True, stream=True, timeout_s=30)
 
 
-@pytest.mark.parametrize("work", [snapshot, pieces])
+@pytest.mark.parametrize("work", [snapshot, range_stream])
 @pytest.mark.parametrize("how", ["cancelled", "cut", "closed"])
-def test_readers_that_stall_and_leave_cost_a_member_nothing(full: Member, tmp_path: Path, work: Work, how: str) -> None:
-    views = full.metric(READ_VIEWS)
+def test_stalled_and_aborted_downloads_release_member_resources(
+    large_member: Member, tmp_path: Path, work: Work, how: str
+) -> None:
+    views = large_member.metric(READ_VIEWS)
 
     async def run() -> None:
-        proxy = await Proxy(full.client_port).start()
+        proxy = await Proxy(large_member.client_port).start()
         clients = [Client(proxy.endpoint) for _ in range(READERS)]
         for client in clients:
             await client.get("none")
-        before = full.rss_bytes()
-        proxy.swallow_answers(True)
+        before = large_member.rss_bytes()
+        proxy.hold_responses(True)
         tasks = [asyncio.create_task(work(client, tmp_path / str(at))) for at, client in enumerate(clients)]
         await asyncio.sleep(1)
-        if full.kind == "quorate":  # real etcd buffers what its collector lets it
-            assert full.rss_bytes() - before < READERS * VALUES * len(VALUE) / 2
+        if large_member.kind == "quorate":  # upstream etcd's memory use depends on its garbage collector
+            assert large_member.rss_bytes() - before < READERS * VALUES * len(VALUE) / 2
         if how == "cut":
             proxy.refusing = True
             proxy.cut(reset=True)
@@ -94,24 +96,26 @@ def test_readers_that_stall_and_leave_cost_a_member_nothing(full: Member, tmp_pa
         await proxy.close()
 
     asyncio.run(run())
-    with BlockingClient(full.endpoint) as client:
-        # Real etcd counts anew when it commits.
-        until(lambda: bool(client.put("k", "v")) and full.metric(READ_VIEWS) <= views)
+    with BlockingClient(large_member.endpoint) as client:
+        # The put is needed because upstream etcd updates this metric only on a commit.
+        until(lambda: bool(client.put("k", "v")) and large_member.metric(READ_VIEWS) <= views)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_snapshot_leaves_the_loop_to_others(full: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A disk may take long to make gigabytes durable; leases have to be renewed meanwhile."""
+def test_snapshot_fsync_does_not_block_event_loop(
+    large_member: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An fsync of several gigabytes is slow, and the client must keep renewing leases during it."""
     steps: list[float] = []
 
-    async def others() -> None:
+    async def ticker() -> None:
         while True:
             steps.append(time.monotonic())
             await asyncio.sleep(0.01)
 
     async def run() -> None:
-        async with Client(full.endpoint) as client:
-            busy = asyncio.create_task(others())
+        async with Client(large_member.endpoint) as client:
+            busy = asyncio.create_task(ticker())
             await client.snapshot(tmp_path / "db", timeout_s=60)
             steps.append(time.monotonic())
             busy.cancel()
@@ -122,11 +126,11 @@ def test_a_snapshot_leaves_the_loop_to_others(full: Member, tmp_path: Path, monk
     assert max(after - before for before, after in pairwise(steps)) < SYNC_S
 
 
-def test_two_snapshots_do_not_mix(full: Member, tmp_path: Path) -> None:
-    """Say a nightly one, and that of the night before."""
+def test_concurrent_snapshot_to_same_path_is_refused(large_member: Member, tmp_path: Path) -> None:
+    """This happens if a nightly backup starts while the previous one is still running."""
 
     async def run() -> None:
-        async with Client(full.endpoint) as client:
+        async with Client(large_member.endpoint) as client:
             saving = [asyncio.create_task(client.snapshot(tmp_path / "db")) for _ in range(2)]
             size, refused = await asyncio.gather(*saving, return_exceptions=True)
             assert isinstance(refused, BlockingIOError)
@@ -137,18 +141,18 @@ def test_two_snapshots_do_not_mix(full: Member, tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_a_snapshot_that_finds_no_room_leaves_nothing(full: Member, tmp_path: Path) -> None:
-    """Neither at its first bytes nor at its last ones."""
+def test_snapshot_leaves_no_file_when_write_fails(large_member: Member, tmp_path: Path) -> None:
+    """A file size limit makes the write fail at the start, in the middle and at the last byte."""
     path = tmp_path / "db"
-    with BlockingClient(full.endpoint) as client:
+    with BlockingClient(large_member.endpoint) as client:
         size = client.snapshot(path)
         path.unlink()
-        kept = resource.getrlimit(resource.RLIMIT_FSIZE)
+        original = resource.getrlimit(resource.RLIMIT_FSIZE)
         for limit in (10_000, size // 2 + 1, size - 1):
-            resource.setrlimit(resource.RLIMIT_FSIZE, (limit, kept[1]))
+            resource.setrlimit(resource.RLIMIT_FSIZE, (limit, original[1]))
             try:
                 with pytest.raises(OSError, match="File too large"):
                     client.snapshot(path)
             finally:
-                resource.setrlimit(resource.RLIMIT_FSIZE, kept)
+                resource.setrlimit(resource.RLIMIT_FSIZE, original)
             assert list(tmp_path.iterdir()) == []

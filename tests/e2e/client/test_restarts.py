@@ -1,6 +1,6 @@
-"""Watches, leases and calls through a rolling restart: every member of three in turn, politely and then by SIGKILL.
+"""Watches, leases and calls during rolling restarts of three members, first with SIGTERM and then with SIGKILL.
 
-The truth is what a fresh watch of the whole history says afterwards: what each watcher saw must be exactly that.
+Each watcher must receive exactly the events that a new watch of the whole history returns afterwards.
 """
 
 from __future__ import annotations
@@ -33,38 +33,38 @@ def endpoints(three: Cluster) -> list[str]:
     return [member.endpoint for member in three.members]
 
 
-def note(seen: Seen, batch: WatchBatch) -> bool:
-    """Write down a batch's events; True when the last one has come."""
+def record(seen: Seen, batch: WatchBatch) -> bool:
+    """Append a batch's events to `seen`. Return True once the final key has arrived."""
     seen += [(event.kv.key, event.kv.mod_revision, event.kv.value) for event in batch.events]
     return bool(seen) and seen[-1][0] == LAST.encode()
 
 
 async def follow(watcher: Watcher, seen: Seen) -> None:
     async for batch in watcher:
-        if note(seen, batch):
+        if record(seen, batch):
             return
 
 
 def follow_blocking(watcher: BlockingWatcher, seen: Seen) -> None:
     for batch in watcher:
-        if note(seen, batch):
+        if record(seen, batch):
             return
 
 
 async def write(client: Client, stop: asyncio.Event) -> tuple[int, int]:
-    """Write numbered keys until the restarts are over; return how many surely and how many perhaps are there."""
-    sure = perhaps = 0
+    """Write numbered keys until `stop` is set. Return the numbers of acknowledged and of attempted writes."""
+    acknowledged = attempted = 0
     while not stop.is_set():
         with contextlib.suppress(EtcdError):
-            perhaps += 1
-            await client.put(f"roll/{perhaps:06}", "x")
-            sure += 1
+            attempted += 1
+            await client.put(f"roll/{attempted:06}", "x")
+            acknowledged += 1
         await asyncio.sleep(0.01)
-    return sure, perhaps
+    return acknowledged, attempted
 
 
-async def insist(client: Client, key: str) -> None:
-    """Put a key until it is surely there."""
+async def put_with_retry(client: Client, key: str) -> None:
+    """Retry a put until it succeeds."""
     while True:
         try:
             await client.put(key, "x")
@@ -74,71 +74,71 @@ async def insist(client: Client, key: str) -> None:
             return
 
 
-async def roll(three: Cluster, how: signal.Signals, client: Client) -> None:
+async def rolling_restart(three: Cluster, how: signal.Signals, client: Client) -> None:
     for member in three.members:
         await asyncio.to_thread(member.stop, how)
-        await insist(client, "elsewhere")
+        await put_with_retry(client, "elsewhere")
         await asyncio.to_thread(member.start)
         await asyncio.to_thread(three.leader)
 
 
-def check_exact(seen: Seen, truth: Seen) -> None:
-    """Nothing lost, nothing doubled, in order; said briefly, for the lists are long."""
-    lost = [event for event in truth if event not in set(seen)]
+def check_exact(seen: Seen, expected: Seen) -> None:
+    """Check that no event is lost, duplicated or reordered, without printing the long lists on failure."""
+    lost = [event for event in expected if event not in set(seen)]
     assert lost == []
-    assert len(seen) == len(truth)
-    assert all(mine == true for mine, true in zip(seen, truth, strict=True))
+    assert len(seen) == len(expected)
+    assert all(actual == wanted for actual, wanted in zip(seen, expected, strict=True))
 
 
-def test_rolling_restarts(three: Cluster) -> None:
-    async def run(slow: BlockingClient) -> None:
+def test_watches_and_leases_survive_rolling_restarts(three: Cluster) -> None:
+    async def run(blocking: BlockingClient) -> None:
         async with Client(endpoints(three)) as client, Client(endpoints(three)) as writer:
             await writer.delete("", prefix=True)
             lease = await client.lease(TTL_S)
-            begun_s = asyncio.get_running_loop().time()
-            await client.put("mortal", "x", lease=lease.id)
-            slow_lease = await asyncio.to_thread(slow.lease, TTL_S)
-            await asyncio.to_thread(slow.put, "mortal too", "x", lease=slow_lease.id)
+            started_s = asyncio.get_running_loop().time()
+            await client.put("leased", "x", lease=lease.id)
+            blocking_lease = await asyncio.to_thread(blocking.lease, TTL_S)
+            await asyncio.to_thread(blocking.put, "leased too", "x", lease=blocking_lease.id)
             seen: Seen = []
-            slow_seen: Seen = []
+            blocking_seen: Seen = []
             watcher = client.watch("roll/", prefix=True)
             await watcher.ready()
-            slow_watcher = slow.watch("roll/", prefix=True)
-            await asyncio.to_thread(slow_watcher.ready)
-            thread = threading.Thread(target=follow_blocking, args=(slow_watcher, slow_seen), daemon=True)
+            blocking_watcher = blocking.watch("roll/", prefix=True)
+            await asyncio.to_thread(blocking_watcher.ready)
+            thread = threading.Thread(target=follow_blocking, args=(blocking_watcher, blocking_seen), daemon=True)
             thread.start()
             following = asyncio.create_task(follow(watcher, seen))
             stop = asyncio.Event()
             writing = asyncio.create_task(write(writer, stop))
 
             for how in (signal.SIGTERM, signal.SIGKILL):
-                await roll(three, how, writer)
-            left_s = TTL_S * 1.5 - (asyncio.get_running_loop().time() - begun_s)
-            await asyncio.sleep(max(left_s, 0))  # long enough for a lease that nobody renewed to run out
+                await rolling_restart(three, how, writer)
+            left_s = TTL_S * 1.5 - (asyncio.get_running_loop().time() - started_s)
+            await asyncio.sleep(max(left_s, 0))  # long enough for a lease to expire if it is not renewed
 
             stop.set()
-            sure, perhaps = await writing
-            await insist(writer, LAST)
+            acknowledged, attempted = await writing
+            await put_with_retry(writer, LAST)
             await asyncio.wait_for(following, 20)
             await asyncio.to_thread(thread.join, 20)
             assert not thread.is_alive()
-            truth: Seen = []
+            expected: Seen = []
             first = (await writer.range("roll/", prefix=True, order="ascend", sort_by="mod", limit=1)).kvs[0]
             again = writer.watch("roll/", prefix=True, start_revision=first.mod_revision)
-            await asyncio.wait_for(follow(again, truth), 20)
-            check_exact(seen, truth)
-            check_exact(slow_seen, truth)
-            assert sure < len(truth)
-            assert len({key for key, _, _ in truth} - {LAST.encode()}) <= perhaps
+            await asyncio.wait_for(follow(again, expected), 20)
+            check_exact(seen, expected)
+            check_exact(blocking_seen, expected)
+            assert acknowledged < len(expected)
+            assert len({key for key, _, _ in expected} - {LAST.encode()}) <= attempted
             assert not lease.lost
-            assert not slow_lease.lost
-            for key in ("mortal", "mortal too"):
+            assert not blocking_lease.lost
+            for key in ("leased", "leased too"):
                 assert await writer.get(key) is not None
             await lease.revoke()
-            await asyncio.to_thread(slow_lease.revoke)
-            assert await writer.get("mortal") is None
+            await asyncio.to_thread(blocking_lease.revoke)
+            assert await writer.get("leased") is None
             await watcher.close()
-            await asyncio.to_thread(slow_watcher.close)
+            await asyncio.to_thread(blocking_watcher.close)
 
-    with BlockingClient(endpoints(three)) as slow:
-        asyncio.run(run(slow))
+    with BlockingClient(endpoints(three)) as blocking:
+        asyncio.run(run(blocking))

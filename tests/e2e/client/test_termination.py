@@ -1,4 +1,4 @@
-"""SIGTERM gives locks and leaderships back before it ends the process."""
+"""On SIGTERM, the client releases its locks and resigns from elections before the process exits."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ READY = 'print("ready", flush=True)'
 
 @pytest.mark.parametrize("program", [BLOCKING, ASYNCIO], ids=["blocking", "asyncio"])
 @pytest.mark.parametrize("waits", [False, True])
-def test_sigterm(member: Member, program: str, waits: bool) -> None:
+def test_sigterm_removes_key_of_lock_holder_or_waiting_candidate(member: Member, program: str, waits: bool) -> None:
     text = textwrap.dedent(program).format(
         what='lead("end", "me")' if waits else 'lock("end")',
         before=READY if waits else "pass",

@@ -1,4 +1,4 @@
-"""TLS: the client and etcdctl against real etcd and ours with certificates on both sides; users by certificate."""
+"""The client and etcdctl with mutual TLS and certificate authentication, against upstream etcd and Quorate."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
 class TlsMember(Member):
-    """A member that wants certificates from its clients."""
+    """A member that requires client certificates."""
 
     def __init__(self, kind: str, folder: Path) -> None:
         super().__init__(kind)
@@ -38,7 +38,7 @@ class TlsMember(Member):
         ]
 
     def issue(self) -> None:
-        """Write certificates of a new authority."""
+        """Create a new CA, and replace all certificate files with ones that it has signed."""
         ca = trustme.CA()
         server, client = ca.issue_cert("127.0.0.1"), ca.issue_cert("someone@example.org", common_name="someone")
         ca.cert_pem.write_to_path(self.ca)
@@ -68,7 +68,7 @@ def member(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
         member.close()
 
 
-def test_asyncio(member: TlsMember) -> None:
+def test_asyncio_client_works_over_tls_and_fails_without_certificates(member: TlsMember) -> None:
     async def run() -> None:
         for endpoint in (member.endpoint, f"https://{member.endpoint}"):
             async with Client(endpoint, tls=member.options()) as client:
@@ -76,17 +76,17 @@ def test_asyncio(member: TlsMember) -> None:
                 found = await client.get("k")
                 assert found is not None
                 assert len(found.value) == 1_000_000
-        async with Client(f"https://{member.endpoint}", timeout_s=1) as stranger:
+        async with Client(f"https://{member.endpoint}", timeout_s=1) as unauthenticated:
             with pytest.raises(EtcdError, match="certificate"):
-                await stranger.get("k")
+                await unauthenticated.get("k")
 
     asyncio.run(run())
 
 
 @pytest.mark.parametrize(("file", "reason"), [("", "certificate required"), ("expired.pem", "expired certificate")])
-def test_the_reason_of_a_refusal_is_told(member: TlsMember, file: str, reason: str) -> None:
+def test_error_states_why_client_certificate_was_rejected(member: TlsMember, file: str, reason: str) -> None:
     pair = str(member.folder / file) if file else ""
-    # TLS 1.3 ends the client's handshake before the server has looked; 3.5.1 has 1.2, and one word for all.
+    # In TLS 1.3, the client finishes its handshake before the server checks the client certificate.
     text = f"error reading server preface: remote error: tls: {reason}"
     if member.kind == "upstream" and old_real():
         text = "remote error: tls: bad certificate"
@@ -96,7 +96,7 @@ def test_the_reason_of_a_refusal_is_told(member: TlsMember, file: str, reason: s
     ):
         client.get("k")
     flags = [f"--cacert={member.ca}", *([f"--cert={pair}", f"--key={pair}"] if pair else [])]
-    for limit in ("1s", "5s", "30s"):  # on a busy machine a short one may end within a handshake
+    for limit in ("1s", "5s", "30s"):  # on a busy machine, a short timeout can expire during the handshake
         endpoint = f"--endpoints=https://{member.endpoint}"
         done = run(*QUORATE_ETCDCTL, endpoint, *flags, f"--command-timeout={limit}", "get", "k")
         if "timed out" not in done.stderr:
@@ -105,7 +105,7 @@ def test_the_reason_of_a_refusal_is_told(member: TlsMember, file: str, reason: s
     assert done.returncode == 1
 
 
-def test_etcdctl(member: TlsMember) -> None:
+def test_etcdctl_tls_flags_behave_like_upstream(member: TlsMember) -> None:
     files = [f"--cacert={member.ca}", f"--cert={member.cert}", f"--key={member.key}"]
     limit = "--command-timeout=3s"
     forms = (
@@ -117,10 +117,10 @@ def test_etcdctl(member: TlsMember) -> None:
         [*files, f"--endpoints=http://{member.endpoint}"],
         [f"--endpoints={member.endpoint}"],
     )
-    # Against ours those that fail by a time limit are left out: nothing in them is the server's.
+    # The last three cases time out regardless of the server, so they run only against upstream etcd.
     for flags in forms if member.kind == "upstream" else forms[:4]:
-        words = ["put", "tls", "v", limit, *flags]
-        upstream, quorate = (run(*tool, *words) for tool in ([upstream_binary("etcdctl")], QUORATE_ETCDCTL))
+        args = ["put", "tls", "v", limit, *flags]
+        upstream, quorate = (run(*tool, *args) for tool in ([upstream_binary("etcdctl")], QUORATE_ETCDCTL))
         assert (quorate.stdout, quorate.returncode) == (upstream.stdout, upstream.returncode), (
             flags,
             quorate.stderr,
@@ -129,7 +129,9 @@ def test_etcdctl(member: TlsMember) -> None:
         assert quorate.stderr.splitlines()[-1:] == upstream.stderr.splitlines()[-1:]
 
 
-def test_the_user_of_a_certificate(member: TlsMember, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_certificate_common_name_authenticates_user_unless_password_is_given(
+    member: TlsMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("quorate.client.channel.AUTH_DISABLED_CACHE_S", 0)
     with (
         BlockingClient(member.endpoint, tls=member.options()) as client,
@@ -143,7 +145,8 @@ def test_the_user_of_a_certificate(member: TlsMember, monkeypatch: pytest.Monkey
         client.role_grant("some", "readwrite", "some/", prefix=True)
         client.user_grant_role("someone", "some")
         client.auth_enable()
-        early.put("other", "x")  # a password goes before a certificate, also for who was there before
+        # The password overrides the certificate, even on a connection from before auth was enabled.
+        early.put("other", "x")
     try:
         with BlockingClient(member.endpoint, tls=member.options()) as someone:
             someone.put("some/thing", "x")
@@ -158,11 +161,11 @@ def test_the_user_of_a_certificate(member: TlsMember, monkeypatch: pytest.Monkey
             root.auth_disable()
 
 
-def test_new_certificates_while_connected(member: TlsMember) -> None:
+def test_watch_and_lease_survive_ca_and_certificate_rotation(member: TlsMember) -> None:
     async def run() -> None:
         async with Client(member.endpoint, tls=member.options(), timeout_s=20) as client:
             lease = await client.lease(30)
-            await client.put("mortal", "x", lease=lease.id)
+            await client.put("leased", "x", lease=lease.id)
             async with client.watch("hot/", prefix=True) as watcher:
                 for number in range(2):
                     await asyncio.to_thread(member.stop)
@@ -185,17 +188,17 @@ def test_new_certificates_while_connected(member: TlsMember) -> None:
     asyncio.run(run())
 
 
-def test_benchmark(member: TlsMember, capsys: pytest.CaptureFixture[str]) -> None:
+def test_benchmark_command_uses_tls_flags(member: TlsMember, capsys: pytest.CaptureFixture[str]) -> None:
     files = [f"--cacert={member.ca}", f"--cert={member.cert}", f"--key={member.key}"]
-    words = ["put", "--total=50", "--clients=5", "--conns=2"]
-    assert benchmark([f"--endpoints={member.endpoint}", *files, *words]) == 0
+    args = ["put", "--total=50", "--clients=5", "--conns=2"]
+    assert benchmark([f"--endpoints={member.endpoint}", *files, *args]) == 0
     assert "Error distribution" not in capsys.readouterr().out
-    assert benchmark([f"--endpoints=https://{member.endpoint}", *words]) == 1
+    assert benchmark([f"--endpoints=https://{member.endpoint}", *args]) == 1
     assert capsys.readouterr().err.startswith("dial error: ")
 
 
 @pytest.mark.parametrize("kind", ["upstream", "quorate"])
-def test_signed_tokens_run_out(kind: str, tmp_path: Path) -> None:
+def test_client_renews_expired_jwt_tokens(kind: str, tmp_path: Path) -> None:
     private = rsa.generate_private_key(65537, 2048)
     pem, pkcs8, public = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.PublicFormat
     (tmp_path / "key.pem").write_bytes(private.private_bytes(pem, pkcs8, serialization.NoEncryption()))

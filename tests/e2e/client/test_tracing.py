@@ -1,4 +1,4 @@
-"""Spans of calls, in a process of their own: a tracer provider is there for good."""
+"""OpenTelemetry spans of client calls. The test uses a subprocess because a tracer provider cannot be unset."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ print(json.dumps([json.loads(span.to_json()) for span in spans.get_finished_span
 """
 
 
-def test_calls_are_spans_where_the_program_traces() -> None:
+def test_calls_create_spans_when_program_uses_opentelemetry() -> None:
     with EmbeddedMember() as member:
         command = [sys.executable, "-c", PROGRAM, member.endpoint]
         done = subprocess.run(command, capture_output=True, text=True, check=False, env={"PYTHONPATH": f"{ROOT}/src"})

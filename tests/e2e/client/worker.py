@@ -1,7 +1,7 @@
-"""A process that works under several locks whenever it gets them, and writes down each moment at which it did.
+"""A process that competes for several locks, and records timestamps while it holds them.
 
-Arguments: endpoint, file, seed, TTL in seconds. A line: the lock's name, its revision, and the time by a clock that all
-share.
+Arguments: endpoint, output file, seed, TTL in seconds. Each output line has the lock's name, its revision, and the
+system-wide monotonic time.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ STEP_S = 0.01
 LOCKS = 5
 
 
-async def work(client: Client, name: str, dice: random.Random, file: int, ttl_s: int) -> None:
-    """Take a lock and work for a while, or be cancelled at any moment of it."""
-    async with asyncio.timeout(dice.choice([0.5, 2 * ttl_s, 4 * ttl_s])), client.lock(name, ttl_s=ttl_s) as lock:
-        until_s = time.monotonic() + dice.choice([0.05, ttl_s, 3 * ttl_s])
+async def work(client: Client, name: str, rng: random.Random, file: int, ttl_s: int) -> None:
+    """Acquire a lock and hold it for a random time. A random timeout can cancel either phase."""
+    async with asyncio.timeout(rng.choice([0.5, 2 * ttl_s, 4 * ttl_s])), client.lock(name, ttl_s=ttl_s) as lock:
+        until_s = time.monotonic() + rng.choice([0.05, ttl_s, 3 * ttl_s])
         while time.monotonic() < until_s:
             os.write(file, f"{name} {lock.revision} {time.monotonic()}\n".encode())
             await asyncio.sleep(STEP_S)
@@ -31,14 +31,14 @@ async def work(client: Client, name: str, dice: random.Random, file: int, ttl_s:
 async def main(endpoint: str, path: str, seed: int, ttl_s: int) -> None:
     file = os.open(path, os.O_WRONLY | os.O_APPEND)
 
-    async def want(name: str) -> None:
-        dice = random.Random(f"{seed} {name}")
+    async def compete(name: str) -> None:
+        rng = random.Random(f"{seed} {name}")
         while True:
             with contextlib.suppress(TimeoutError, EtcdError):
-                await work(client, name, dice, file, ttl_s)
+                await work(client, name, rng, file, ttl_s)
 
     async with Client(endpoint, timeout_s=2) as client:
-        await asyncio.gather(*[want(f"job/{number}") for number in range(LOCKS)])
+        await asyncio.gather(*[compete(f"job/{number}") for number in range(LOCKS)])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Runs `etcd gateway` and `etcd grpc-proxy` of either kind."""
+"""Runs Quorate's or upstream's `etcd gateway` and `etcd grpc-proxy`."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from tests.support.waiting import until
 
 
 def command_of(kind: str) -> list[str]:
-    """Return the words that start a server of this kind."""
+    """Return the `etcd` command line for "quorate" or "upstream"."""
     return [upstream_binary("etcd")] if kind == "upstream" else quorate_command()
 
 
-def once(kind: str, *words: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
-    """Run a command that ends by itself."""
-    return run(*command_of(kind), *words, timeout=timeout)
+def run_etcd(kind: str, *args: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
+    """Run `etcd` with these arguments, and wait for it to exit."""
+    return run(*command_of(kind), *args, timeout=timeout)
 
 
-def etcdctl(endpoint: str, *words: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
-    """Run the real etcdctl against an endpoint."""
-    return run(upstream_binary("etcdctl"), f"--endpoints={endpoint}", *words, timeout=timeout)
+def etcdctl(endpoint: str, *args: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
+    """Run upstream etcdctl against an endpoint."""
+    return run(upstream_binary("etcdctl"), f"--endpoints={endpoint}", *args, timeout=timeout)
 
 
 def without_log(text: str) -> str:
@@ -31,18 +31,18 @@ def without_log(text: str) -> str:
 
 
 class Proxy:
-    """A running proxy, of the kind and with the sub-command that the words say."""
+    """A running proxy process. The first of `args` is the subcommand: "gateway" or "grpc-proxy"."""
 
-    def __init__(self, kind: str, *words: str, port: int = 0, **env: str) -> None:
+    def __init__(self, kind: str, *args: str, port: int = 0, **env: str) -> None:
         self.kind = kind
         self.port = port or free_port()
         self.folder = tempfile.mkdtemp(prefix="quorate-proxy-")
         self.log_path = f"{self.folder}/log"
-        words = (words[0], "start", f"--listen-addr=127.0.0.1:{self.port}", *words[1:])
+        args = (args[0], "start", f"--listen-addr=127.0.0.1:{self.port}", *args[1:])
         with open(self.log_path, "wb") as log:
             full = environment({"PYTHONPATH": quorate_path(), **env})
             self.process = subprocess.Popen(
-                [*command_of(kind), *words], stdout=log, stderr=log, env=full, cwd=self.folder
+                [*command_of(kind), *args], stdout=log, stderr=log, env=full, cwd=self.folder
             )
 
     @property

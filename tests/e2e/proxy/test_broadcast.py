@@ -1,4 +1,4 @@
-"""Which clients' watches share one of the cluster, which is played here."""
+"""How the gRPC proxy coalesces client watches into shared watches on a fake cluster."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from quorate.proxy.broadcast import Broadcast, Receiver, Update, WatchHub
 from quorate.proxy.namespace import Namespace
 from quorate.proxy.upstream import Reader, Upstream
 from quorate.wire.rpc import ServerCall
-from tests.e2e.proxy.played import Call
+from tests.e2e.proxy.fakes import Call
 
 KEY = (b"k", b"")
 
 
-class Played:
-    """The way to a cluster that never answers by itself."""
+class FakeUpstream:
+    """A fake cluster connection that does nothing. The tests inject the responses."""
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> Mock:
         work.close()
@@ -31,7 +31,7 @@ class Played:
 
 
 class Client(Call):
-    """A client, and the revisions that it gets."""
+    """A fake watch client that records the revisions it receives."""
 
     def __init__(self, hub: WatchHub, start_revision: int) -> None:
         super().__init__()
@@ -47,7 +47,7 @@ class Client(Call):
 
 
 def watching(hub: WatchHub, start_revision: int = 0) -> tuple[Broadcast, list[int]]:
-    """Begin a client's watch; return who serves it, and the revisions that it gets."""
+    """Start a client watch. Return the shared watch that serves it, and the list of received revisions."""
     client = Client(hub, start_revision)
     return served_by(client), client.seen
 
@@ -57,8 +57,8 @@ def served_by(client: Client) -> Broadcast:
     return client.receiver.broadcast
 
 
-def says(broadcast: Broadcast, present: int, *revisions: int, created: bool = False) -> None:
-    """Let the cluster say something at its present revision."""
+def deliver(broadcast: Broadcast, present: int, *revisions: int, created: bool = False) -> None:
+    """Deliver a watch response from the cluster, with `present` as its header revision."""
     asyncio.run(broadcast._received(response(present, *revisions, created=created)))
 
 
@@ -68,77 +68,77 @@ def response(present: int, *revisions: int, created: bool = False, value: bytes 
     return WatchResponse(header=header, created=created, events=events).SerializeToString()
 
 
-def test_the_present_does_not_wait_for_the_past() -> None:
-    hub = WatchHub(cast(Upstream, Played()), Namespace(b""))
+def test_live_watch_is_not_delayed_by_watch_that_is_catching_up() -> None:
+    hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     present, seen = watching(hub)
-    says(present, 50, created=True)
+    deliver(present, 50, created=True)
     past, all_seen = watching(hub, 2)
-    says(past, 50, created=True)
-    says(past, 50, 2, 3, 4)
-    says(present, 51, 51)
+    deliver(past, 50, created=True)
+    deliver(past, 50, 2, 3, 4)
+    deliver(present, 51, 51)
     assert seen == [51]
     assert hub.watches() == 2
-    says(past, 51, 5, 50, 51)
+    deliver(past, 51, 5, 50, 51)
     assert hub.watches() == 1
-    says(present if past.over else past, 52, 52)
+    deliver(present if past.over else past, 52, 52)
     assert seen == [51, 52]
     assert all_seen == [2, 3, 4, 5, 50, 51, 52]
 
 
-def test_a_watch_of_the_future_serves_nobody_earlier() -> None:
-    hub = WatchHub(cast(Upstream, Played()), Namespace(b""))
+def test_watch_from_future_revision_is_not_shared_with_earlier_start() -> None:
+    hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     future, _ = watching(hub, 100)
-    says(future, 50, created=True)
-    says(future, 51)
+    deliver(future, 50, created=True)
+    deliver(future, 51)
     watching(hub, 60)
     assert hub.watches() == 2
     watching(hub, 100)
     assert hub.watches() == 2
 
 
-def test_a_client_that_does_not_read_holds_up_nobody_and_misses_nothing() -> None:
-    hub = WatchHub(cast(Upstream, Played()), Namespace(b""))
+def test_stalled_client_delays_no_other_client_and_misses_no_events() -> None:
+    hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     slow, quick = Client(hub, 2), Client(hub, 2)
     shared = served_by(quick)
     assert served_by(slow) is shared
-    says(shared, 9, created=True)
-    says(shared, 9, 2, 3)
+    deliver(shared, 9, created=True)
+    deliver(shared, 9, 2, 3)
     slow.unread = 1 << 30
-    says(shared, 9, 4, 9)
+    deliver(shared, 9, 4, 9)
     own = served_by(slow)
     assert own is not shared
     slow.unread = 0
-    says(own, 9, created=True)
-    says(own, 9, 4, 9)
+    deliver(own, 9, created=True)
+    deliver(own, 9, 4, 9)
     assert slow.seen == quick.seen == [2, 3, 4, 9]
 
 
-def test_who_reads_nothing_for_long_leaves_nothing_unread_at_the_member(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_watch_is_closed_while_its_only_client_is_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broadcast, "STALLED_S", 0)
-    hub = WatchHub(cast(Upstream, Played()), Namespace(b""))
+    hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     client = Client(hub, 2)
     first = served_by(client)
     first._begin(Mock())
-    says(first, 9, created=True)
+    deliver(first, 9, created=True)
     client.unread = 1 << 30
-    says(first, 9, 2, 3)
+    deliver(first, 9, 2, 3)
     assert first.over
     client.unread = 0
     second = served_by(client)
-    says(second, 9, created=True)
-    says(second, 9, 2, 3)
+    deliver(second, 9, created=True)
+    deliver(second, 9, 2, 3)
     assert client.seen == [2, 3]
 
 
-def test_the_cluster_is_not_asked_to_cut_what_it_sends() -> None:
-    """Real etcd takes a time for it that grows with the square of the events."""
+def test_proxy_watch_does_not_request_fragmentation() -> None:
+    """Upstream etcd's fragmentation takes time that is quadratic in the number of events."""
     stream = Mock()
-    watching(WatchHub(cast(Upstream, Played()), Namespace(b"")))[0]._begin(stream)
+    watching(WatchHub(cast(Upstream, FakeUpstream()), Namespace(b"")))[0]._begin(stream)
     request = WatchRequest.FromString(stream.send.call_args.args[0])
     assert (request.create_request.key, request.create_request.fragment) == (KEY[0], False)
 
 
-def test_events_are_encoded_once_for_clients_that_want_the_same() -> None:
+def test_events_are_encoded_once_for_clients_with_same_options() -> None:
     events = [Event(kv=KeyValue(mod_revision=revision), prev_kv=KeyValue(value=b"v")) for revision in (5, 6)]
     update = Update(WatchResponse(), [WatchResponse(events=events)])
 
@@ -150,41 +150,41 @@ def test_events_are_encoded_once_for_clients_that_want_the_same() -> None:
     assert list(WatchResponse.FromString(encoded(6, True)).events) == events[1:]
 
 
-def test_everything_else_has_its_turn_while_a_long_response_is_worked_through() -> None:
-    """Say that all keys were deleted at once. Both reading and writing it take a step for each of its parts."""
-    hub = WatchHub(cast(Upstream, Played()), Namespace(b""))
+def test_large_watch_response_does_not_block_event_loop() -> None:
+    """Decoding and encoding both yield after each chunk. A delete of all keys causes such a response."""
+    hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     client = Client(hub, 2)
-    says(served_by(client), 9, created=True)
+    deliver(served_by(client), 9, created=True)
     revisions = [revision for revision in range(2, 9) for _ in range(20_000)]
     raw = response(9, *revisions)
 
-    async def hear() -> int:
-        """Return how many turns others had."""
+    async def process() -> int:
+        """Process the response, and return the number of event-loop iterations that it took."""
         task = asyncio.create_task(served_by(client)._received(raw))
-        turns = 0
+        iterations = 0
         while not task.done():
             await asyncio.sleep(0)
-            turns += 1
-        return turns
+            iterations += 1
+        return iterations
 
-    assert asyncio.run(hear()) >= 2 * len(raw) // broadcast.PART_BYTES
+    assert asyncio.run(process()) >= 2 * len(raw) // broadcast.PART_BYTES
     assert client.messages == [[], revisions]
 
 
-def test_everything_else_has_its_turn_while_many_clients_are_sent_much() -> None:
-    hub = WatchHub(cast(Upstream, Played()), Namespace(b""))
+def test_sending_large_event_to_many_clients_does_not_block_event_loop() -> None:
+    hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     clients = [Client(hub, 2) for _ in range(20)]
-    says(served_by(clients[0]), 9, created=True)
+    deliver(served_by(clients[0]), 9, created=True)
 
-    async def hear() -> list[int]:
-        """Return how many clients had been sent it at each turn."""
+    async def process() -> list[int]:
+        """Return how many clients had received the event after each event-loop iteration."""
         task = asyncio.create_task(served_by(clients[0])._received(response(9, 2, value=b"v" * 1_000_000)))
-        turns = [0]
+        iterations = [0]
         while not task.done():
             await asyncio.sleep(0)
-            turns.append(sum(bool(client.seen) for client in clients))
-        return turns
+            iterations.append(sum(bool(client.seen) for client in clients))
+        return iterations
 
-    turns = asyncio.run(hear())
-    assert turns[-1] == len(clients)
-    assert max(after - before for before, after in pairwise(turns)) <= 2
+    iterations = asyncio.run(process())
+    assert iterations[-1] == len(clients)
+    assert max(after - before for before, after in pairwise(iterations)) <= 2

@@ -1,4 +1,4 @@
-"""How much the proxy's cache keeps."""
+"""The size limit of the gRPC proxy's range cache."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from quorate.proxy import cache
 from quorate.proxy.cache import Cache, name_of
 
 
-def test_large_answers_make_room_for_each_other(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cache_evicts_oldest_responses_above_byte_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cache, "MAX_BYTES", 10_000)
     kept = Cache()
     requests = [RangeRequest(key=b"%d" % number, revision=number % 2) for number in range(9)]

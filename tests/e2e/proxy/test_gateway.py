@@ -1,4 +1,4 @@
-"""`etcd gateway`: words and exit codes like real etcd's, and connections carried to whoever is alive."""
+"""`etcd gateway` has upstream's output and exit codes, and forwards connections to reachable endpoints."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ import pytest
 
 from quorate.interfaces import NullLog
 from quorate.proxy.tcp import Remote, TcpProxy, listen_tcp, lookup_host
-from tests.e2e.proxy.commands import Proxy, etcdctl, once, without_log
+from tests.e2e.proxy.commands import Proxy, etcdctl, run_etcd, without_log
 from tests.support.fakes.dns_server import dns_server
 from tests.support.oracle import free_port, running
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
-WORDS = [
+COMMAND_LINES = [
     "gateway",
     "gateway --help",
     "gateway --nope",
@@ -51,18 +51,18 @@ WORDS = [
 ]
 
 
-@pytest.mark.parametrize("words", WORDS)
-def test_words_and_exit_codes(words: str) -> None:
-    upstream, quorate = (once(kind, *words.split()) for kind in ("upstream", "quorate"))
+@pytest.mark.parametrize("args", COMMAND_LINES)
+def test_output_and_exit_code_match_upstream(args: str) -> None:
+    upstream, quorate = (run_etcd(kind, *args.split()) for kind in ("upstream", "quorate"))
     assert (quorate.returncode, quorate.stdout) == (upstream.returncode, upstream.stdout)
-    # Resolver texts name the resolver.
+    # Strip address lookup errors, because their text depends on the DNS resolver.
     assert re.sub("lookup.*|address 99999.*", "", without_log(quorate.stderr)) == re.sub(
         "lookup.*|address 99999.*", "", without_log(upstream.stderr)
     )
 
 
 class Backend:
-    """Says its name to each connection, then sends back what it gets, until the other side ends."""
+    """A TCP server that sends its name on each new connection, and then echoes its input."""
 
     def __init__(self, name: str, port: int = 0) -> None:
         self.name = name
@@ -102,13 +102,13 @@ def backends(*names: str) -> Iterator[list[Backend]]:
             each.close()
 
 
-def who(proxy: Proxy) -> str:
+def backend_name(proxy: Proxy) -> str:
     with socket.create_connection(("127.0.0.1", proxy.port), 10) as conn:
         return conn.makefile().readline().strip()
 
 
 def events(proxy: Proxy) -> list[dict[str, object]]:
-    """Return what the log says of endpoints."""
+    """Return the gateway's log entries about endpoints."""
     found = []
     for line in proxy.log().splitlines():
         entry = json.loads(line)
@@ -118,7 +118,7 @@ def events(proxy: Proxy) -> list[dict[str, object]]:
     return found
 
 
-def test_endpoints_take_turns_and_dead_ones_are_left_out() -> None:
+def test_gateway_uses_round_robin_and_skips_dead_endpoints() -> None:
     dead = free_port()
     with backends("a", "b") as (a, b):
         seen, logs = [], []
@@ -127,13 +127,13 @@ def test_endpoints_take_turns_and_dead_ones_are_left_out() -> None:
             proxy = Proxy(kind, "gateway", endpoints, "--retry-delay=300ms")
             try:
                 proxy.wait_log("ready to proxy")
-                seen.append([who(proxy) for _ in range(8)])
+                seen.append([backend_name(proxy) for _ in range(8)])
                 proxy.wait_log("deactivated")
                 proxy.wait_log("stay inactive")
                 back = Backend("c", dead)
                 try:
                     proxy.wait_log('"activated"')
-                    seen[-1].append(sorted({who(proxy) for _ in range(9)}))  # type: ignore[arg-type]
+                    seen[-1].append(sorted({backend_name(proxy) for _ in range(9)}))  # type: ignore[arg-type]
                 finally:
                     back.close()
             finally:
@@ -145,15 +145,15 @@ def test_endpoints_take_turns_and_dead_ones_are_left_out() -> None:
         assert logs[1][:3] == logs[0][:3]
 
 
-def test_nobody_there_means_hung_up() -> None:
+def test_gateway_closes_connection_when_all_endpoints_are_down() -> None:
     for kind in ("upstream", "quorate"):
         with Proxy(kind, "gateway", f"--endpoints=127.0.0.1:{free_port()}") as proxy:
-            assert who(proxy) == ""
-            assert who(proxy) == ""
+            assert backend_name(proxy) == ""
+            assert backend_name(proxy) == ""
             proxy.wait_log("connection refused")
 
 
-def test_much_is_carried_both_ways() -> None:
+def test_gateway_forwards_10_mb_in_both_directions() -> None:
     data = bytes(range(256)) * 40_000
     with (
         backends("echo") as (echo,),
@@ -164,7 +164,7 @@ def test_much_is_carried_both_ways() -> None:
         assert conn.makefile("rb").read(5 + len(data)) == b"echo\n" + data
 
 
-def test_a_client_that_leaves_a_silent_member_leaves_no_socket_behind() -> None:
+def test_client_disconnect_closes_socket_to_unresponsive_member() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         proxy = Proxy("quorate", "gateway", f"--endpoints=127.0.0.1:{silent.getsockname()[1]}")
         try:
@@ -182,8 +182,8 @@ Dial = Callable[..., Coroutine[Any, Any, tuple[asyncio.BaseTransport, asyncio.Ba
 
 
 @asynccontextmanager
-async def in_this_process(port: int) -> AsyncIterator[socket.socket]:
-    """A gateway to an endpoint; gives where it listens."""
+async def in_process_gateway(port: int) -> AsyncIterator[socket.socket]:
+    """Run an in-process gateway to a local port, and yield its listening socket."""
     listener = listen_tcp("127.0.0.1", "0")
     proxy = asyncio.create_task(TcpProxy([Remote("127.0.0.1", port)], 0, NullLog()).run(listener, lambda: None))
     yield listener
@@ -199,96 +199,96 @@ async def first_line(listener: socket.socket) -> bytes:
         writer.close()
 
 
-def test_the_kernel_finds_out_when_either_side_s_machine_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
-    def is_watched(sock: socket.socket) -> bool:
+def test_gateway_enables_tcp_keepalive_on_both_sides(monkeypatch: pytest.MonkeyPatch) -> None:
+    def has_keepalive(sock: socket.socket) -> bool:
         return bool(sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
 
     async def run(port: int) -> None:
         loop = asyncio.get_running_loop()
         dial: Dial = loop.create_connection
-        dialled: dict[int, socket.socket] = {}  # by the port that was called
+        dialled: dict[int, socket.socket] = {}  # outgoing sockets by destination port
 
-        async def dial_noted(*words: Any) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-            pair = await dial(*words)
-            dialled[words[2]] = pair[0].get_extra_info("socket")
+        async def dial_noted(*args: Any) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+            pair = await dial(*args)
+            dialled[args[2]] = pair[0].get_extra_info("socket")
             return pair
 
         monkeypatch.setattr(loop, "create_connection", dial_noted)
-        async with in_this_process(port) as listener:
+        async with in_process_gateway(port) as listener:
             assert await first_line(listener) == b"echo\n"
-            assert is_watched(listener)  # and with it what it accepts
-            assert is_watched(dialled[port])
+            assert has_keepalive(listener)  # accepted sockets inherit the option from the listener
+            assert has_keepalive(dialled[port])
 
     with backends("echo") as (echo,):
         asyncio.run(run(echo.port))
 
 
-def test_what_we_lack_ourselves_is_no_fault_of_an_endpoint(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who comes while descriptors are short is hung up on, who comes afterwards is served."""
+def test_emfile_does_not_mark_endpoint_down(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client is disconnected while the gateway is out of file descriptors, but the next client is served."""
 
     async def run(port: int) -> None:
         loop = asyncio.get_running_loop()
         dial: Dial = loop.create_connection
         shortages = [OSError(errno.EMFILE, "")]
 
-        async def dial_when_possible(*words: Any) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-            if words[2] == port and shortages:
+        async def dial_when_possible(*args: Any) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+            if args[2] == port and shortages:
                 raise shortages.pop()
-            return await dial(*words)
+            return await dial(*args)
 
         monkeypatch.setattr(loop, "create_connection", dial_when_possible)
-        async with in_this_process(port) as listener:
+        async with in_process_gateway(port) as listener:
             assert [await first_line(listener) for _ in range(2)] == [b"", b"a\n"]
 
     with backends("a") as (a,):
         asyncio.run(run(a.port))
 
 
-def test_a_name_that_is_not_found_for_want_of_a_descriptor_says_so() -> None:
-    kept = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (1, kept[1]))
+def test_dns_lookup_reports_emfile_when_out_of_descriptors() -> None:
+    original = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1, original[1]))
     try:
         with pytest.raises(OSError, match=os.strerror(errno.EMFILE)):
             lookup_host("endpoint.invalid")
     finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, kept)
+        resource.setrlimit(resource.RLIMIT_NOFILE, original)
 
 
 @pytest.mark.parametrize("what", ["gateway", "grpc-proxy"])
-def test_it_has_as_many_descriptors_as_the_machine_permits(what: str) -> None:
-    kept = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (kept[1] - 1, kept[1]))
+def test_proxy_raises_descriptor_limit_to_hard_limit(what: str) -> None:
+    original = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (original[1] - 1, original[1]))
     try:
         proxy = Proxy("quorate", what, f"--endpoints=127.0.0.1:{free_port()}")
     finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, kept)
+        resource.setrlimit(resource.RLIMIT_NOFILE, original)
     with proxy:
-        assert resource.prlimit(proxy.process.pid, resource.RLIMIT_NOFILE) == (kept[1], kept[1])
+        assert resource.prlimit(proxy.process.pid, resource.RLIMIT_NOFILE) == (original[1], original[1])
 
 
-def test_etcdctl_works_through_it() -> None:
+def test_etcdctl_works_through_gateway() -> None:
     with running("quorate") as member, Proxy("quorate", "gateway", f"--endpoints={member.url}") as proxy:
         assert etcdctl(proxy.endpoint, "put", "a", "b").stdout == "OK\n"
         assert etcdctl(member.endpoint, "get", "a").stdout == "a\nb\n"
         assert f"{proxy.endpoint} is healthy" in etcdctl(proxy.endpoint, "endpoint", "health").stdout
 
 
-def test_endpoints_from_the_dns_go_by_priority() -> None:
+def test_gateway_follows_srv_record_priority() -> None:
     with backends("first", "second") as (first, second):
         records = {
             ("_etcd-client._tcp.a.test", "SRV"): [f"10 5 {second.port} h.a.test.", f"1 5 {first.port} h.a.test."],
             ("h.a.test", "A"): ["127.0.0.1"],
         }
         with dns_server(records) as server:
-            words = ("gateway", "--discovery-srv=a.test", "--insecure-discovery", "--retry-delay=30s")
-            with Proxy("quorate", *words, QUORATE_NAMESERVER=server.address) as proxy:
-                assert [who(proxy) for _ in range(4)] == ["first"] * 4
+            args = ("gateway", "--discovery-srv=a.test", "--insecure-discovery", "--retry-delay=30s")
+            with Proxy("quorate", *args, QUORATE_NAMESERVER=server.address) as proxy:
+                assert [backend_name(proxy) for _ in range(4)] == ["first"] * 4
                 first.close()
-                until(lambda: who(proxy) == "second")
+                until(lambda: backend_name(proxy) == "second")
                 first.__init__("again", first.port)  # type: ignore[misc]
 
 
-def test_what_ends_it_is_the_signal() -> None:
+def test_gateway_is_terminated_by_sigterm_and_sigint() -> None:
     for kind in ("upstream", "quorate"):
         for number in (signal.SIGTERM, signal.SIGINT):
             with Proxy(kind, "gateway", f"--endpoints=127.0.0.1:{free_port()}") as proxy:

@@ -1,4 +1,4 @@
-"""`etcd grpc-proxy` beside real etcd's: the same commands through both, each in front of a real member of its own."""
+"""Runs the same commands through Quorate's and upstream's `etcd grpc-proxy`, each in front of an upstream member."""
 
 from __future__ import annotations
 
@@ -20,24 +20,24 @@ from tests.support.oracle import Member, free_port, running
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
-class Behind(Member):
-    """A real member behind a proxy; what clients see of it is the proxy."""
+class ProxiedMember(Member):
+    """An upstream member behind a proxy. `endpoint` is the proxy's address."""
 
-    def __init__(self, proxy_kind: str, *words: str) -> None:
+    def __init__(self, proxy_kind: str, *args: str) -> None:
         super().__init__("upstream")
         self.proxy_kind = proxy_kind
-        self.words = words
+        self.args = args
         self.proxy: Proxy | None = None
 
     @property
     def endpoint(self) -> str:
         return self.proxy.endpoint if self.proxy is not None else f"127.0.0.1:{self.client_port}"
 
-    def start(self, wait: bool = True) -> Behind:
+    def start(self, wait: bool = True) -> ProxiedMember:
         super().start(wait)
         port = free_port()
-        words = (f"--endpoints=127.0.0.1:{self.client_port}", f"--advertise-client-url=127.0.0.1:{port}", *self.words)
-        self.proxy = Proxy(self.proxy_kind, "grpc-proxy", *words, port=port).wait_listening()
+        args = (f"--endpoints=127.0.0.1:{self.client_port}", f"--advertise-client-url=127.0.0.1:{port}", *self.args)
+        self.proxy = Proxy(self.proxy_kind, "grpc-proxy", *args, port=port).wait_listening()
         return self
 
     def close(self) -> None:
@@ -46,18 +46,18 @@ class Behind(Member):
         super().close()
 
 
-class Behinds(Pair):
-    """The real proxy and ours."""
+class ProxyPair(Pair):
+    """Upstream's proxy and Quorate's proxy, each with its own member."""
 
-    def __init__(self, *words: str) -> None:
-        self.upstream, self.quorate = Side(Behind("upstream", *words)), Side(Behind("quorate", *words))
+    def __init__(self, *args: str) -> None:
+        self.upstream, self.quorate = Side(ProxiedMember("upstream", *args)), Side(ProxiedMember("quorate", *args))
         self.sides = (self.upstream, self.quorate)
         self.jobs = []
 
 
 @pytest.fixture(scope="module")
-def pair() -> Iterator[Behinds]:
-    both = Behinds()
+def pair() -> Iterator[ProxyPair]:
+    both = ProxyPair()
     try:
         both.start()
         yield both
@@ -65,7 +65,7 @@ def pair() -> Iterator[Behinds]:
         both.close()
 
 
-def ask(side: Side, path: str, method: str = "GET") -> tuple[int, str, str]:
+def http_request(side: Side, path: str, method: str = "GET") -> tuple[int, str, str]:
     """Return status, content type and body of an HTTP request to the proxy."""
     request = urllib.request.Request(f"http://{side.member.endpoint}{path}", method=method)
     try:
@@ -75,14 +75,14 @@ def ask(side: Side, path: str, method: str = "GET") -> tuple[int, str, str]:
         return error.code, error.headers["Content-Type"], error.read().decode()
 
 
-def revision(pair: Behinds) -> int:
-    """Return the present revision, the same one of both."""
+def revision(pair: ProxyPair) -> int:
+    """Return the current revision, which is the same on both members."""
     upstream, _ = pair.run("get", "none", "-w", "json", code=0)
     found: int = json.loads(upstream.stdout)["header"]["revision"]
     return found
 
 
-def test_keys(pair: Behinds) -> None:
+def test_kv_commands_match_upstream_proxy(pair: ProxyPair) -> None:
     pair.run("put", "a", "1", code=0)
     first = revision(pair)
     pair.run("put", "a", "2", "--prev-kv")
@@ -114,7 +114,7 @@ def test_keys(pair: Behinds) -> None:
     pair.run("put", "large", "x" * 100_000)
 
 
-def test_leases(pair: Behinds) -> None:
+def test_lease_commands_match_upstream_proxy(pair: ProxyPair) -> None:
     pair.save("lease", r"lease (\w+) granted", pair.run("lease", "grant", "600"))
     pair.run("put", "leased", "x", "--lease={lease}")
     pair.run("lease", "timetolive", "{lease}", "--keys", "-w", "fields")
@@ -127,7 +127,7 @@ def test_leases(pair: Behinds) -> None:
     pair.run("lease", "timetolive", "{lease}")
 
 
-def test_watches(pair: Behinds) -> None:
+def test_watches_match_upstream_proxy(pair: ProxyPair) -> None:
     since = f"--rev={revision(pair) + 1}"
     jobs = pair.background("watch", "w", "--prefix", "--prev-kv", since)
     for number in range(20):
@@ -138,7 +138,7 @@ def test_watches(pair: Behinds) -> None:
     pair.run("watch", "w0", since, code=5)
 
 
-def test_the_cluster_and_its_keeper(pair: Behinds) -> None:
+def test_member_and_maintenance_commands_match_upstream_proxy(pair: ProxyPair) -> None:
     pair.run("member", "list")
     pair.run("member", "list", "-w", "json")
     pair.run("endpoint", "health", code=0)
@@ -153,12 +153,12 @@ def test_the_cluster_and_its_keeper(pair: Behinds) -> None:
         assert saved.returncode == 0, saved
 
 
-def test_locks_and_elections(pair: Behinds) -> None:
+def test_locks_and_elections_match_upstream_proxy(pair: ProxyPair) -> None:
     pair.run("lock", "l", "--ttl=10", "true", code=0)
     pair.finish(pair.background("elect", "e", "me"), 2)
 
 
-def test_users(pair: Behinds) -> None:
+def test_authentication_matches_upstream_proxy(pair: ProxyPair) -> None:
     root = ("--user=root:pw",)
     since = f"--rev={revision(pair) + 1}"
     pair.run("user", "add", "root:pw")
@@ -184,18 +184,18 @@ def test_users(pair: Behinds) -> None:
 
 
 @pytest.mark.parametrize("namespace", ["", "--namespace=app/"])
-def test_a_range_in_pieces_passes(namespace: str) -> None:
+def test_proxy_forwards_range_stream(namespace: str) -> None:
     with running("quorate") as member, BlockingClient(member.endpoint) as direct:
         for number in range(40):
             direct.put(f"app/k{number:02}", "v" * 1000)
         start = b"k" if namespace else b"app/k"
-        ask = pb.RangeRequest(key=start, range_end=start + b"z")
-        words = (f"--endpoints={member.endpoint}", *namespace.split())
-        with Proxy("quorate", "grpc-proxy", *words) as proxy, grpc.insecure_channel(proxy.endpoint) as channel:
+        request = pb.RangeRequest(key=start, range_end=start + b"z")
+        args = (f"--endpoints={member.endpoint}", *namespace.split())
+        with Proxy("quorate", "grpc-proxy", *args) as proxy, grpc.insecure_channel(proxy.endpoint) as channel:
             method = channel.unary_stream(
                 RANGE_STREAM.decode(), pb.RangeRequest.SerializeToString, pb.RangeStreamResponse.FromString
             )
-            messages = [each.range_response for each in method(ask, timeout=30)]
+            messages = [each.range_response for each in method(request, timeout=30)]
             with pytest.raises(grpc.RpcError, match="key is not provided"):
                 list(method(pb.RangeRequest(), timeout=30))
     assert [len(message.kvs) for message in messages] == [10, 20, 10]
@@ -203,7 +203,7 @@ def test_a_range_in_pieces_passes(namespace: str) -> None:
     assert messages[-1].count == 40
 
 
-def test_http(pair: Behinds) -> None:
+def test_http_endpoints_match_upstream_proxy(pair: ProxyPair) -> None:
     for method, path in (
         ("GET", "/health"),
         ("POST", "/health"),
@@ -211,20 +211,20 @@ def test_http(pair: Behinds) -> None:
         ("GET", "/nowhere"),
         ("GET", "/version"),
     ):
-        upstream, quorate = (ask(side, path, method) for side in pair.sides)
+        upstream, quorate = (http_request(side, path, method) for side in pair.sides)
         assert quorate == upstream, path
     for path in ("/metrics", "/proxy/metrics"):
-        upstream, quorate = (ask(side, path) for side in pair.sides)
+        upstream, quorate = (http_request(side, path) for side in pair.sides)
         assert quorate[0] == upstream[0]
         assert quorate[1].startswith(upstream[1])  # 3.5's says nothing of escaping
     names = [sorted(line.split()[0] for line in text.splitlines() if line.startswith("etcd_grpc_proxy"))
-             for _, _, text in (ask(side, "/proxy/metrics") for side in pair.sides)]  # fmt: skip
+             for _, _, text in (http_request(side, "/proxy/metrics") for side in pair.sides)]  # fmt: skip
     assert names[1] == names[0]
     assert len(names[0]) == 5
-    assert "etcd_server_has_leader 1" in ask(pair.quorate, "/metrics")[2]
+    assert "etcd_server_has_leader 1" in http_request(pair.quorate, "/metrics")[2]
 
 
-def test_message_limits(pair: Behinds) -> None:
+def test_oversized_request_is_rejected_like_upstream_proxy(pair: ProxyPair) -> None:
     texts = []
     for side in pair.sides:
         with open(f"{side.member.owned}/large", "w") as file:
@@ -232,18 +232,18 @@ def test_message_limits(pair: Behinds) -> None:
         with open(f"{side.member.owned}/large") as file:
             answer = side.member.etcdctl("put", "large", stdin=file.read())
         texts.append((answer.returncode, [line for line in answer.stderr.splitlines() if "Error" in line]))
-    # The real client library adds what it was told about the call.
+    # Only part of the error is compared, because upstream's client library adds details of the call.
     assert [code for code, _ in texts] == [1, 1]
     assert all("message larger than max" in lines[0] and "vs. 1572864" in lines[0] for _, lines in texts), texts
 
 
-def test_a_member_that_is_gone() -> None:
-    both = Behinds()
+def test_health_and_metrics_fail_when_member_is_down() -> None:
+    both = ProxyPair()
     try:
         both.start()
         for side in both.sides:
             side.member.stop()
-        answers = [ask(side, path) for path in ("/health", "/metrics") for side in both.sides]
+        answers = [http_request(side, path) for path in ("/health", "/metrics") for side in both.sides]
     finally:
         both.close()
     assert [answer[0] for answer in answers] == [503, 503, 500, 500]

@@ -1,4 +1,4 @@
-"""The proxy's keepalives, in this process, between clients that are played and members that are."""
+"""Lease keepalives through an in-process gRPC proxy, with fake clients and members."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from quorate.proxy.lease import KEEP_ALIVE, UNREAD_BYTES, WAITING_MAX, LeaseProx
 from quorate.proxy.namespace import Namespace
 from quorate.proxy.upstream import Upstream
 from quorate.wire.rpc import ServerCall
-from tests.e2e.proxy.played import Call, Mute, member
+from tests.e2e.proxy.fakes import Call, HangingHandler, member
 
 REQUEST = pb.LeaseKeepAliveRequest(ID=7).SerializeToString()
 
@@ -37,8 +37,8 @@ def renew(requests: Iterator[bytes], _: grpc.ServicerContext) -> Iterator[bytes]
 
 
 @pytest.fixture(autouse=True)
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """However busy the machine is, no member is taken for one that hangs."""
+def long_failover_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Raise the proxy's failover timeout, so that a busy machine does not trigger a failover."""
     monkeypatch.setattr(lease, "SILENT_S", 60)
 
 
@@ -51,16 +51,16 @@ class Clients:
         self.proxy = LeaseProxy(upstream, Namespace(b""))
         self._calls: list[Call] = []
 
-    def come(self) -> Call:
+    def connect(self) -> Call:
         """Return the stream of a new client."""
         call = Call()
         self._calls.append(call)
         self.proxy._keep_alive(cast(ServerCall, call))
         return call
 
-    def ask(self) -> Call:
+    def send_keepalive(self) -> Call:
         """Return the stream of a new client that has sent a request."""
-        call = self.come()
+        call = self.connect()
         call.on_message(REQUEST)
         return call
 
@@ -72,39 +72,39 @@ class Clients:
 
 
 async def renewed(call: Call) -> int:
-    """Return the TTL that the next answer tells."""
+    """Return the TTL in the next keepalive response."""
     answer = pb.LeaseKeepAliveResponse.FromString(await call.next())
     assert answer.ID == 7
     return answer.TTL
 
 
-def test_a_member_that_refuses_keepalives_is_left() -> None:
+def test_proxy_fails_over_when_member_rejects_keepalives() -> None:
     async def work(endpoints: list[str]) -> None:
         clients = Clients(endpoints)
-        assert await renewed(clients.ask()) == 60
+        assert await renewed(clients.send_keepalive()) == 60
         await clients.close()
 
     with ExitStack() as stack:
         asyncio.run(work([stack.enter_context(member({KEEP_ALIVE: each})) for each in (refuse, refuse, renew)]))
 
 
-def test_a_member_that_answers_no_keepalive_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proxy_fails_over_when_keepalive_gets_no_response(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lease, "SILENT_S", 0.2)
-    mute = Mute()
+    hanging = HangingHandler()
 
     async def work(silent: str, good: str) -> None:
         clients = Clients([silent])
-        call = clients.ask()
-        assert await asyncio.to_thread(mute.asked.wait, 20)
+        call = clients.send_keepalive()
+        assert await asyncio.to_thread(hanging.called.wait, 20)
         clients.channel.set_endpoints([good])
         assert await renewed(call) == 60
         await clients.close()
 
-    with member({KEEP_ALIVE: mute}) as silent, member({KEEP_ALIVE: renew}) as good:
+    with member({KEEP_ALIVE: hanging}) as silent, member({KEEP_ALIVE: renew}) as good:
         asyncio.run(work(silent, good))
 
 
-def test_a_cluster_that_is_slow_gets_more_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keepalive_timeout_grows_for_slow_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lease, "SILENT_S", 0.1)
 
     def slowly(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
@@ -113,15 +113,15 @@ def test_a_cluster_that_is_slow_gets_more_time(monkeypatch: pytest.MonkeyPatch) 
 
     async def work(endpoint: str) -> None:
         clients = Clients([endpoint])
-        assert await renewed(clients.ask()) == 60
+        assert await renewed(clients.send_keepalive()) == 60
         await clients.close()
 
     with member({KEEP_ALIVE: slowly}) as endpoint:
         asyncio.run(work(endpoint))
 
 
-def test_no_renewal_is_answered_by_an_earlier_one() -> None:
-    """A client counts its lease's time from when it asked. Here the answers' TTL is their number."""
+def test_keepalive_is_not_answered_with_response_to_earlier_request() -> None:
+    """A client counts the TTL from the time of its request. The fake member returns a sequence number as the TTL."""
     arrived, answered = Event(), Event()
 
     def slowly(requests: Iterator[bytes], _: grpc.ServicerContext) -> Iterator[bytes]:
@@ -132,9 +132,9 @@ def test_no_renewal_is_answered_by_an_earlier_one() -> None:
 
     async def work(endpoint: str) -> None:
         clients = Clients([endpoint])
-        first = clients.ask()
+        first = clients.send_keepalive()
         assert await asyncio.to_thread(arrived.wait, 20)
-        later = [clients.ask() for _ in range(3)]
+        later = [clients.send_keepalive() for _ in range(3)]
         answered.set()
         assert [await renewed(each) for each in (first, *later)] == [1, 2, 2, 2]
         await clients.close()
@@ -143,7 +143,7 @@ def test_no_renewal_is_answered_by_an_earlier_one() -> None:
         asyncio.run(work(endpoint))
 
 
-def test_a_client_waits_for_answers_before_it_may_ask_without_end() -> None:
+def test_client_is_paused_with_too_many_pending_or_unread_keepalives() -> None:
     resume = Event()
 
     def late(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
@@ -152,7 +152,7 @@ def test_a_client_waits_for_answers_before_it_may_ask_without_end() -> None:
 
     async def work(endpoint: str) -> None:
         clients = Clients([endpoint])
-        call = clients.come()
+        call = clients.connect()
         assert call.flood(REQUEST, 10 * WAITING_MAX) == WAITING_MAX
         resume.set()
         for _ in range(WAITING_MAX):
@@ -171,13 +171,13 @@ def test_a_client_waits_for_answers_before_it_may_ask_without_end() -> None:
         asyncio.run(work(endpoint))
 
 
-def test_what_clients_asked_who_have_gone_is_forgotten() -> None:
+def test_pending_keepalives_of_disconnected_clients_are_dropped() -> None:
     async def work(endpoint: str) -> None:
         clients = Clients([endpoint])
-        staying = clients.ask()
+        staying = clients.send_keepalive()
         (renewer,) = clients.proxy._renewers.values()
         for _ in range(10):
-            call = clients.come()
+            call = clients.connect()
             call.flood(REQUEST, WAITING_MAX)
             call.leave()
         kept = [each for groups in (renewer._sent, renewer._waiting) for group in groups.values() for each in group]
@@ -185,5 +185,5 @@ def test_what_clients_asked_who_have_gone_is_forgotten() -> None:
         assert staying in [each.call for each in kept]
         await clients.close()
 
-    with member({KEEP_ALIVE: Mute()}) as endpoint:
+    with member({KEEP_ALIVE: HangingHandler()}) as endpoint:
         asyncio.run(work(endpoint))

@@ -1,4 +1,4 @@
-"""What our gRPC proxy does for many clients: shared watches and keepalives, cache, namespaces, registration, TLS."""
+"""Features of Quorate's gRPC proxy: shared watches and keepalives, cache, namespaces, registration and TLS."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def values(watch: BlockingWatcher, count: int) -> list[str]:
     return found
 
 
-def test_watches_of_a_range_share_one(member: Member, proxy: Proxy, client: BlockingClient) -> None:
+def test_watches_of_same_range_are_coalesced(member: Member, proxy: Proxy, client: BlockingClient) -> None:
     def upstream() -> float:
         return metric(member.client_port, "etcd_debugging_mvcc_watcher_total", "/metrics")
 
@@ -77,7 +77,7 @@ def test_watches_of_a_range_share_one(member: Member, proxy: Proxy, client: Bloc
         assert values(watch, 50) == [*expected, "", "end"]
     assert values(late, 52) == ["0", "1", *expected, "", "end"]
     assert values(puts_only, 49) == [*expected, "end"]
-    # A watch of the cluster serves five clients at most before it takes no more by merging; eight need two or three.
+    # Merging stops at five clients per shared watch, so eight clients need up to three watches on the member.
     until(lambda: upstream() - before <= 3)
     assert metric(proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") >= 5
     assert metric(proxy.port, "etcd_grpc_proxy_events_coalescing_total") > 0
@@ -87,8 +87,8 @@ def test_watches_of_a_range_share_one(member: Member, proxy: Proxy, client: Bloc
     assert metric(proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") == 0
 
 
-def test_a_watch_of_a_long_past_misses_nothing(member: Member, client: BlockingClient) -> None:
-    """Members send it a thousand revisions at a time; another watch of the key is already at the present."""
+def test_watch_with_long_backlog_misses_no_events(member: Member, client: BlockingClient) -> None:
+    """The member sends the backlog in batches of 1,000 revisions, while another watch of the key is up to date."""
     count = 2500
 
     async def write() -> None:
@@ -108,11 +108,11 @@ def test_a_watch_of_a_long_past_misses_nothing(member: Member, client: BlockingC
     assert values(present, 1) == ["last"]
 
 
-def test_watches_leave_room_for_calls() -> None:
-    """There are more than a member takes streams on a connection."""
+def test_calls_succeed_with_more_watches_than_max_concurrent_streams() -> None:
+    """The client and the proxy must open more connections when their watches reach the member's stream limit."""
     with running("quorate", flags=["--max-concurrent-streams=4"]) as member:
-        words = ("grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=")
-        with Proxy("quorate", *words) as proxy:
+        args = ("grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=")
+        with Proxy("quorate", *args) as proxy:
             for endpoint in (member.endpoint, proxy.endpoint):
                 with BlockingClient(endpoint, timeout_s=20) as client:
                     watches = [client.watch(f"{number}") for number in range(9)]
@@ -131,8 +131,8 @@ def test_a_compacted_revision_ends_a_watch(client: BlockingClient) -> None:
         client.watch("compacted", start_revision=1).next(20)
 
 
-def test_ids_and_progress_as_a_member_has_them(client: BlockingClient, proxy: Proxy) -> None:
-    """Beyond real etcd's proxy."""
+def test_proxy_supports_client_watch_ids_and_progress_requests(client: BlockingClient, proxy: Proxy) -> None:
+    """Members support both features, but upstream's proxy does not."""
     with grpc.insecure_channel(proxy.endpoint) as channel:
         requests: list[pb.WatchRequest] = [
             pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"id", watch_id=7)),
@@ -175,7 +175,9 @@ def test_ids_and_progress_as_a_member_has_them(client: BlockingClient, proxy: Pr
         done.append(True)
 
 
-def test_keepalives_are_shared(client: BlockingClient, member: Member, proxy: Proxy) -> None:
+def test_proxy_answers_every_keepalive_of_clients_sharing_a_lease(
+    client: BlockingClient, member: Member, proxy: Proxy
+) -> None:
     lease = client.lease_grant(60).ID
     with grpc.insecure_channel(proxy.endpoint) as channel:
         keep_alive = channel.stream_stream(
@@ -189,12 +191,12 @@ def test_keepalives_are_shared(client: BlockingClient, member: Member, proxy: Pr
             assert sorted((each.ID, each.TTL) for each in stream) == [(99, 0), (lease, 60), (lease, 60), (lease, 60)]
     with client.lease(2) as kept:
         client.put("kept", "x", lease=kept.id)
-        time.sleep(2.7)  # the lease would be gone by now
+        time.sleep(2.7)  # the lease would have expired by now without keepalives
         assert not kept.lost
         assert client.get("kept") is not None
 
 
-def test_further_messages_where_a_method_takes_one_are_refused_as_by_3_7(proxy: Proxy) -> None:
+def test_second_request_message_on_server_streaming_call_is_rejected(proxy: Proxy) -> None:
     with grpc.insecure_channel(proxy.endpoint) as channel:
         observe = channel.stream_stream("/v3electionpb.Election/Observe")
         with pytest.raises(grpc.RpcError, match="received multiple request messages"):
@@ -210,7 +212,7 @@ def test_serializable_reads_come_from_the_cache(client: BlockingClient, member: 
     before = hits()
     assert client.range("k/", prefix=True, serializable=True).kvs[0].value == b"a"
     assert hits() == before + 1
-    # A change that takes another way is not seen; one through the proxy is, and so is a linearizable read.
+    # A write that bypasses the proxy leaves the cache stale. Linearizable reads and proxied writes refresh it.
     assert etcdctl(member.endpoint, "put", "k/1", "b").returncode == 0
     assert client.range("k/", prefix=True, serializable=True).kvs[0].value == b"a"
     assert client.range("k/", prefix=True).kvs[0].value == b"b"
@@ -223,11 +225,11 @@ def test_serializable_reads_come_from_the_cache(client: BlockingClient, member: 
     assert not [kv for kv in client.range("k", from_key=True, serializable=True, limit=9).kvs if kv.key < b"k0"]
 
 
-def test_a_namespace_hides_the_rest(member: Member) -> None:
-    words = ("grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=", "--namespace=ns/")
+def test_namespace_hides_keys_outside_its_prefix(member: Member) -> None:
+    args = ("grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=", "--namespace=ns/")
     with BlockingClient(member.endpoint) as direct:
         direct.put("outside", "x")
-        with Proxy("quorate", *words) as proxy, BlockingClient(proxy.endpoint) as inside:
+        with Proxy("quorate", *args) as proxy, BlockingClient(proxy.endpoint) as inside:
             with inside.watch("", from_key=True, prev_kv=True) as watch:
                 lease = inside.lease_grant(60).ID
                 inside.put("a", "1", lease=lease)
@@ -254,11 +256,11 @@ def test_a_namespace_hides_the_rest(member: Member) -> None:
         assert direct.get("outside") is not None
 
 
-def test_what_a_member_s_restart_does_to_watches() -> None:
-    """Nothing: every event comes, once, in order."""
+def test_watches_and_leases_survive_member_restart() -> None:
+    """Every event arrives exactly once and in order."""
     with running("quorate") as member:
-        words = ("grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=")
-        with Proxy("quorate", *words) as proxy, BlockingClient(proxy.endpoint, timeout_s=20) as client:
+        args = ("grpc-proxy", f"--endpoints={member.endpoint}", "--advertise-client-url=")
+        with Proxy("quorate", *args) as proxy, BlockingClient(proxy.endpoint, timeout_s=20) as client:
             watches = [client.watch("r", prefix=True) for _ in range(3)]
             for watch in watches:
                 watch.ready()
@@ -274,8 +276,8 @@ def test_what_a_member_s_restart_does_to_watches() -> None:
                 assert not lease.lost
 
 
-def test_an_endpoint_that_is_silent_is_passed_over(member: Member) -> None:
-    """One that takes connections and never answers costs its share of a call's time, not the call."""
+def test_proxy_skips_unresponsive_endpoint(member: Member) -> None:
+    """An endpoint that accepts connections but never responds may delay a call, but must not make it fail."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoints = f"--endpoints=127.0.0.1:{silent.getsockname()[1]},127.0.0.1:{free_port()},{member.endpoint}"
         with Proxy("quorate", "grpc-proxy", endpoints, "--advertise-client-url=") as proxy:
@@ -283,15 +285,15 @@ def test_an_endpoint_that_is_silent_is_passed_over(member: Member) -> None:
                 assert etcdctl(proxy.endpoint, "put", "silent", "x").stdout == "OK\n"
 
 
-def test_proxies_list_each_other(member: Member) -> None:
-    """Ours and real ones, by the same registrations."""
+def test_registered_proxies_appear_in_member_list(member: Member) -> None:
+    """Quorate's and upstream's proxies register in the same format, so each lists the other."""
     ports = [free_port(), free_port()]
     proxies = []
     try:
         for kind, port in zip(("upstream", "quorate"), ports, strict=True):
-            words = (f"--endpoints={member.endpoint}", f"--advertise-client-url=127.0.0.1:{port}")
+            args = (f"--endpoints={member.endpoint}", f"--advertise-client-url=127.0.0.1:{port}")
             more = ("--resolver-prefix=proxies", "--resolver-ttl=2")
-            proxies.append(Proxy(kind, "grpc-proxy", *words, *more, port=port).wait_listening())
+            proxies.append(Proxy(kind, "grpc-proxy", *args, *more, port=port).wait_listening())
 
         def listed(proxy: Proxy) -> list[str]:
             answer = json.loads(etcdctl(proxy.endpoint, "member", "list", "-w", "json").stdout)
@@ -310,11 +312,11 @@ def test_proxies_list_each_other(member: Member) -> None:
             proxy.close()
 
 
-def test_users_get_what_is_theirs(member: Member, proxy: Proxy) -> None:
-    """Neither the cache nor a shared watch tells one user what another one may see."""
+def test_cache_and_shared_watches_enforce_user_permissions(member: Member, proxy: Proxy) -> None:
+    """A user must not receive data that the proxy has fetched for another user."""
 
-    def do(*words: str) -> None:
-        answer = etcdctl(proxy.endpoint, *words)
+    def do(*args: str) -> None:
+        answer = etcdctl(proxy.endpoint, *args)
         assert answer.returncode == 0, answer
 
     do("put", "secret", "x")
@@ -343,9 +345,9 @@ def test_users_get_what_is_theirs(member: Member, proxy: Proxy) -> None:
         do("--user=root:pw", "auth", "disable")
 
 
-def test_reads_in_order(member: Member) -> None:
-    words = ("grpc-proxy", f"--endpoints={member.endpoint}", "--experimental-serializable-ordering", "--enable-pprof")
-    with Proxy("quorate", *words) as proxy:
+def test_proxy_works_with_serializable_ordering_and_pprof_flags(member: Member) -> None:
+    args = ("grpc-proxy", f"--endpoints={member.endpoint}", "--experimental-serializable-ordering", "--enable-pprof")
+    with Proxy("quorate", *args) as proxy:
         with urllib.request.urlopen(f"http://{proxy.endpoint}/debug/pprof/goroutine", timeout=10) as answer:
             assert answer.status == 200
         assert "waiting for linearized read" in proxy.log()
@@ -353,20 +355,20 @@ def test_reads_in_order(member: Member) -> None:
         assert etcdctl(proxy.endpoint, "get", "o", "--consistency=s").stdout == "o\n1\n"
 
 
-def test_tls_on_both_sides(tmp_path: Path) -> None:
+def test_proxy_uses_mutual_tls_with_clients_and_member(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "ca")
     server, named = authority.issue("server", "server"), authority.issue("named", "somebody")
     nameless = authority.issue("nameless", "")
     flags = [*server.flags(), f"--trusted-ca-file={authority.cert}", "--client-cert-auth"]
     with tls_member("upstream", authority, flags, nameless) as member:
         port = free_port()
-        words = ["grpc-proxy", f"--endpoints=https://127.0.0.1:{member.client_port}", f"--cacert={authority.cert}"]
-        words += [f"--advertise-client-url=https://127.0.0.1:{port}", *server.flags()]
-        words.append(f"--trusted-ca-file={authority.cert}")
-        refused = Proxy("quorate", *words, f"--cert={named.cert}", f"--key={named.key}")
+        args = ["grpc-proxy", f"--endpoints=https://127.0.0.1:{member.client_port}", f"--cacert={authority.cert}"]
+        args += [f"--advertise-client-url=https://127.0.0.1:{port}", *server.flags()]
+        args.append(f"--trusted-ca-file={authority.cert}")
+        refused = Proxy("quorate", *args, f"--cert={named.cert}", f"--key={named.key}")
         assert refused.process.wait(20) == 1
         assert f"cert has non empty Common Name (somebody): {named.cert}" in refused.log()
-        with Proxy("quorate", *words, f"--cert={nameless.cert}", f"--key={nameless.key}", port=port) as proxy:
+        with Proxy("quorate", *args, f"--cert={nameless.cert}", f"--key={nameless.key}", port=port) as proxy:
             tls = TlsOptions(str(authority.cert), str(named.cert), str(named.key))
             with BlockingClient(f"https://{proxy.endpoint}", tls=tls) as client:
                 client.put("a", "b")

@@ -1,4 +1,4 @@
-"""What becomes of calls and watches when the member that the proxy is connected to hangs."""
+"""Failover and backpressure in the gRPC proxy when its member hangs or is a learner."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from quorate.proxy.upstream import Upstream
 from quorate.proxy.watch import WAITING_BYTES, WatchStream
 from quorate.runtime.log.zap import ZapLog
 from quorate.wire.rpc import ServerCall
-from tests.e2e.proxy.played import Call, Mute, learner, member
+from tests.e2e.proxy.fakes import Call, HangingHandler, learner, member
 
 LOCK = b"/v3lockpb.Lock/Lock"
 HOUR_NS = 3600 * 10**9
@@ -46,8 +46,8 @@ CREATE = WatchRequest(create_request=WatchCreateRequest(key=b"k" * 100_000)).Ser
 CREATED = WatchResponse(header=ResponseHeader(revision=1), created=True).SerializeToString()
 
 
-def say(*answers: bytes) -> Callable[[Iterator[bytes], grpc.ServicerContext], Iterator[bytes]]:
-    """Return a method that answers its first message so, and then waits for the others."""
+def respond_with(*answers: bytes) -> Callable[[Iterator[bytes], grpc.ServicerContext], Iterator[bytes]]:
+    """Return a gRPC handler that sends these responses to the first request, and ignores further requests."""
 
     def method(requests: Iterator[bytes], _: grpc.ServicerContext) -> Iterator[bytes]:
         next(requests)
@@ -58,8 +58,8 @@ def say(*answers: bytes) -> Callable[[Iterator[bytes], grpc.ServicerContext], It
     return method
 
 
-def through(work: Callable[[Upstream], Coroutine[Any, Any, None]], endpoint: str) -> None:
-    """Do something with the way to a cluster, as a proxy without settings makes it."""
+def with_upstream(work: Callable[[Upstream], Coroutine[Any, Any, None]], endpoint: str) -> None:
+    """Run `work` with a cluster connection that has the proxy's default settings."""
 
     async def run() -> None:
         channel = channel_of(ProxySettings([endpoint]))
@@ -72,24 +72,24 @@ def through(work: Callable[[Upstream], Coroutine[Any, Any, None]], endpoint: str
     asyncio.run(run())
 
 
-def test_a_member_is_left_when_a_call_is_given_up_that_it_did_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proxy_fails_over_when_unanswered_call_is_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream_module, "SILENT_S", 0)
-    mute = Mute()
+    hanging = HangingHandler()
 
     async def work(upstream: Upstream) -> None:
         call = asyncio.create_task(upstream.unary(PUT, [], b"", False))
-        assert await asyncio.to_thread(mute.asked.wait, 20)
+        assert await asyncio.to_thread(hanging.called.wait, 20)
         upstream.channel.set_endpoints([good])
         call.cancel()
         await asyncio.wait({call})
         assert await upstream.unary(PUT, [], b"", False) == b"done"
 
-    with member({PUT: mute}) as silent, member({PUT: say(b"done")}) as good:
-        through(work, silent)
+    with member({PUT: hanging}) as silent, member({PUT: respond_with(b"done")}) as good:
+        with_upstream(work, silent)
 
 
-def test_a_transaction_that_is_given_up_may_have_changed_what_is_kept() -> None:
-    mute = Mute()
+def test_cancelled_transaction_invalidates_cache() -> None:
+    hanging = HangingHandler()
 
     async def work(upstream: Upstream) -> None:
         kv = KvProxy(upstream, Namespace(b""), False)
@@ -99,84 +99,87 @@ def test_a_transaction_that_is_given_up_may_have_changed_what_is_kept() -> None:
         assert kv.cache.get(name) == b"old"
         change = TxnRequest(success=[RequestOp(request_put=PutRequest(key=b"k"))])
         call = asyncio.create_task(kv._txn(cast(ServerCall, Call()), change.SerializeToString()))
-        assert await asyncio.to_thread(mute.asked.wait, 20)
+        assert await asyncio.to_thread(hanging.called.wait, 20)
         call.cancel()
         await asyncio.wait({call})
         assert kv.cache.get(name) is None
 
-    with member({TXN: mute}) as endpoint:
-        through(work, endpoint)
+    with member({TXN: hanging}) as endpoint:
+        with_upstream(work, endpoint)
 
 
-def test_a_member_that_answers_others_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proxy_does_not_fail_over_while_member_answers_other_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream_module, "SILENT_S", 0)
-    mute = Mute()
+    hanging = HangingHandler()
 
     async def work(upstream: Upstream) -> None:
         call = asyncio.create_task(upstream.unary(PUT, [], b"", False))
-        assert await asyncio.to_thread(mute.asked.wait, 20)
+        assert await asyncio.to_thread(hanging.called.wait, 20)
         used = upstream.channel.present()
         assert await upstream.unary(RANGE, [], b"", False) == b"found"
         call.cancel()
         await asyncio.wait({call})
         assert upstream.channel.present() is used is not None
 
-    with member({PUT: mute, RANGE: say(b"found")}) as endpoint:
-        through(work, endpoint)
+    with member({PUT: hanging, RANGE: respond_with(b"found")}) as endpoint:
+        with_upstream(work, endpoint)
 
 
-def test_a_member_is_left_that_answers_only_what_it_can_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proxy_fails_over_from_member_that_serves_only_serializable_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream_module, "SILENT_S", 0)
-    mute = Mute()
+    hanging = HangingHandler()
 
     async def work(upstream: Upstream) -> None:
         call = asyncio.create_task(upstream.unary(PUT, [], b"", False))
-        assert await asyncio.to_thread(mute.asked.wait, 20)
+        assert await asyncio.to_thread(hanging.called.wait, 20)
         assert await upstream.unary(RANGE, [], b"", True, True) == b"found"
         call.cancel()
         await asyncio.wait({call})
         assert upstream.channel.present() is None
 
-    with member({PUT: mute, RANGE: say(b"found")}) as endpoint:
-        through(work, endpoint)
+    with member({PUT: hanging, RANGE: respond_with(b"found")}) as endpoint:
+        with_upstream(work, endpoint)
 
 
-def test_a_learner_is_left_for_a_member_that_votes() -> None:
+def test_proxy_fails_over_from_learner_to_voter() -> None:
     methods = (PUT, RANGE_STREAM, WATCH)
 
     async def work(upstream: Upstream) -> None:
-        async def stray() -> None:
+        async def connect_to_learner() -> None:
             upstream.channel.set_endpoints([voter, other])
             while (link := await upstream.link()).target.name != other:
                 upstream.leave(link)
 
         async def received(raw: bytes) -> None:
-            news.set_result(raw)
+            update.set_result(raw)
 
-        await stray()
+        await connect_to_learner()
         upstream.channel.set_endpoints([voter])
         assert await upstream.unary(PUT, [], b"", False) == b"done"
-        await stray()
+        await connect_to_learner()
         call = Call()
         upstream.forward_stream(RANGE_STREAM)(cast(ServerCall, call))
         call.on_message(b"k")
         assert await call.next() == b"done"
-        await stray()
-        news: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        await connect_to_learner()
+        update: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         keeping = upstream.keep_stream(WATCH, [], lambda _: False, lambda stream: stream.send(b""), received)
         task = asyncio.create_task(keeping)
-        await asyncio.wait({task, news}, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait({task, update}, return_when=asyncio.FIRST_COMPLETED)
         assert not task.done()
-        assert news.result() == b"done"
+        assert update.result() == b"done"
         task.cancel()
         await asyncio.wait({task})
         call.leave()
 
-    with member(dict.fromkeys(methods, learner)) as other, member(dict.fromkeys(methods, say(b"done"))) as voter:
-        through(work, other)
+    with (
+        member(dict.fromkeys(methods, learner)) as other,
+        member(dict.fromkeys(methods, respond_with(b"done"))) as voter,
+    ):
+        with_upstream(work, other)
 
 
-def test_the_endpoints_follow_the_members_that_vote() -> None:
+def test_endpoint_auto_sync_excludes_learners() -> None:
     async def members() -> list[Member]:
         return [Member(clientURLs=["http://other:1"], isLearner=True), Member(clientURLs=["http://voter:1"])]
 
@@ -191,9 +194,9 @@ def test_the_endpoints_follow_the_members_that_vote() -> None:
     asyncio.run(run())
 
 
-def test_a_shared_watch_goes_on_elsewhere_when_its_member_hangs() -> None:
+def test_shared_watch_fails_over_when_member_hangs() -> None:
     event = Event(kv=KeyValue(key=b"k", mod_revision=2))
-    news = WatchResponse(header=ResponseHeader(revision=2), events=[event]).SerializeToString()
+    update = WatchResponse(header=ResponseHeader(revision=2), events=[event]).SerializeToString()
 
     async def work(upstream: Upstream) -> None:
         call = Call()
@@ -203,19 +206,22 @@ def test_a_shared_watch_goes_on_elsewhere_when_its_member_hangs() -> None:
         upstream.channel.set_endpoints([good])
         link = upstream.channel.present()
         assert link is not None
-        for hours in (1, 2, 3):  # in which nothing comes, not even an answer to a ping
+        for hours in (1, 2, 3):  # simulate hours without any data from the member, not even ping responses
             link.http.tick(time.monotonic_ns() + hours * HOUR_NS)
         assert list(WatchResponse.FromString(await call.next()).events) == [event]
         call.leave()
 
-    answers = {RANGE: say(b"")}
-    with member({WATCH: Mute(CREATED), **answers}) as silent, member({WATCH: say(CREATED, news), **answers}) as good:
-        through(work, silent)
+    answers = {RANGE: respond_with(b"")}
+    with (
+        member({WATCH: HangingHandler(CREATED), **answers}) as silent,
+        member({WATCH: respond_with(CREATED, update), **answers}) as good,
+    ):
+        with_upstream(work, silent)
 
 
-def test_a_client_that_reads_slowly_is_sent_the_whole_past() -> None:
+def test_slow_client_receives_all_historical_events() -> None:
     class Slow(Call):
-        """Whatever it is sent is a lot for it."""
+        """A client whose send buffer is full after every message."""
 
         def send(self, raw: bytes) -> None:
             super().send(raw)
@@ -238,35 +244,35 @@ def test_a_client_that_reads_slowly_is_sent_the_whole_past() -> None:
 
     events = [Event(kv=KeyValue(key=b"k", mod_revision=revision)) for revision in (2, 3, 4)]
     past = [WatchResponse(header=ResponseHeader(revision=4), events=[each]).SerializeToString() for each in events]
-    with member({RANGE: say(b""), WATCH: say(CREATED, *past)}) as endpoint:
-        through(work, endpoint)
+    with member({RANGE: respond_with(b""), WATCH: respond_with(CREATED, *past)}) as endpoint:
+        with_upstream(work, endpoint)
 
 
-def test_who_waits_for_a_lock_takes_nothing_from_others(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pending_lock_call_does_not_use_request_memory_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream_module, "WAITING_BYTES", 10)
-    mute = Mute()
+    hanging = HangingHandler()
 
     async def work(upstream: Upstream) -> None:
-        nobody: Any = None
-        proxy, namespace = server.GrpcProxy(ProxySettings([]), ZapLog(), nobody), Namespace(b"")
-        proxy._register(upstream, namespace, KvProxy(upstream, namespace, False), WatchHub(upstream, namespace), nobody)
+        unused: Any = None
+        proxy, namespace = server.GrpcProxy(ProxySettings([]), ZapLog(), unused), Namespace(b"")
+        proxy._register(upstream, namespace, KvProxy(upstream, namespace, False), WatchHub(upstream, namespace), unused)
         handler = proxy.router.methods[LOCK].stream
         assert handler is not None
         call = Call()
         handler(cast(ServerCall, call))
         call.on_message(b"12345678")
-        assert await asyncio.to_thread(mute.asked.wait, 20)
+        assert await asyncio.to_thread(hanging.called.wait, 20)
         link = upstream.channel.present()
         assert link is not None
         assert link.lasting == 1
         assert await upstream.unary(RANGE, [], b"12345678", True) == b"found"
         call.leave()
 
-    with member({LOCK: mute, RANGE: say(b"found")}) as endpoint:
-        through(work, endpoint)
+    with member({LOCK: hanging, RANGE: respond_with(b"found")}) as endpoint:
+        with_upstream(work, endpoint)
 
 
-def test_a_member_that_does_not_tell_how_far_it_is_holds_up_no_further_watches() -> None:
+def test_unanswered_progress_request_does_not_block_new_watches() -> None:
     other = WatchRequest(create_request=WatchCreateRequest(key=b"other")).SerializeToString()
 
     async def work(upstream: Upstream) -> None:
@@ -279,19 +285,19 @@ def test_a_member_that_does_not_tell_how_far_it_is_holds_up_no_further_watches()
         assert WatchResponse.FromString(await call.next()).created
         call.leave()
 
-    with member({RANGE: say(b""), WATCH: say(CREATED)}) as endpoint:
-        through(work, endpoint)
+    with member({RANGE: respond_with(b""), WATCH: respond_with(CREATED)}) as endpoint:
+        with_upstream(work, endpoint)
 
 
-def test_a_client_that_asks_for_watches_waits_for_a_member_that_hangs() -> None:
-    mute = Mute()
+def test_watch_creation_is_backpressured_while_member_hangs() -> None:
+    hanging = HangingHandler()
 
     async def work(upstream: Upstream) -> None:
         call = Call()
         WatchStream(WatchHub(upstream, Namespace(b"")), cast(ServerCall, call))
         taken = call.flood(CREATE, 1000)
         assert taken * len(CREATE) < WAITING_BYTES + len(CREATE)
-        assert await asyncio.to_thread(mute.asked.wait, 20)
+        assert await asyncio.to_thread(hanging.called.wait, 20)
         upstream.channel.set_endpoints([good])
         link = upstream.channel.present()
         assert link is not None
@@ -302,22 +308,22 @@ def test_a_client_that_asks_for_watches_waits_for_a_member_that_hangs() -> None:
             await asyncio.sleep(0)
         call.leave()
 
-    with member({RANGE: mute}) as silent, member({RANGE: say(b""), WATCH: say(CREATED)}) as good:
-        through(work, silent)
+    with member({RANGE: hanging}) as silent, member({RANGE: respond_with(b""), WATCH: respond_with(CREATED)}) as good:
+        with_upstream(work, silent)
 
 
-def test_requests_that_wait_for_a_member_take_only_so_much_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pending_requests_above_memory_limit_are_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream_module, "WAITING_BYTES", 10)
-    mute = Mute()
+    hanging = HangingHandler()
 
     async def work(upstream: Upstream) -> None:
         call = asyncio.create_task(upstream.unary(PUT, [], b"12345678", False))
-        assert await asyncio.to_thread(mute.asked.wait, 20)
+        assert await asyncio.to_thread(hanging.called.wait, 20)
         with pytest.raises(RpcError, match=TOO_MANY_REQUESTS.text):
             await upstream.unary(RANGE, [], b"123", True)
         call.cancel()
         await asyncio.wait({call})
         assert await upstream.unary(RANGE, [], b"123", True) == b"found"
 
-    with member({PUT: mute, RANGE: say(b"found")}) as endpoint:
-        through(work, endpoint)
+    with member({PUT: hanging, RANGE: respond_with(b"found")}) as endpoint:
+        with_upstream(work, endpoint)

@@ -19,7 +19,7 @@ from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
-# Upstream's headers are exact only for a backlog of up to 1,000 revisions with events.
+# Upstream etcd's header revisions are exact only if a watch is at most 1,000 revisions with events behind.
 PAST_EVENTS, LIVE_EVENTS = 24, 24
 
 
@@ -35,7 +35,7 @@ def proxy(member: Member) -> Iterator[Proxy]:
 @pytest.mark.parametrize(
     ("value_size", "unrelated_revisions"), [(10, 4), (300_000, 0)], ids=["sparse-history", "large-values"]
 )
-def test_live_and_past_watchers_lose_no_events(
+def test_live_and_historical_watchers_lose_no_events(
     member: Member, proxy: Proxy, value_size: int, unrelated_revisions: int
 ) -> None:
     prefix, rng = b"size-%d/" % value_size, random.Random(value_size)

@@ -1,4 +1,4 @@
-"""Client connections over the member's `Socket` class, to test both roles of `wire`."""
+"""Runs `quorate.wire` client connections over the member's `Socket` class."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from quorate.wire.client import ClientConnection
 
 
 class Connector:
-    """Opens connections in the client's role. A server's messages may be of any length."""
+    """Opens HTTP/2 client connections that accept responses of any size."""
 
     def __init__(self, loop: UvLoop) -> None:
         self.loop = loop
@@ -20,7 +20,7 @@ class Connector:
         self.group = SocketGroup(loop, self.limits, NullLog())
 
     async def connect(self, host: str, port: int) -> ClientConnection:
-        """Open one connection. Calls may be made at once; they leave when the server has greeted."""
+        """Open a connection. Calls can be made at once, and are sent when the server's preface has arrived."""
         authority = f"{host}:{port}".encode()
         conn = ClientConnection(self.limits, self.loop.monotonic_ns, self.group.stats, authority, b"http")
         sock = ClientSocket(self.group, conn)

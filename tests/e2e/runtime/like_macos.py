@@ -29,7 +29,7 @@ LINUX_ONLY = {
     (resource,): "prlimit RUSAGE_THREAD",
     (time,): "CLOCK_BOOTTIME CLOCK_TAI",
 }
-"""Prefixes of names, by module; a whole name where it ends with $."""
+"""Prefixes of the attribute names to remove, by module. A trailing $ requires an exact match."""
 
 for modules, prefixes in LINUX_ONLY.items():
     for module in modules:
@@ -39,7 +39,7 @@ for modules, prefixes in LINUX_ONLY.items():
         if hasattr(module, "__all__"):
             module.__all__ = [name for name in module.__all__ if hasattr(module, name)]
 
-fcntl.F_FULLFSYNC = 51  # Linux refuses it, as some file systems do on macOS
+fcntl.F_FULLFSYNC = 51  # this fcntl command fails on Linux, as it does on some macOS file systems
 
 
 def hide_proc(event: str, args: tuple[object, ...]) -> None:

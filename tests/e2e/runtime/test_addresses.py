@@ -47,7 +47,7 @@ def assert_accepts(listener: socket.socket, hosts: list[str]) -> None:
 
 @pytest.mark.parametrize("kind", LISTENERS)
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", ""])
-def test_wildcard_accepts_both_families_and_reports_ipv4_as_ipv4(kind: str, host: str) -> None:
+def test_wildcard_listener_accepts_ipv4_and_ipv6_and_reports_unmapped_addresses(kind: str, host: str) -> None:
     with LISTENERS[kind](host) as listener:
         assert_accepts(listener, loopbacks())
 
@@ -82,7 +82,7 @@ def test_listener_starts_without_the_keepalive_options_of_linux(monkeypatch: pyt
 
 @pytest.mark.process
 @pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
-def test_member_on_a_wildcard_serves_both_families(kind: str) -> None:
+def test_member_on_wildcard_address_serves_ipv4_and_ipv6(kind: str) -> None:
     member = Member(kind)
     member.flags = [f"--listen-client-urls=http://0.0.0.0:{member.client_port}"]
     try:
@@ -104,11 +104,12 @@ def belongs(host: str, *dns_names: str) -> bool:
     return asyncio.run(check())
 
 
-def test_every_name_of_a_peer_address_is_checked(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_peer_check_considers_all_reverse_dns_names_of_address(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     hosts = tmp_path / "hosts"
     hosts.write_text("127.0.0.8 first.test\n\n::ffff:127.0.0.8 a.line.test # a.comment.test\n127.0.0.7 a.else.test\n")
     monkeypatch.setattr(dns, "HOSTS_FILE", str(hosts))
-    monkeypatch.setattr(socket, "gethostbyaddr", lambda host: ("first.test", [], [host]))  # as the C library does
+    # Like libc, return only the first name.
+    monkeypatch.setattr(socket, "gethostbyaddr", lambda host: ("first.test", [], [host]))
     with dns_server({("9.0.0.127.in-addr.arpa", "PTR"): ["first.test.", "etcd-0.headless.test."]}) as server:
         monkeypatch.setenv(dns.NAMESERVER_VARIABLE, server.address)
         assert belongs("127.0.0.9", "*.headless.test")

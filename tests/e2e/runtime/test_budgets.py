@@ -1,4 +1,4 @@
-"""Memory budgets of a running member: the flag, the metrics, the log, and which clients share one."""
+"""Memory budgets of a running member: the flag, the metrics, the log, and isolation between clients."""
 
 import json
 import re
@@ -33,7 +33,7 @@ def watch_long_keys(channel, count):
     return call, [next(call).cancel_reason for _ in range(count)]
 
 
-def test_a_rejection_names_its_budget_and_spares_other_clients_of_a_unix_socket():
+def test_memory_rejection_names_budget_and_does_not_affect_other_unix_socket_clients():
     flags = [f"--max-client-memory-bytes={TOTAL}"]
     with running("quorate", flags=flags) as member:
         member.stop()
@@ -62,7 +62,7 @@ def test_a_rejection_names_its_budget_and_spares_other_clients_of_a_unix_socket(
 
 
 @pytest.mark.parametrize("total", [-1, TOTAL - 1])
-def test_a_total_that_is_too_small_is_refused(total, tmp_path):
+def test_too_small_max_client_memory_bytes_is_refused(total, tmp_path):
     ended = run(*quorate_command(), f"--data-dir={tmp_path}", f"--max-client-memory-bytes={total}")
     assert ended.returncode == 1
     assert f"--max-client-memory-bytes must be 0 or at least {TOTAL} (set to {total})" in ended.stderr

@@ -55,7 +55,7 @@ def run() -> Iterator[Run]:
 
 
 @pytest.mark.parametrize("kind", SCHEDULERS)
-def test_other_os_errors_are_logged_and_later_work_runs(run: Run, kind: str, tmp_path: Path) -> None:
+def test_non_storage_os_error_is_logged_and_event_loop_continues(run: Run, kind: str, tmp_path: Path) -> None:
     SCHEDULERS[kind](run.loop, (tmp_path / "absent").unlink)
     SCHEDULERS[kind](run.loop, run.loop.stop)
     run.loop.run()
@@ -116,7 +116,7 @@ def test_every_error_of_the_disk_is_fatal(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_metrics_leave_out_only_what_proc_lacks(
+def test_missing_proc_file_omits_only_metrics_that_depend_on_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, content: str | None, missing: set[str]
 ) -> None:
     complete = set(usage.process_usage())

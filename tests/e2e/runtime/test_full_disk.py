@@ -42,12 +42,12 @@ class SmallDisk:
     def resize(self, size: int) -> None:
         subprocess.run(["mount", "-o", f"remount,size={size}", str(self.path)], check=True)
 
-    def fill_but(self, room: int) -> Path:
-        """Leave only so much room."""
+    def fill_leaving(self, free_bytes: int) -> Path:
+        """Fill the disk until only `free_bytes` are left, and return the filler file."""
         found = os.statvfs(self.path)
         ballast = self.path / "ballast"
         with open(ballast, "wb") as file:
-            os.posix_fallocate(file.fileno(), 0, found.f_bavail * found.f_frsize - room)
+            os.posix_fallocate(file.fileno(), 0, found.f_bavail * found.f_frsize - free_bytes)
         return ballast
 
 
@@ -63,7 +63,7 @@ def small(tmp_path: Path) -> Iterator[SmallDisk]:
 
 @pytest.fixture
 def member(tmp_path: Path, small: SmallDisk) -> Iterator[Member]:
-    """Closed before the disk is unmounted."""
+    """A member that is closed before the small disk is unmounted."""
     found = Member("quorate", str(tmp_path / "data"))
     yield found
     found.close()
@@ -74,7 +74,7 @@ def value_of(number: int, size: int) -> bytes:
 
 
 def write_until_it_stops(member: Member, size: int, limit: int = 400) -> int:
-    """Put values of that size, one after the other; return how many were acknowledged."""
+    """Put values of `size` bytes until a put fails. Return the number of acknowledged puts."""
     with grpc.insecure_channel(member.endpoint) as channel:
         put = unary(channel, "KV/Put")
         for number in range(limit):
@@ -85,20 +85,20 @@ def write_until_it_stops(member: Member, size: int, limit: int = 400) -> int:
     raise AssertionError("the disk was never full")
 
 
-def check_all_there(member: Member, acknowledged: int, size: int) -> None:
+def check_no_data_loss(member: Member, acknowledged: int, size: int) -> None:
     with grpc.insecure_channel(member.endpoint) as channel:
         get = unary(channel, "KV/Range")
         for number in range(acknowledged):
             found = get(RangeRequest(key=b"k%08d" % number), timeout=10).kvs
             assert [kv.value for kv in found] == [value_of(number, size)], number
-        # Of what was under way when it stopped, one write may be there.
+        # The write that was in flight when the member stopped may have been applied.
         count = get(RangeRequest(key=b"k", range_end=b"l", count_only=True), timeout=10).count
         assert acknowledged <= count <= acknowledged + 1
     assert member.etcdctl("put", "after", "x").stdout == "OK\n"
 
 
-def stopped_because_of(member: Member, start: int = 0) -> str:
-    """Wait for the end; return the path that the one fatal line names."""
+def wait_for_fatal_path(member: Member, start: int = 0) -> str:
+    """Wait for the member to exit, and return the path in its only fatal log line."""
     assert member.process is not None
     assert member.process.wait(20) == 1
     lines = Path(member.log_path).read_text()[start:].splitlines()
@@ -109,42 +109,42 @@ def stopped_because_of(member: Member, start: int = 0) -> str:
     return str(fatal[0].get("path") or fatal[0]["error"])
 
 
-def test_no_room_for_the_next_wal_segment(member: Member, small: SmallDisk) -> None:
+def test_member_stops_without_data_loss_when_wal_disk_is_full(member: Member, small: SmallDisk) -> None:
     small.mount(SEGMENT + 10 * MEGABYTE)
     member.flags = [f"--wal-dir={small.path}/wal"]
     member.start()
     assert "failed to preallocate space when creating a new WAL" in member.log_tail(20_000)
-    assert not list(small.path.glob("wal/*.tmp"))  # what the spare segment got was given back
+    assert not list(small.path.glob("wal/*.tmp"))  # the partly allocated spare WAL segment was deleted
     acknowledged = write_until_it_stops(member, MEGABYTE)
     assert acknowledged > 50
-    assert f"{small.path}/wal/" in stopped_because_of(member)
+    assert f"{small.path}/wal/" in wait_for_fatal_path(member)
     small.resize(4 * SEGMENT)
     member.start()
-    check_all_there(member, acknowledged, MEGABYTE)
+    check_no_data_loss(member, acknowledged, MEGABYTE)
 
 
-def test_no_room_for_the_database(member: Member, small: SmallDisk) -> None:
+def test_member_stops_without_data_loss_when_database_disk_is_full(member: Member, small: SmallDisk) -> None:
     small.mount(2 * SEGMENT + 40 * MEGABYTE)
     member.data_dir = f"{small.path}/data"
     member.start()
-    ballast = small.fill_but(4 * MEGABYTE)
+    ballast = small.fill_leaving(4 * MEGABYTE)
     acknowledged = write_until_it_stops(member, MEGABYTE // 8)
     assert acknowledged > 8
-    assert stopped_because_of(member).endswith("member/snap/db")
+    assert wait_for_fatal_path(member).endswith("member/snap/db")
     size = Path(member.log_path).stat().st_size
-    # As long as the disk is full it does not come to life, and does not get worse.
+    # While the disk is still full, a restart fails without corrupting the data.
     member.start(wait=False)
-    assert stopped_because_of(member, size).startswith(str(small.path))
+    assert wait_for_fatal_path(member, size).startswith(str(small.path))
     ballast.unlink()
     member.start()
-    check_all_there(member, acknowledged, MEGABYTE // 8)
+    check_no_data_loss(member, acknowledged, MEGABYTE // 8)
 
 
-def test_no_room_for_a_first_start(member: Member, small: SmallDisk) -> None:
+def test_first_start_fails_on_full_disk_and_succeeds_after_resize(member: Member, small: SmallDisk) -> None:
     small.mount(20 * MEGABYTE)
     member.data_dir = f"{small.path}/data"
     member.start(wait=False)
-    assert f"{small.path}/data/member/wal" in stopped_because_of(member)
+    assert f"{small.path}/data/member/wal" in wait_for_fatal_path(member)
     small.resize(4 * SEGMENT)
     member.start()
-    check_all_there(member, 0, 0)
+    check_no_data_loss(member, 0, 0)

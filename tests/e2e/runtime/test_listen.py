@@ -41,7 +41,7 @@ UNLIMITED = [("grpc.max_receive_message_length", -1), ("grpc.max_send_message_le
 
 
 class Web(HttpHandler):
-    """A few pages: one at once, one in pieces, one that never ends, one that counts its upload."""
+    """HTTP test endpoints: a small response, a large one, an endless one, and one that returns the upload's size."""
 
     def __init__(self):
         self.open = []
@@ -70,8 +70,8 @@ class Web(HttpHandler):
         self.gone += 1
 
 
-class World:
-    """A listener with the echo service, its loop in a thread of its own."""
+class EchoServer:
+    """A listener with the echo service, whose event loop runs in a separate thread."""
 
     def __init__(self, limits=None, info=None):
         self.loop = UvLoop()
@@ -93,7 +93,7 @@ class World:
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop.aio).result(10)
 
     def do(self, function):
-        """Call on the loop and return the result."""
+        """Call `function` in the event loop's thread, and return its result."""
 
         async def call():
             return function()
@@ -103,7 +103,7 @@ class World:
     def until(self, condition, seconds=5.0):
         end = time.monotonic() + seconds
         while not self.do(condition):
-            assert time.monotonic() < end, "waited in vain"
+            assert time.monotonic() < end, "timed out waiting for the condition"
             time.sleep(0.005)
 
     def close(self):
@@ -115,15 +115,15 @@ class World:
 
 
 @pytest.fixture
-def world():
-    world = World()
-    yield world
-    world.close()
+def echo():
+    echo = EchoServer()
+    yield echo
+    echo.close()
 
 
 @pytest.fixture
-def channel(world):
-    with grpc.insecure_channel(world.target, options=UNLIMITED) as channel:
+def channel(echo):
+    with grpc.insecure_channel(echo.target, options=UNLIMITED) as channel:
         yield channel
 
 
@@ -131,20 +131,20 @@ def method(channel, kind, name):
     return getattr(channel, kind)(f"/test.Echo/{name}", lambda m: m, lambda m: m)
 
 
-# grpcio, blocking
+# Tests with the blocking grpcio client
 
 
-def test_unary_calls_and_their_counts(world, channel):
+def test_unary_calls_succeed_and_are_counted(echo, channel):
     call = method(channel, "unary_unary", "Unary")
     assert call(b"hello", timeout=5) == b"hello"
     assert call(b"", timeout=5) == b""
     pending = [call.future(b"%d" % number, timeout=5) for number in range(500)]
     assert [future.result() for future in pending] == [b"%d" % number for number in range(500)]
-    unary = world.router.methods[b"/test.Echo/Unary"]
+    unary = echo.router.methods[b"/test.Echo/Unary"]
     assert (unary.started, unary.received, unary.sent, unary.handled[0]) == (502,) * 4
 
 
-def test_big_messages_beyond_the_windows(world, channel):
+def test_messages_may_exceed_flow_control_window_but_not_size_limit(echo, channel):
     big = bytes(range(256)) * 8000
     assert method(channel, "unary_unary", "Unary")(big, timeout=20) == big
     assert len(method(channel, "unary_unary", "Big")(b"30000000", timeout=30)) == 30_000_000
@@ -154,17 +154,17 @@ def test_big_messages_beyond_the_windows(world, channel):
     assert caught.value.details() == "grpc: received message larger than max (2097153 vs. 2097152)"
 
 
-def test_server_streams(world, channel):
+def test_server_streaming_call_delivers_all_messages(echo, channel):
     messages = list(method(channel, "unary_stream", "ServerStream")(b"1000 3000", timeout=20))
     assert [len(message) for message in messages] == [3000] * 1000
 
 
-def test_client_streams(world, channel):
+def test_client_streaming_call_delivers_all_messages(echo, channel):
     answer = method(channel, "stream_unary", "ClientStream")(iter([b"x" * 100_000] * 200), timeout=20)
     assert answer == b"200 20000000"
 
 
-def test_bidirectional_streams(world, channel):
+def test_bidirectional_stream_echoes_messages_in_order(echo, channel):
     def requests():
         for number in range(300):
             yield b"%d" % number
@@ -173,7 +173,7 @@ def test_bidirectional_streams(world, channel):
     assert answers == [b"%d" % number for number in range(300)]
 
 
-def test_metadata_both_ways_and_statuses(world, channel):
+def test_metadata_reaches_handler_and_error_statuses_reach_client(echo, channel):
     call = method(channel, "unary_unary", "Meta")
     assert call(b"token", metadata=[("token", "secret")], timeout=5) == b"secret"
     with pytest.raises(grpc.RpcError) as caught:
@@ -189,22 +189,22 @@ def test_metadata_both_ways_and_statuses(world, channel):
     assert caught.value.code() == grpc.StatusCode.INTERNAL
 
 
-def test_deadlines_and_cancellation(world, channel):
+def test_deadline_or_cancellation_ends_call_on_server(echo, channel):
     call = method(channel, "unary_unary", "Hang")
     with pytest.raises(grpc.RpcError) as caught:
         call(b"", timeout=0.2)
     assert caught.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
-    world.until(lambda: len(world.service.ended) == 1)
+    echo.until(lambda: len(echo.service.ended) == 1)
     pending = call.future(b"")
-    world.until(lambda: len(world.service.hanging) == 2)
+    echo.until(lambda: len(echo.service.hanging) == 2)
     pending.cancel()
-    world.until(lambda: len(world.service.ended) == 2)
-    hang = world.router.methods[b"/test.Echo/Hang"]
+    echo.until(lambda: len(echo.service.ended) == 2)
+    hang = echo.router.methods[b"/test.Echo/Hang"]
     assert sum(hang.handled) == 2
 
 
-def test_the_server_keeps_deadlines_itself(world):
-    with socket.create_connection(("127.0.0.1", world.port), timeout=10) as plain:
+def test_server_enforces_grpc_timeout_header(echo):
+    with socket.create_connection(("127.0.0.1", echo.port), timeout=10) as plain:
         from quorate.wire.headers import encode_fields
         from tests.unit.wire.test_attacks import HELLO, data, fields
 
@@ -213,40 +213,40 @@ def test_the_server_keeps_deadlines_itself(world):
         before = time.monotonic()
         receive_until(plain, b"context deadline exceeded")
         assert 0.04 < time.monotonic() - before < 1
-    assert len(world.service.ended) == 1
+    assert len(echo.service.ended) == 1
 
 
-def test_a_deadline_far_away_costs_nothing_meanwhile(world, channel):
+def test_distant_deadline_causes_no_early_timer_wakeups(echo, channel):
     call = method(channel, "unary_unary", "Unary")
     call(b"", timeout=1e9)
     call(b"", timeout=3600)
-    group = world.listener.group
-    assert world.do(lambda: group._fine.when() - world.loop.aio.time()) > 3000
+    group = echo.listener.group
+    assert echo.do(lambda: group._fine.when() - echo.loop.aio.time()) > 3000
     with pytest.raises(grpc.RpcError):
-        method(channel, "unary_unary", "Hang")(b"", timeout=0.2)  # a nearer one comes first
-    world.until(lambda: len(world.service.ended) == 1)
-    world.until(lambda: group._fine is None or group._fine.when() - world.loop.aio.time() > 3000)
+        method(channel, "unary_unary", "Hang")(b"", timeout=0.2)  # an earlier deadline must reschedule the timer
+    echo.until(lambda: len(echo.service.ended) == 1)
+    echo.until(lambda: group._fine is None or group._fine.when() - echo.loop.aio.time() > 3000)
 
 
-def test_gzip_requests(world):
+def test_gzip_requests_are_accepted_and_deflate_is_rejected(echo):
     options = [*UNLIMITED, ("grpc.default_compression_algorithm", int(grpc.Compression.Gzip))]
-    with grpc.insecure_channel(world.target, options=options) as channel:
+    with grpc.insecure_channel(echo.target, options=options) as channel:
         message = b"compress me " * 10_000
         assert method(channel, "unary_unary", "Unary")(message, timeout=5) == message
         answers = list(method(channel, "stream_stream", "Bidi")(iter([message] * 5), timeout=5))
         assert answers == [message] * 5
-    with grpc.insecure_channel(world.target, options=UNLIMITED) as channel:
+    with grpc.insecure_channel(echo.target, options=UNLIMITED) as channel:
         with pytest.raises(grpc.RpcError) as caught:
             method(channel, "unary_unary", "Unary")(message, timeout=5, compression=grpc.Compression.Deflate)
         assert caught.value.code() == grpc.StatusCode.UNIMPLEMENTED
 
 
-# grpcio, asyncio
+# Tests with the asyncio grpcio client
 
 
-def test_the_asyncio_client_with_every_kind(world):
+def test_grpcio_asyncio_client_makes_unary_and_streaming_calls(echo):
     async def talk():
-        async with grpc.aio.insecure_channel(world.target, options=UNLIMITED) as channel:
+        async with grpc.aio.insecure_channel(echo.target, options=UNLIMITED) as channel:
             unary = method(channel, "unary_unary", "Unary")
             answers = await asyncio.gather(*[unary(b"%d" % n, timeout=10) for n in range(200)])
             assert answers == [b"%d" % n for n in range(200)]
@@ -267,22 +267,22 @@ def test_the_asyncio_client_with_every_kind(world):
             assert caught.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
 
     asyncio.run(talk())
-    world.until(lambda: len(world.service.ended) == 2)
+    echo.until(lambda: len(echo.service.ended) == 2)
 
 
-# curl, h2load, plain sockets
+# Tests with curl, h2load and plain sockets
 
 
-def curl(*words):
-    return subprocess.run(["curl", "-sS", "--max-time", "10", *words], capture_output=True, check=True).stdout
+def curl(*args):
+    return subprocess.run(["curl", "-sS", "--max-time", "10", *args], capture_output=True, check=True).stdout
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
 @pytest.mark.parametrize("version", ["--http1.1", "--http2-prior-knowledge", "--http2"])
-def test_curl(world, version):
-    base = f"http://{world.target}"
+def test_curl_works_over_http1_and_http2(echo, version):
+    base = f"http://{echo.target}"
     assert json.loads(curl(version, f"{base}/version")) == {"etcdserver": "3.7.4"}
-    if version != "--http2-prior-knowledge":  # with which curl 7.88 cannot use a connection twice
+    if version != "--http2-prior-knowledge":  # with this option, curl 7.88 cannot reuse a connection
         both = curl(version, f"{base}/version", f"{base}/nothing")
         assert both == b'{"etcdserver":"3.7.4"}404 page not found\n'
     assert curl(version, "--data-binary", "x" * 50_000, f"{base}/upload") == b"50000"
@@ -291,18 +291,18 @@ def test_curl(world, version):
 
 
 @pytest.mark.skipif(shutil.which("h2load") is None, reason="h2load is not installed")
-def test_h2load(world, tmp_path):
+def test_all_h2load_requests_succeed(echo, tmp_path):
     body = tmp_path / "body"
     body.write_bytes(b"\0\0\0\0\3abc")
     command = ["h2load", "-n", "5000", "-c", "5", "-m", "20", "-d", str(body), "-H", "content-type: application/grpc"]
-    command += ["-H", "te: trailers", f"http://{world.target}/test.Echo/Unary"]
+    command += ["-H", "te: trailers", f"http://{echo.target}/test.Echo/Unary"]
     output = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout
     assert "5000 succeeded, 0 failed" in output
-    assert world.router.methods[b"/test.Echo/Unary"].handled[0] == 5000
+    assert echo.router.methods[b"/test.Echo/Unary"].handled[0] == 5000
 
 
 def receive_until(plain, text):
-    """Read up to a text; a connection that closes before it is an error, not a wait without end."""
+    """Read until `text` has arrived. Fail if the connection closes first."""
     seen = b""
     while text not in seen:
         piece = plain.recv(65536)
@@ -310,9 +310,9 @@ def receive_until(plain, text):
         seen += piece
 
 
-def exchange(world, data, pause=0.0):
-    """Send bytes, and return all that comes until the server closes."""
-    with socket.create_connection(("127.0.0.1", world.port), timeout=10) as plain:
+def exchange(echo, data, pause=0.0):
+    """Send `data`, and return everything that the server sends until it closes the connection."""
+    with socket.create_connection(("127.0.0.1", echo.port), timeout=10) as plain:
         for at in range(0, len(data), 1 if pause else len(data)):
             plain.sendall(data[at : at + (1 if pause else len(data))])
             time.sleep(pause)
@@ -326,22 +326,22 @@ def exchange(world, data, pause=0.0):
 @pytest.mark.parametrize(
     "data", [b"\x16\x03\x01\x02\x00\x01", b"\0\0\0\0", b"PRX / HTTP/1.1\r\n\r\n", b"PRI * HTTP/9\r\n"]
 )
-def test_garbage_is_closed_cleanly(world, data):
-    seen = exchange(world, data)
+def test_connection_that_sends_garbage_is_closed_cleanly(echo, data):
+    seen = exchange(echo, data)
     assert seen == b"" or seen.startswith(b"HTTP/1.1 400") or goaway_of(seen)[0] == frames.PROTOCOL_ERROR
-    assert json.loads(curl(f"http://{world.target}/version"))
+    assert json.loads(curl(f"http://{echo.target}/version"))
 
 
-def test_the_first_bytes_may_come_one_by_one(world):
-    assert b"200 OK" in exchange(world, b"GET /version HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", 0.001)
-    assert b"200 OK" in exchange(world, b"POST /upload HTTP/1.0\r\nContent-Length: 2\r\n\r\nab", 0.001)
-    seen = exchange(world, frames.PREFACE + frames.settings_frame([]) + frames.frame(9, 4, 1, b""), 0.001)
+def test_protocol_is_detected_when_bytes_arrive_one_at_a_time(echo):
+    assert b"200 OK" in exchange(echo, b"GET /version HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", 0.001)
+    assert b"200 OK" in exchange(echo, b"POST /upload HTTP/1.0\r\nContent-Length: 2\r\n\r\nab", 0.001)
+    seen = exchange(echo, frames.PREFACE + frames.settings_frame([]) + frames.frame(9, 4, 1, b""), 0.001)
     assert goaway_of(seen) == (frames.PROTOCOL_ERROR, b"CONTINUATION without HEADERS")
 
 
-def test_a_goaway_reaches_a_client_that_is_still_sending(world):
+def test_a_goaway_reaches_a_client_that_is_still_sending(echo):
     flood = frames.PREFACE + frames.settings_frame([]) + frames.frame(frames.PING, 0, 0, bytes(8)) * 300_000
-    with socket.create_connection(("127.0.0.1", world.port), timeout=10) as plain:
+    with socket.create_connection(("127.0.0.1", echo.port), timeout=10) as plain:
         sender = threading.Thread(target=send_quietly, args=(plain, flood))
         sender.start()
         seen = b""
@@ -359,86 +359,86 @@ def send_quietly(plain, data):
         plain.sendall(data)
 
 
-def test_a_client_that_never_reads_is_not_served_further_and_costs_little():
+def test_client_that_does_not_read_is_paused_with_bounded_buffers():
     limits = Limits()
     limits.max_queued_bytes = 4 << 20
-    world = World(limits)
+    echo = EchoServer(limits)
     try:
         from tests.unit.wire.test_attacks import HELLO, data, headers
 
-        with socket.create_connection(("127.0.0.1", world.port)) as plain:
+        with socket.create_connection(("127.0.0.1", echo.port)) as plain:
             plain.settimeout(0.3)
             plain.sendall(HELLO + frames.window_update(0, 1 << 30) + frames.settings_frame([(4, 1 << 30)]))
             with contextlib.suppress(TimeoutError):
                 for number in range(9_000):
                     stream = 2 * number + 1
                     plain.sendall(headers(stream, b"/test.Echo/Big") + data(stream, b"100000"))
-            world.until(lambda: world.listener.group.sockets)
-            sock = next(iter(world.listener.group.sockets))
+            echo.until(lambda: echo.listener.group.sockets)
+            sock = next(iter(echo.listener.group.sockets))
             # The requests wait as streams, or unread if a time slice ended before they were parsed.
-            world.until(lambda: sock.write_paused and (sock.read_paused or len(sock.endpoint.streams) > 1_000), 30)
-            assert world.do(sock.endpoint.backlog) < 8 << 20
-            assert world.router.methods[b"/test.Echo/Big"].sent < 500
-            # Once it reads, all is served.
+            echo.until(lambda: sock.write_paused and (sock.read_paused or len(sock.endpoint.streams) > 1_000), 30)
+            assert echo.do(sock.endpoint.backlog) < 8 << 20
+            assert echo.router.methods[b"/test.Echo/Big"].sent < 500
+            # When the client starts reading, the server resumes its requests.
             total = 0
             plain.settimeout(5)
             while total < 30_000_000:
                 piece = plain.recv(1 << 20)
                 assert piece
                 total += len(piece)
-            world.until(lambda: world.router.methods[b"/test.Echo/Big"].sent > 100)
-        world.until(lambda: not world.listener.group.sockets)
+            echo.until(lambda: echo.router.methods[b"/test.Echo/Big"].sent > 100)
+        echo.until(lambda: not echo.listener.group.sockets)
     finally:
-        world.close()
+        echo.close()
 
 
 @pytest.mark.parametrize(
     "request_head", [b"GET /flood HTTP/1.0\r\n\r\n", b"GET /flood HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"]
 )
-def test_a_last_reply_waits_for_a_client_that_reads_slowly(world, request_head):
-    with socket.create_connection(("127.0.0.1", world.port), timeout=10) as plain:
+def test_closing_connection_delivers_full_response_to_slow_reader(echo, request_head):
+    with socket.create_connection(("127.0.0.1", echo.port), timeout=10) as plain:
         plain.sendall(request_head)
         total = len(plain.recv(1))
-        world.until(lambda: [sock for sock in world.listener.group.sockets if sock.endpoint.closed])
-        sock = next(iter(world.listener.group.sockets))
-        now_ns = world.loop.monotonic_ns()
+        echo.until(lambda: [sock for sock in echo.listener.group.sockets if sock.endpoint.closed])
+        sock = next(iter(echo.listener.group.sockets))
+        now_ns = echo.loop.monotonic_ns()
         for seconds in range(1, 50):
-            world.do(lambda seconds=seconds: sock.tick(now_ns + seconds * SECOND))
+            echo.do(lambda seconds=seconds: sock.tick(now_ns + seconds * SECOND))
         while piece := plain.recv(1 << 20):
             total += len(piece)
         assert total > 20_000_000
 
 
-def test_a_last_reply_does_not_wait_for_ever(world):
-    with socket.create_connection(("127.0.0.1", world.port), timeout=10) as plain:
+def test_closing_connection_is_dropped_if_client_never_reads(echo):
+    with socket.create_connection(("127.0.0.1", echo.port), timeout=10) as plain:
         plain.sendall(b"GET /flood HTTP/1.0\r\n\r\n")
-        world.until(lambda: [sock for sock in world.listener.group.sockets if sock.endpoint.closed])
-        sock = next(iter(world.listener.group.sockets))
-        world.until(lambda: sock.write_paused)
-        now_ns = world.loop.monotonic_ns()
+        echo.until(lambda: [sock for sock in echo.listener.group.sockets if sock.endpoint.closed])
+        sock = next(iter(echo.listener.group.sockets))
+        echo.until(lambda: sock.write_paused)
+        now_ns = echo.loop.monotonic_ns()
         for minutes in (1, 3):
-            world.do(lambda minutes=minutes: sock.tick(now_ns + minutes * 60 * SECOND))
-        world.until(lambda: not world.listener.group.sockets)
+            echo.do(lambda minutes=minutes: sock.tick(now_ns + minutes * 60 * SECOND))
+        echo.until(lambda: not echo.listener.group.sockets)
 
 
-def test_an_endless_reply_ends_with_its_client(world):
-    with socket.create_connection(("127.0.0.1", world.port), timeout=10) as plain:
+def test_streaming_response_ends_when_client_disconnects(echo):
+    with socket.create_connection(("127.0.0.1", echo.port), timeout=10) as plain:
         plain.sendall(b"GET /endless HTTP/1.1\r\nHost: h\r\n\r\n")
         receive_until(plain, b"hello")
-        world.do(lambda: world.web.open[0].write(b"more"))
+        echo.do(lambda: echo.web.open[0].write(b"more"))
         receive_until(plain, b"more")
-    world.until(lambda: world.web.gone == 1)
+    echo.until(lambda: echo.web.gone == 1)
 
 
-def test_silent_clients_are_dropped():
+def test_silent_clients_are_dropped_after_handshake_timeout():
     limits = Limits()
     limits.handshake_ns = 300_000_000
-    world = World(limits)
+    echo = EchoServer(limits)
     try:
         with contextlib.ExitStack() as stack:
             clients = []
             for start in (b"", b"PR", b"PRI * HTTP/2.0\r\n", b"GET / HT"):
-                plain = stack.enter_context(socket.create_connection(("127.0.0.1", world.port), timeout=10))
+                plain = stack.enter_context(socket.create_connection(("127.0.0.1", echo.port), timeout=10))
                 plain.sendall(start)
                 clients.append(plain)
             for plain in clients:
@@ -446,64 +446,64 @@ def test_silent_clients_are_dropped():
                     while plain.recv(65536):
                         pass
     finally:
-        world.close()
+        echo.close()
 
 
-# Drain
+# Tests of graceful shutdown (drain)
 
 
-def test_drain_finishes_open_calls_and_refuses_new_connections(world, channel):
+def test_drain_finishes_open_calls_and_refuses_new_connections(echo, channel):
     slow = method(channel, "unary_unary", "Hang").future(b"slow", timeout=10)
-    world.until(lambda: len(world.service.hanging) == 1)
+    echo.until(lambda: len(echo.service.hanging) == 1)
     done = threading.Event()
-    world.do(lambda: world.listener.drain(10_000_000_000, done.set))
+    echo.do(lambda: echo.listener.drain(10_000_000_000, done.set))
     assert not done.wait(0.1)
     with pytest.raises(OSError):
-        socket.create_connection(("127.0.0.1", world.port), timeout=1)
-    call, message = world.service.hanging[0]
-    world.do(lambda: call.complete(message))
+        socket.create_connection(("127.0.0.1", echo.port), timeout=1)
+    call, message = echo.service.hanging[0]
+    echo.do(lambda: call.complete(message))
     assert slow.result() == b"slow"
     assert done.wait(10)
 
 
-def test_drain_cuts_off_what_does_not_end(world, channel):
+def test_drain_aborts_calls_still_open_at_timeout(echo, channel):
     slow = method(channel, "unary_unary", "Hang").future(b"slow", timeout=10)
-    world.until(lambda: len(world.service.hanging) == 1)
+    echo.until(lambda: len(echo.service.hanging) == 1)
     done = threading.Event()
-    world.do(lambda: world.listener.drain(200_000_000, done.set))
+    echo.do(lambda: echo.listener.drain(200_000_000, done.set))
     assert done.wait(10)
     with pytest.raises(grpc.RpcError) as caught:
         slow.result()
     assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-# TLS
+# Tests with TLS
 
 
-def test_tls_with_grpcio_curl_and_our_client(tmp_path):
+def test_tls_listener_serves_grpcio_and_curl(tmp_path):
     authority = trustme.CA()
     issued = authority.issue_cert("localhost")
     root, cert, key = (tmp_path / name for name in ("ca.pem", "cert.pem", "key.pem"))
     authority.cert_pem.write_to_path(str(root))
     issued.cert_chain_pems[0].write_to_path(cert)
     issued.private_key_pem.write_to_path(key)
-    world = World(info=TlsInfo(str(cert), str(key)))
+    echo = EchoServer(info=TlsInfo(str(cert), str(key)))
     try:
         credentials = grpc.ssl_channel_credentials(root.read_bytes())
-        with grpc.secure_channel(f"localhost:{world.port}", credentials, options=UNLIMITED) as channel:
+        with grpc.secure_channel(f"localhost:{echo.port}", credentials, options=UNLIMITED) as channel:
             assert method(channel, "unary_unary", "Unary")(b"x" * 500_000, timeout=10) == b"x" * 500_000
         for version in ("--http1.1", "--http2"):
-            url = f"https://localhost:{world.port}/version"
-            words = [version, "--cacert", str(root), "--resolve", f"localhost:{world.port}:127.0.0.1", url]
-            assert json.loads(curl(*words)) == {"etcdserver": "3.7.4"}
+            url = f"https://localhost:{echo.port}/version"
+            args = [version, "--cacert", str(root), "--resolve", f"localhost:{echo.port}:127.0.0.1", url]
+            assert json.loads(curl(*args)) == {"etcdserver": "3.7.4"}
     finally:
-        world.close()
+        echo.close()
 
 
-# Our connector
+# Tests of Quorate's gRPC client connection
 
 
-class Answers(grpc.GenericRpcHandler):
+class GrpcioEcho(grpc.GenericRpcHandler):
     """A grpcio server with the same methods as the echo service."""
 
     def service(self, details):
@@ -533,8 +533,8 @@ class Answers(grpc.GenericRpcHandler):
 
 
 @pytest.fixture
-def other_server():
-    server = grpc.server(futures.ThreadPoolExecutor(4), handlers=[Answers()], options=UNLIMITED)
+def grpcio_server():
+    server = grpc.server(futures.ThreadPoolExecutor(4), handlers=[GrpcioEcho()], options=UNLIMITED)
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
     yield port
@@ -556,12 +556,12 @@ class Result:
         self.trailers = dict(trailers)
 
 
-def test_our_client_against_a_grpcio_server(other_server):
+def test_quorate_client_connection_works_with_grpcio_server(grpcio_server):
     loop = UvLoop()
 
     async def talk():
         connector = Connector(loop)
-        conn = await connector.connect("127.0.0.1", other_server)
+        conn = await connector.connect("127.0.0.1", grpcio_server)
         unary = [Result(conn, "Unary", [b"%d" % number]) for number in range(100)]
         big = Result(conn, "Unary", [b"b" * 5_000_000])
         stream = Result(conn, "ServerStream", [b"300 10000"])
@@ -573,7 +573,7 @@ def test_our_client_against_a_grpcio_server(other_server):
         outcomes = await asyncio.wait_for(asyncio.gather(*[result.done for result in results]), 20)
         assert outcomes[:-2] == [(0, "")] * 104
         assert outcomes[-2] == (11, "spät")
-        assert outcomes[-1][0] == 4  # either side may notice first
+        assert outcomes[-1][0] == 4  # DEADLINE_EXCEEDED; the text depends on which side times out first
         assert [result.messages for result in unary] == [[b"%d" % number] for number in range(100)]
         assert big.messages == [b"b" * 5_000_000]
         assert len(stream.messages) == 300
@@ -592,35 +592,35 @@ def test_our_client_against_a_grpcio_server(other_server):
         loop.close()
 
 
-def test_our_client_against_our_server_and_its_end(world):
+def test_quorate_client_call_fails_as_unavailable_when_server_aborts(echo):
     async def talk():
-        conn = await Connector(world.loop).connect("127.0.0.1", world.port)
+        conn = await Connector(echo.loop).connect("127.0.0.1", echo.port)
         result = Result(conn, "Unary", [b"u" * 1_500_000])
         assert await result.done == (0, "")
         hanging = Result(conn, "Hang", [b""])
-        while not world.service.hanging:
+        while not echo.service.hanging:
             await asyncio.sleep(0.001)
-        world.listener.group.abort_all()
+        echo.listener.group.abort_all()
         assert (await hanging.done)[0] == 14
         assert conn.closed
 
-    world.await_(talk())
+    echo.await_(talk())
 
 
-def alive(*kinds):
+def count_instances(*kinds):
     return len([one for one in gc.get_objects() if isinstance(one, kinds)])
 
 
 @pytest.mark.parametrize("secure", [False, True])
-def test_who_vanishes_leaves_nothing_behind(secure, tmp_path):
-    """With the collector switched off: objects that refer to each other would stay for as long as it does not run."""
+def test_disconnected_clients_leak_no_objects(secure, tmp_path):
+    """The garbage collector is disabled, so that reference cycles show up as leaks."""
     info = None
     if secure:
         certificate = trustme.CA().issue_cert("127.0.0.1")
         certificate.private_key_pem.write_to_path(tmp_path / "key")
         certificate.cert_chain_pems[0].write_to_path(tmp_path / "cert")
         info = TlsInfo(cert_file=str(tmp_path / "cert"), key_file=str(tmp_path / "key"))
-    world = World(info=info)
+    echo = EchoServer(info=info)
     kinds = (ServerConnection, Http1Connection, Socket, Stream, ServerCall, HttpRequest, HttpReply)
     fields = {path: encode_fields([(k.encode(), v.encode()) for k, v in request_fields(path)]) for path in PATHS}
     hello = frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 1 << 30)])
@@ -629,32 +629,32 @@ def test_who_vanishes_leaves_nothing_behind(secure, tmp_path):
     gc.collect()
     gc.disable()
     try:
-        before = alive(*kinds)
+        before = count_instances(*kinds)
         for _ in range(3):
             for path, message in PATHS.items():
                 request = frames.frame(frames.HEADERS, 4, 1, fields[path])
                 request += frames.frame(frames.DATA, 0, 1, grpc_message(message))
-                vanish(world, secure, hello + request)
-            vanish(world, secure, hello + frames.frame(frames.HEADERS, 5, 1, web))
-            vanish(world, secure, b"GET /flood HTTP/1.1\r\nHost: x\r\n\r\n")
-            vanish(world, secure, b"GET /endless HTTP/1.1\r\nHost: x\r\n\r\n")
-        world.service.calls.clear()
-        world.service.ended.clear()
-        world.service.hanging.clear()
-        world.web.open.clear()
-        assert alive(*kinds) == before
-        assert world.do(lambda: world.listener.group.stats.unsent.used) == 0
+                request_and_disconnect(echo, secure, hello + request)
+            request_and_disconnect(echo, secure, hello + frames.frame(frames.HEADERS, 5, 1, web))
+            request_and_disconnect(echo, secure, b"GET /flood HTTP/1.1\r\nHost: x\r\n\r\n")
+            request_and_disconnect(echo, secure, b"GET /endless HTTP/1.1\r\nHost: x\r\n\r\n")
+        echo.service.calls.clear()
+        echo.service.ended.clear()
+        echo.service.hanging.clear()
+        echo.web.open.clear()
+        assert count_instances(*kinds) == before
+        assert echo.do(lambda: echo.listener.group.stats.unsent.used) == 0
     finally:
         gc.enable()
-        world.close()
+        echo.close()
 
 
 PATHS = {"/test.Echo/Big": b"9000000", "/test.Echo/ServerStream": b"90 100000", "/test.Echo/Bidi": b"m"}
 
 
-def vanish(world, secure, request):
-    """Ask, read a little, and hang up."""
-    plain = socket.create_connection(("127.0.0.1", world.port))
+def request_and_disconnect(echo, secure, request):
+    """Send a request, read the start of the response, and disconnect."""
+    plain = socket.create_connection(("127.0.0.1", echo.port))
     if secure:
         context = ssl.create_default_context()
         context.check_hostname = False
@@ -663,5 +663,5 @@ def vanish(world, secure, request):
     with plain:
         plain.sendall(request)
         assert plain.recv(1000)
-        world.until(lambda: len(world.listener.group.sockets) == 1)
-    world.until(lambda: not world.listener.group.sockets)
+        echo.until(lambda: len(echo.listener.group.sockets) == 1)
+    echo.until(lambda: not echo.listener.group.sockets)

@@ -26,7 +26,7 @@ def logged(tmp_path: Path, level: str = "info", console: bool = False) -> tuple[
     return ZapLog([FileOutput(str(path))], level, console), path
 
 
-def test_a_line(tmp_path: Path) -> None:
+def test_log_line_has_zap_json_format(tmp_path: Path) -> None:
     log, path = logged(tmp_path)
     log.info("embed/etcd.go", 'a "message" é', **{"name": "m1", "urls": ["http://a"], "n": 5, "is-leader": True})
     line = path.read_text(encoding="utf-8")
@@ -36,7 +36,7 @@ def test_a_line(tmp_path: Path) -> None:
     assert re.match(r'\{"level":"info","ts":"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d{4})",', line)
 
 
-def test_the_time_is_now_in_the_local_zone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_timestamp_is_current_time_in_local_zone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     try:
         for zone, suffix in (("UTC", "Z"), ("XXX-5:30", "+0530"), ("YYY+3", "-0300")):
             monkeypatch.setenv("TZ", zone)
@@ -52,7 +52,7 @@ def test_the_time_is_now_in_the_local_zone(tmp_path: Path, monkeypatch: pytest.M
         time.tzset()
 
 
-def test_a_logger_s_name_stands_before_the_caller(tmp_path: Path) -> None:
+def test_logger_field_precedes_caller_field(tmp_path: Path) -> None:
     log, path = logged(tmp_path)
     log.info("etcdserver/zap_raft.go", "became leader", logger="raft")
     assert list(json.loads(path.read_text())) == ["level", "ts", "logger", "caller", "msg"]
@@ -62,7 +62,7 @@ def test_a_logger_s_name_stands_before_the_caller(tmp_path: Path) -> None:
     ("level", "seen"),
     [("debug", 4), ("info", 3), ("warn", 2), ("error", 1), ("fatal", 0)],
 )
-def test_levels(tmp_path: Path, level: str, seen: int) -> None:
+def test_lines_below_log_level_are_omitted(tmp_path: Path, level: str, seen: int) -> None:
     log, path = logged(tmp_path, level)
     log.debug("c", "m")
     log.info("c", "m")
@@ -73,19 +73,19 @@ def test_levels(tmp_path: Path, level: str, seen: int) -> None:
     assert json.loads(path.read_text().splitlines()[-1])["level"] == "fatal"
 
 
-def test_underscores_stand_for_etcd_s_dashes(tmp_path: Path) -> None:
+def test_underscores_in_field_names_become_dashes(tmp_path: Path) -> None:
     log, path = logged(tmp_path)
     log.info("c", "m", data_dir="/x")
     assert json.loads(path.read_text())["data-dir"] == "/x"
 
 
-def test_what_json_has_no_form_for_becomes_text(tmp_path: Path) -> None:
+def test_non_json_values_are_logged_as_strings(tmp_path: Path) -> None:
     log, path = logged(tmp_path)
     log.info("c", "m", path=tmp_path, lone="\udc80")
     assert json.loads(path.read_bytes())["path"] == str(tmp_path)
 
 
-def test_repeated_lines_are_thinned_out(tmp_path: Path) -> None:
+def test_repeated_lines_are_sampled(tmp_path: Path) -> None:
     log, path = logged(tmp_path)
     for _ in range(1000):
         log.warn("c", "again and again")
@@ -94,7 +94,7 @@ def test_repeated_lines_are_thinned_out(tmp_path: Path) -> None:
     assert "another" in path.read_text().splitlines()[-1]
 
 
-def test_console(tmp_path: Path) -> None:
+def test_console_format_is_tab_separated(tmp_path: Path) -> None:
     log, path = logged(tmp_path, console=True)
     log.info("embed/etcd.go", "a message", name="m1")
     log.info("embed/etcd.go", "no fields")
@@ -103,7 +103,7 @@ def test_console(tmp_path: Path) -> None:
     assert second.split("\t")[1:] == ["info", "embed/etcd.go", "no fields"]
 
 
-def test_outputs(tmp_path: Path) -> None:
+def test_log_outputs_are_opened_by_name_without_duplicates(tmp_path: Path) -> None:
     path = str(tmp_path / "a")
     assert [output.descriptor for output in open_outputs(["default"])] == [2]
     assert [output.descriptor for output in open_outputs(["stderr", "stdout", "stderr"])] == [2, 1]
@@ -113,7 +113,7 @@ def test_outputs(tmp_path: Path) -> None:
         open_outputs([str(tmp_path / "no" / "a")])
 
 
-def test_rotation(tmp_path: Path) -> None:
+def test_rotation_respects_max_size_and_max_backups(tmp_path: Path) -> None:
     path = tmp_path / "etcd.log"
     rotation = Rotation(1, max_backups=2)
     rotation.max_bytes = 2000
@@ -122,7 +122,7 @@ def test_rotation(tmp_path: Path) -> None:
     for number in range(120):
         log.info("c", f"line {number}", filler="x" * 100)
         if number % 10 == 0:
-            time.sleep(0.002)  # names have milliseconds
+            time.sleep(0.002)  # rotated file names have millisecond resolution and must differ
     output.tidy(time.time())
     names = sorted(each.name for each in tmp_path.iterdir())
     assert len(names) == 3
@@ -133,7 +133,7 @@ def test_rotation(tmp_path: Path) -> None:
     assert all((tmp_path / name).stat().st_size <= 2000 for name in names)
 
 
-def test_a_rotation_that_fails_goes_on_in_the_same_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logging_continues_in_same_file_when_rotation_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "etcd.log"
     rotation = Rotation()
     rotation.max_bytes = 20
@@ -151,7 +151,7 @@ def test_a_rotation_that_fails_goes_on_in_the_same_file(tmp_path: Path, monkeypa
         output.write(b"the second line\n")
     other = tmp_path / "wal"
     other.write_bytes(b"")
-    with other.open("r+b"):  # it gets the lowest free descriptor
+    with other.open("r+b"):  # this file would reuse the log's descriptor if that had been closed
         output.write(b"3\n")
     assert other.read_bytes() == b""
     assert path.read_bytes() == b"the first line\nthe second line\n3\n"
@@ -171,7 +171,7 @@ def test_rotated_files_are_private_or_keep_the_mode_of_an_existing_log(tmp_path:
     assert modes == dict.fromkeys((".log", ".gz"), existing or 0o600)
 
 
-def test_a_rotation_needs_no_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rotation_works_when_no_thread_can_be_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(_thread: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
 
@@ -182,7 +182,7 @@ def test_a_rotation_needs_no_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert [path.stat().st_size for path in tmp_path.iterdir()] == [700_000, 700_000]
 
 
-def test_rotated_files_are_compressed_and_go_by_the_age_in_their_names(tmp_path: Path) -> None:
+def test_rotated_files_are_compressed_and_expire_by_timestamp_in_name(tmp_path: Path) -> None:
     old, young = (tmp_path / f"etcd-{day}T10-00-00.000.log.gz" for day in ("2020-01-01", "2099-01-01"))
     other = tmp_path / "etcd-2020-01-01T10-00-00.000.txt"
     for path in (old, young, other):
@@ -202,7 +202,7 @@ def test_rotated_files_are_compressed_and_go_by_the_age_in_their_names(tmp_path:
     assert (tmp_path / "etcd.log").read_bytes() == b"second"
 
 
-def test_the_journal_gets_lines_by_its_own_protocol(tmp_path: Path) -> None:
+def test_journal_output_uses_native_systemd_protocol(tmp_path: Path) -> None:
     path = str(tmp_path / "journal")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journal:
         journal.bind(path)
@@ -218,7 +218,7 @@ def test_the_journal_gets_lines_by_its_own_protocol(tmp_path: Path) -> None:
         JournalOutput(str(tmp_path / "none"))
 
 
-def test_a_reader_that_goes_away_stops_nothing() -> None:
+def test_write_to_closed_pipe_does_not_raise() -> None:
     read_end, write_end = os.pipe()
     os.close(read_end)
     assert not Output(write_end).write(b"line\n")
@@ -251,7 +251,7 @@ raise RuntimeError("two\\nlines")
     assert lines[3]["stacktrace"].startswith("Traceback")
 
 
-def test_stack_of() -> None:
+def test_stack_trace_ends_with_exception_message() -> None:
     with pytest.raises(ValueError, match="why") as caught:
         raise ValueError("why")
     assert stack_of(caught.value).endswith("ValueError: why")

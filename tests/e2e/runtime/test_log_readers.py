@@ -1,4 +1,4 @@
-"""Log outputs whose reader stalls, exits or restarts: the member goes on, and lost lines are counted."""
+"""If a log output's reader stalls, exits or restarts, the member keeps running and counts the dropped lines."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_an_unread_pipe_drops_the_oldest_lines_and_reports_how_many(fifo: Path) 
 
 
 @pytest.mark.parametrize("recreated", [False, True])
-def test_a_fifo_may_get_its_reader_late_and_lose_it(fifo: Path, recreated: bool) -> None:
+def test_fifo_output_loses_no_lines_while_it_has_no_reader(fifo: Path, recreated: bool) -> None:
     with queued(FileOutput(str(fifo))) as log:
         log.info("c", "first")
         with closing(Reader(fifo)) as reader:
@@ -74,7 +74,7 @@ def test_a_fifo_may_get_its_reader_late_and_lose_it(fifo: Path, recreated: bool)
         assert log.dropped() == 0
 
 
-def test_the_journal_may_restart(tmp_path: Path) -> None:
+def test_journal_output_reconnects_after_journald_restart(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", None
     for text in ("before", "after"):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journal:
@@ -99,7 +99,7 @@ def test_a_file_that_was_moved_away_is_created_again(tmp_path: Path, rotating: b
     assert [json.loads(each.read_text())["msg"] for each in (tmp_path / "log.1", path)] == ["first", "second"]
 
 
-def test_lines_that_a_full_disk_refused_are_reported_when_it_has_space(tmp_path: Path) -> None:
+def test_lines_dropped_on_full_disk_are_reported_after_recovery(tmp_path: Path) -> None:
     path = tmp_path / "log"
     path.symlink_to("/dev/full")
     with queued(FileOutput(str(path))) as log:
@@ -133,7 +133,7 @@ def test_a_slow_reader_gets_the_last_line_before_exit(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.process
-def test_a_member_serves_and_stops_while_nobody_reads_its_log(fifo: Path) -> None:
+def test_member_serves_and_shuts_down_while_log_pipe_is_full(fifo: Path) -> None:
     with closing(Reader(fifo)), closing(Member("quorate")) as member:
         filler = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK)
         with suppress(BlockingIOError):
@@ -145,5 +145,5 @@ def test_a_member_serves_and_stops_while_nobody_reads_its_log(fifo: Path) -> Non
         member.log_path = os.devnull
         member.wait_healthy()
         assert member.etcdctl("put", "k", "v").returncode == 0
-        assert member.metric("quorate_log_dropped_lines_total") == 0  # they still fit in the queue
+        assert member.metric("quorate_log_dropped_lines_total") == 0  # the unwritten lines still fit in the log queue
         assert member.stop() == -signal.SIGTERM

@@ -17,12 +17,12 @@ def loop():
     loop.close()
 
 
-def test_a_turn_makes_soon_calls_in_order_and_writes_last(loop):
+def test_callbacks_run_in_order_after_iteration_end_hooks(loop):
     seen = []
 
     def first():
         seen.append("first")
-        loop.soon(lambda: seen.append("next turn"))
+        loop.soon(lambda: seen.append("next iteration"))
 
     def main():
         loop.at_iteration_end(lambda: seen.append("end"))
@@ -32,8 +32,8 @@ def test_a_turn_makes_soon_calls_in_order_and_writes_last(loop):
 
     loop.soon(main)
     loop.run()
-    # What a turn asks for comes in the next one, its end call included.
-    assert seen == ["end", "first", "second", "next turn"]
+    # The end hook runs in the current iteration. Callbacks scheduled with `soon` run in the next one.
+    assert seen == ["end", "first", "second", "next iteration"]
 
 
 def test_timers_fire_in_time_and_can_be_cancelled(loop):
@@ -76,7 +76,7 @@ def test_jobs_run_in_order_in_one_thread_and_complete_on_the_loop(loop):
 
 
 @pytest.mark.parametrize("where", ["soon", "later", "work"])
-def test_an_exception_that_escapes_stops_the_member(loop, where):
+def test_uncaught_exception_in_callback_stops_member(loop, where):
     def bad(*_):
         loop.aio.call_later(0.01, loop.stop)
         raise ZeroDivisionError("a bug")
@@ -91,10 +91,10 @@ def test_an_exception_that_escapes_stops_the_member(loop, where):
 
     loop.soon(main)
     loop.run()
-    assert loop.codes == [2]  # as of a panic
+    assert loop.codes == [2]  # the exit code of a Go panic
 
 
-def test_the_process_ends_even_when_the_log_fails():
+def test_fatal_error_exits_even_if_logging_fails():
     class Broken(NullLog):
         def error(self, caller, msg, **fields):
             raise RuntimeError("can't start new thread")
@@ -107,7 +107,7 @@ def test_the_process_ends_even_when_the_log_fails():
     loop.close()
 
 
-def test_random_bits(loop):
+def test_loop_provides_random_bits_and_wall_clock_time(loop):
     values = {loop.random_bits(64) for _ in range(10)}
     assert len(values) == 10
     assert all(0 <= value < 2**64 for value in values)

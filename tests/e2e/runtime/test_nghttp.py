@@ -12,7 +12,7 @@ import pytest
 
 from quorate.runtime.loop import UvLoop
 from tests.e2e.runtime.connector import Connector
-from tests.e2e.runtime.test_listen import Result, World
+from tests.e2e.runtime.test_listen import EchoServer, Result
 from tests.support.oracle import free_port
 from tests.unit.wire.rig import grpc_message
 
@@ -22,16 +22,16 @@ needs_server = pytest.mark.skipif(shutil.which("nghttpd") is None, reason="nghtt
 
 
 @pytest.fixture(scope="module")
-def world():
-    made = World()
+def echo():
+    made = EchoServer()
     yield made
     made.close()
 
 
-def nghttp(*words: str) -> str:
-    """The frames that nghttp saw and sent, as it tells them."""
+def nghttp(*args: str) -> str:
+    """Run nghttp, and return its log of sent and received frames."""
     done = subprocess.run(
-        ["nghttp", "-nv", "--timeout=20", *words], capture_output=True, text=True, timeout=60, check=False
+        ["nghttp", "-nv", "--timeout=20", *args], capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr
     return re.sub(r"\x1b\[[0-9;]*m", "", done.stdout)
@@ -39,7 +39,7 @@ def nghttp(*words: str) -> str:
 
 @needs_client
 @pytest.mark.parametrize(
-    "manner",
+    "options",
     [
         [],
         ["--padding=200"],
@@ -51,18 +51,18 @@ def nghttp(*words: str) -> str:
         ["--trailer=x-late: y"],
         ["--multiply=100", "--max-concurrent-streams=7"],
     ],
-    ids=lambda manner: " ".join(manner) or "plain",
+    ids=lambda options: " ".join(options) or "plain",
 )
-def test_calls_of_nghttp(world, tmp_path, manner):
+def test_grpc_calls_succeed_with_unusual_nghttp_options(echo, tmp_path, options):
     body = tmp_path / "body"
     body.write_bytes(grpc_message(b"hello" * 5000))
-    before = world.router.methods[b"/test.Echo/Unary"].handled[0]
+    before = echo.router.methods[b"/test.Echo/Unary"].handled[0]
     # The header field with which nghttp fills a CONTINUATION frame is as large as a frame.
-    log = nghttp("-d", str(body), *GRPC, *manner, f"http://{world.target}/test.Echo/Unary")
-    count = 100 if "--multiply=100" in manner else 1
+    log = nghttp("-d", str(body), *GRPC, *options, f"http://{echo.target}/test.Echo/Unary")
+    count = 100 if "--multiply=100" in options else 1
     assert log.count(":status: 200") == count
     assert log.count("grpc-status: 0") == count
-    assert world.router.methods[b"/test.Echo/Unary"].handled[0] - before == count
+    assert echo.router.methods[b"/test.Echo/Unary"].handled[0] - before == count
     received = sum(map(int, re.findall(r"recv DATA frame <length=(\d+)", log)))
     assert received == count * (5 * 5000 + 5)
     assert "RST_STREAM" not in log
@@ -70,30 +70,30 @@ def test_calls_of_nghttp(world, tmp_path, manner):
 
 
 @needs_client
-def test_a_large_reply_through_a_small_window(world):
-    log = nghttp("--window-bits=14", "--connection-window-bits=15", f"http://{world.target}/flood")
+def test_large_response_passes_through_small_flow_control_window(echo):
+    log = nghttp("--window-bits=14", "--connection-window-bits=15", f"http://{echo.target}/flood")
     lengths = [int(found) for found in re.findall(r"recv DATA frame <length=(\d+)", log)]
     assert sum(lengths) == 20_000_000
     assert max(lengths) <= 16384
 
 
 @needs_client
-def test_uploads_of_nghttp(world, tmp_path):
+def test_nghttp_upload_with_expect_continue_succeeds(echo, tmp_path):
     body = tmp_path / "body"
     body.write_bytes(b"x" * 1_000_000)
-    log = nghttp("-d", str(body), "--expect-continue", f"http://{world.target}/upload")
+    log = nghttp("-d", str(body), "--expect-continue", f"http://{echo.target}/upload")
     assert ":status: 200" in log
     assert "RST_STREAM" not in log
 
 
 @pytest.fixture
 def nghttpd(tmp_path):
-    """Starts nghttpd as an echo of what it is sent, with grpc-status 0 in trailers."""
+    """A function that starts nghttpd as an echo server, with grpc-status 0 in the trailers."""
     processes = []
 
-    def start(*words: str) -> int:
+    def start(*args: str) -> int:
         port = free_port()
-        command = ["nghttpd", "--no-tls", "-a", "127.0.0.1", "-d", str(tmp_path), "--echo-upload", *words]
+        command = ["nghttpd", "--no-tls", "-a", "127.0.0.1", "-d", str(tmp_path), "--echo-upload", *args]
         processes.append(subprocess.Popen([*command, "--trailer=grpc-status: 0", str(port)], stdout=subprocess.DEVNULL))
         return port
 
@@ -115,7 +115,7 @@ async def connect(connector: Connector, port: int):
 
 @needs_server
 @pytest.mark.parametrize(
-    "manner",
+    "options",
     [
         [],
         ["--padding=100"],
@@ -124,11 +124,11 @@ async def connect(connector: Connector, port: int):
         ["--header-table-size=0", "--encoder-header-table-size=0"],
         ["--encoder-header-table-size=65536"],
     ],
-    ids=lambda manner: " ".join(manner) or "plain",
+    ids=lambda options: " ".join(options) or "plain",
 )
-def test_our_client_against_nghttpd(nghttpd, manner):
-    port = nghttpd(*manner)
-    size = 20 if any("window" in word for word in manner) else 200_000
+def test_quorate_client_connection_works_with_nghttpd(nghttpd, options):
+    port = nghttpd(*options)
+    size = 20 if any("window" in word for word in options) else 200_000
     loop = UvLoop()
 
     async def talk():

@@ -41,7 +41,7 @@ def loop() -> Iterator[UvLoop]:
     made.aio.close()
 
 
-def ask(loop: UvLoop, url: str, tls: ClientContext = PLAIN) -> tuple[int, str]:
+def get_version(loop: UvLoop, url: str, tls: ClientContext = PLAIN) -> tuple[int, str]:
     """GET /version from another member; returns the status and the error."""
     answered: asyncio.Future[tuple[int, str]] = loop.aio.create_future()
     reply = WholeReply(1 << 16, lambda status, _body, error: answered.set_result((status, error)))
@@ -67,7 +67,7 @@ NOT_ALLOWED = "client certificate authentication failed"
         ({"allowed_hostnames": ["a.example.org"]}, False),
     ],
 )
-def test_whom_we_dial_must_have_an_allowed_name(
+def test_dialed_peer_certificate_must_have_allowed_name(
     loop: UvLoop, tmp_path: Path, allowed: dict[str, Any], good: bool
 ) -> None:
     authority = Authority(tmp_path / "pki")
@@ -76,7 +76,7 @@ def test_whom_we_dial_must_have_an_allowed_name(
     context = ClientContext(TlsInfo(*files, trusted_ca_file=str(authority.cert), **allowed), NullLog())
     with embedded(tmp_path, None, TlsInfo(*files)) as member:
         url = f"https://127.0.0.1:{member.peer_port}"
-        assert ask(loop, url, context) == ((200, "") if good else (0, NOT_ALLOWED))
+        assert get_version(loop, url, context) == ((200, "") if good else (0, NOT_ALLOWED))
         (answer,) = RemotePeers(NullLog(), lambda: context).get([f"{url}/version"], 10 * SECOND)
         assert (answer is not None) is good
 
@@ -88,9 +88,7 @@ def test_whom_we_dial_must_have_an_allowed_name(
         ("http://here.invalid:1", "dial tcp: lookup here.invalid: no such host"),
     ],
 )
-def test_a_member_that_joins_says_why_another_does_not_answer(
-    monkeypatch: pytest.MonkeyPatch, url: str, reason: str
-) -> None:
+def test_joining_member_logs_why_peer_is_unreachable(monkeypatch: pytest.MonkeyPatch, url: str, reason: str) -> None:
     def unknown(host: str, *rest: Any, **more: Any) -> Any:
         if host == "here.invalid":
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
@@ -103,18 +101,18 @@ def test_a_member_that_joins_says_why_another_does_not_answer(
     initial.members = {1: Member(1, [url], "m1"), 2: Member(2, ["http://127.0.0.1:2"], "m2")}
     with pytest.raises(StartError):
         join(initial, 2, RemotePeers(log, lambda: PLAIN), log)
-    said = {"address": f"{url}/members", "error": f'Get "{url}/members": {reason}'}
-    assert log.lines == [("failed to get cluster response", said)]
+    fields = {"address": f"{url}/members", "error": f'Get "{url}/members": {reason}'}
+    assert log.lines == [("failed to get cluster response", fields)]
 
 
-def test_a_name_that_nobody_answers_for_holds_up_no_other(loop: UvLoop, monkeypatch: pytest.MonkeyPatch) -> None:
-    over = threading.Event()
-    asked: list[str] = []
+def test_hanging_dns_lookup_does_not_block_other_lookups(loop: UvLoop, monkeypatch: pytest.MonkeyPatch) -> None:
+    release = threading.Event()
+    looked_up: list[str] = []
 
     def look_up(host: str, *_: object, **__: object) -> list[tuple[int, int, int, str, tuple[str, int]]]:
-        asked.append(host)
+        looked_up.append(host)
         if host != "here.invalid":
-            over.wait(60)
+            release.wait(60)
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         return [(0, 0, 0, "", ("127.0.0.1", 0))]
 
@@ -124,18 +122,16 @@ def test_a_name_that_nobody_answers_for_holds_up_no_other(loop: UvLoop, monkeypa
     for _ in range(50):
         reply = WholeReply(0, lambda _status, _body, error: refused.put_nowait(error))
         dialer.dial("http://gone.invalid:1", Exchange(loop.monotonic_ns, b"", reply, SECOND))
-    assert ask(loop, "http://here.invalid:1") == (0, "dial tcp 127.0.0.1:1: connect: connection refused")
+    assert get_version(loop, "http://here.invalid:1") == (0, "dial tcp 127.0.0.1:1: connect: connection refused")
     assert refused.empty()
-    over.set()
+    release.set()
     for _ in range(50):
         error = loop.aio.run_until_complete(refused.get())
         assert error == "dial tcp: lookup gone.invalid: Temporary failure in name resolution"
-    assert sorted(asked) == ["gone.invalid", "here.invalid"]
+    assert sorted(looked_up) == ["gone.invalid", "here.invalid"]
 
 
-def test_a_name_is_looked_up_again_after_no_thread_could_be_started(
-    loop: UvLoop, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_dns_lookup_recovers_after_thread_start_failure(loop: UvLoop, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(_thread: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
 
@@ -149,7 +145,7 @@ def test_a_name_is_looked_up_again_after_no_thread_could_be_started(
     assert found == ["127.0.0.1"]
 
 
-def test_an_address_that_is_silent_does_not_hide_the_next(loop: UvLoop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dialer_tries_next_address_when_first_does_not_respond(loop: UvLoop, monkeypatch: pytest.MonkeyPatch) -> None:
     addresses = [(0, 0, 0, "", ("127.0.0.2", 0)), (0, 0, 0, "", ("127.0.0.1", 0))]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
     with contextlib.ExitStack() as stack:
@@ -157,24 +153,24 @@ def test_an_address_that_is_silent_does_not_hide_the_next(loop: UvLoop, monkeypa
         refusing.bind(("127.0.0.1", 0))
         silent.bind(("127.0.0.2", refusing.getsockname()[1]))
         silent.listen(0)
-        for caller in callers:  # when nobody accepts them, the system passes over all who come later
+        for caller in callers:  # fill the accept backlog, so that the kernel ignores further connection attempts
             caller.setblocking(False)
             caller.connect_ex(silent.getsockname())
         url = f"http://here.invalid:{refusing.getsockname()[1]}"
-        errors = (ask(loop, url)[1] for _ in range(5))
+        errors = (get_version(loop, url)[1] for _ in range(5))
         assert f"dial tcp 127.0.0.1:{refusing.getsockname()[1]}: connect: connection refused" in errors
 
 
 @pytest.mark.parametrize(
     "url", ["", "http://h", "http://h:99999", "http://[::1:1", "http://a..b:1", f"http://{'x' * 70}:1", "https://h:1"]
 )
-def test_a_url_that_leads_nowhere_is_told(loop: UvLoop, url: str) -> None:
-    status, error = ask(loop, url)
+def test_invalid_or_unresolvable_peer_url_gives_dial_error(loop: UvLoop, url: str) -> None:
+    status, error = get_version(loop, url)
     assert status == 0
     assert error.startswith((f"dial {url}: ", "dial tcp: lookup h: "))
 
 
-def test_members_are_dialled_from_the_advertised_address_with_the_gate() -> None:
+def test_set_member_local_addr_feature_gate_selects_advertised_ip() -> None:
     urls = parse_urls(["http://127.0.0.1:1", "http://m.example.org:1", "http://192.0.2.7:1", "http://0.0.0.0:1"])
     gate = {"SetMemberLocalAddr": True}
     assert MemberSettings(advertise_peer_urls=urls, features=gate).local_address() == "192.0.2.7"
@@ -182,7 +178,7 @@ def test_members_are_dialled_from_the_advertised_address_with_the_gate() -> None
     assert MemberSettings(features=gate).local_address() == ""
 
 
-def test_connections_come_from_the_address_that_is_set(loop: UvLoop) -> None:
+def test_peer_connections_use_configured_source_address(loop: UvLoop) -> None:
     callers = []
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
@@ -196,10 +192,12 @@ def test_connections_come_from_the_address_that_is_set(loop: UvLoop) -> None:
         callers.append(address[0])
         caller.close()
         dialer.close()
-        asking = threading.Thread(target=RemotePeers(NullLog(), lambda: PLAIN, "127.0.0.9").get, args=([url], SECOND))
-        asking.start()
+        requester = threading.Thread(
+            target=RemotePeers(NullLog(), lambda: PLAIN, "127.0.0.9").get, args=([url], SECOND)
+        )
+        requester.start()
         caller, address = listener.accept()
         callers.append(address[0])
         caller.close()
-        asking.join()
+        requester.join()
     assert callers == ["127.0.0.9", "127.0.0.9"]

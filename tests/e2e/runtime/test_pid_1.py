@@ -49,7 +49,9 @@ def member_flags(*more: str) -> list[str]:
         ("etcdctl", signal.SIGTERM),
     ],
 )
-def test_a_signal_ends_pid_1(tmp_path: Path, silent: socket.socket, phase: str, number: int) -> None:
+def test_command_running_as_pid_1_exits_on_signal(
+    tmp_path: Path, silent: socket.socket, phase: str, number: int
+) -> None:
     other = f"127.0.0.1:{silent.getsockname()[1]}"
     proxy = [phase, "start", f"--endpoints={other}", f"--listen-addr=127.0.0.1:{free_port()}"]
     # Without a log line to wait for, the command has reached its phase when it connects to the silent server.

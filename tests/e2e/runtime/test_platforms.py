@@ -1,4 +1,4 @@
-"""A member and the commands work without /proc and without the names that only Linux has (see like_macos.py)."""
+"""A member and the commands work without /proc and without Linux-only APIs (see like_macos.py)."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from tests.support.waiting import until
 
 
 class Machine:
-    """Runs commands in a directory, as on macOS."""
+    """Runs commands in a directory, with Linux-only Python features removed to simulate macOS."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         (folder / "site").mkdir()
@@ -76,7 +76,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
 
 
 @pytest.mark.process
-def test_a_cluster_its_proxies_and_the_commands(machine: Machine, tmp_path: Path) -> None:
+def test_cluster_proxies_and_commands_work_on_simulated_macos(machine: Machine, tmp_path: Path) -> None:
     assert machine.run(sys.executable, "-c", "import os; print(hasattr(os, 'fdatasync'))") == "False\n"
     first, second = machine.member(), machine.member()
     second.name = "m2"
@@ -102,7 +102,7 @@ def test_a_cluster_its_proxies_and_the_commands(machine: Machine, tmp_path: Path
 
 
 @pytest.mark.process
-def test_mutual_tls(machine: Machine, tmp_path: Path) -> None:
+def test_mutual_tls_works_on_simulated_macos(machine: Machine, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     pair = authority.issue("both")
     flags = [*pair.flags(), f"--trusted-ca-file={authority.cert}"]
@@ -112,7 +112,7 @@ def test_mutual_tls(machine: Machine, tmp_path: Path) -> None:
         assert machine.etcdctl(member.url, *member.tls_errors, "put", "k", "v") == "OK\n"
 
 
-def test_a_failed_full_sync_is_not_hidden_by_fsync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_f_fullfsync_io_error_does_not_fall_back_to_fsync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def failing(_descriptor: int, command: int) -> None:
         raise OSError(errno.EIO, f"command {command}")
 

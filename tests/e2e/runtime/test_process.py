@@ -44,7 +44,7 @@ def lines(member: Member) -> list[dict[str, object]]:
     return [json.loads(line) for line in Path(member.log_path).read_text().splitlines()]
 
 
-# What others wait for, in etcd's order.
+# Log messages that external tools wait for, in the order in which etcd logs them.
 MILESTONES = [
     "Running: ",
     "configuring peer listeners",
@@ -65,7 +65,7 @@ MILESTONES = [
 
 
 @pytest.mark.parametrize(("sig", "name"), [(signal.SIGTERM, "terminated"), (signal.SIGINT, "interrupt")])
-def test_a_life(member: Member, sig: int, name: str) -> None:
+def test_startup_and_shutdown_messages_are_logged_in_etcd_order(member: Member, sig: int, name: str) -> None:
     socket_file = Path(member.owned, "metrics")
     member.flags = [f"--listen-metrics-urls=unix://{socket_file}"]
     member.start()
@@ -75,14 +75,14 @@ def test_a_life(member: Member, sig: int, name: str) -> None:
     found = lines(member)
     assert all(list(line)[:2] == ["level", "ts"] for line in found)
     messages = [line["msg"] for line in found]
-    places = [messages.index(text) for text in MILESTONES]
-    assert places == sorted(places)
+    positions = [messages.index(text) for text in MILESTONES]
+    assert positions == sorted(positions)
     assert not {"error", "fatal", "panic"} & {line["level"] for line in found}
     received = found[messages.index("received signal; shutting down")]
     assert received["signal"] == name
 
 
-def test_an_open_watch_does_not_hold_up_the_end_for_long(member: Member) -> None:
+def test_open_watch_does_not_delay_shutdown(member: Member) -> None:
     member.start()
     command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", "watch", "a"]
     watch = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -90,13 +90,13 @@ def test_an_open_watch_does_not_hold_up_the_end_for_long(member: Member) -> None
         time.sleep(0.5)
         start = time.monotonic()
         assert member.stop() == -signal.SIGTERM
-        assert time.monotonic() - start < 4.5  # those who have not gone by then are cut off after 5 s
+        assert time.monotonic() - start < 4.5  # the member must not wait for its 5 s drain timeout
     finally:
         watch.kill()
         watch.wait()
 
 
-def test_systemd_is_told(member: Member, tmp_path: Path) -> None:
+def test_member_notifies_systemd_when_ready(member: Member, tmp_path: Path) -> None:
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as waiting:
         waiting.bind(path)
@@ -106,7 +106,7 @@ def test_systemd_is_told(member: Member, tmp_path: Path) -> None:
         assert waiting.recv(100) == b"READY=1"
 
 
-def test_abstract_notify_sockets() -> None:
+def test_systemd_notification_supports_abstract_sockets() -> None:
     name = f"quorate-test-{os.getpid()}-{time.monotonic_ns()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as waiting:
         waiting.bind("\0" + name)
@@ -121,28 +121,34 @@ def test_abstract_notify_sockets() -> None:
 def test_under_a_terminal_with_a_bare_environment_every_line_is_json(tmp_path: Path) -> None:
     ports = [free_port(), free_port()]
     urls = [f"http://127.0.0.1:{port}" for port in ports]
-    words = [
+    args = [
         "--name=m1", "--data-dir=d", f"--listen-client-urls={urls[0]}", f"--advertise-client-urls={urls[0]}",
         f"--listen-peer-urls={urls[1]}", f"--initial-advertise-peer-urls={urls[1]}", f"--initial-cluster=m1={urls[1]}",
     ]  # fmt: skip
-    quorate, theirs = pty.openpty()
+    terminal, child_terminal = pty.openpty()
     env = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path()}
     process = subprocess.Popen(
-        [*quorate_command(), *words], stdin=theirs, stdout=theirs, stderr=theirs, cwd=tmp_path, env=env, close_fds=True
+        [*quorate_command(), *args],
+        stdin=child_terminal,
+        stdout=child_terminal,
+        stderr=child_terminal,
+        cwd=tmp_path,
+        env=env,
+        close_fds=True,
     )
-    os.close(theirs)
+    os.close(child_terminal)
     seen = b""
     try:
         deadline = time.monotonic() + 20
         while b"ready to serve client requests" not in seen:
             assert time.monotonic() < deadline, seen
-            if select.select([quorate], [], [], 0.2)[0]:
-                seen += os.read(quorate, 65536)
+            if select.select([terminal], [], [], 0.2)[0]:
+                seen += os.read(terminal, 65536)
         process.terminate()
         while True:
-            assert select.select([quorate], [], [], 20)[0], "neither a line nor the end"
+            assert select.select([terminal], [], [], 20)[0], "the member neither logged a line nor exited"
             try:
-                more = os.read(quorate, 65536)
+                more = os.read(terminal, 65536)
             except OSError:
                 break
             if not more:
@@ -152,7 +158,7 @@ def test_under_a_terminal_with_a_bare_environment_every_line_is_json(tmp_path: P
     finally:
         process.kill()
         process.wait()
-        os.close(quorate)
+        os.close(terminal)
     for line in seen.decode().splitlines():
         assert json.loads(line)["msg"]
 
@@ -180,7 +186,7 @@ def start_and_fail(member: Member) -> str:
     return str(last["error"])
 
 
-def test_starts_that_etcd_refuses_too(member: Member, tmp_path: Path) -> None:
+def test_invalid_configuration_fails_startup_with_etcd_error(member: Member, tmp_path: Path) -> None:
     peer = f"http://127.0.0.1:{member.peer_port}"
     member.flags = ["--initial-cluster=other=http://127.0.0.1:1"]
     assert start_and_fail(member) == 'couldn\'t find local name "m1" in the initial cluster configuration'
@@ -200,7 +206,7 @@ def test_starts_that_etcd_refuses_too(member: Member, tmp_path: Path) -> None:
     assert start_and_fail(member).startswith("cannot access data directory: ")
 
 
-def test_a_member_with_data_does_not_read_the_initial_cluster_again_and_0_streams_are_any_number(
+def test_restart_ignores_initial_cluster_and_zero_max_streams_means_unlimited(
     member: Member,
 ) -> None:
     member.start()
@@ -212,7 +218,7 @@ def test_a_member_with_data_does_not_read_the_initial_cluster_again_and_0_stream
         assert json.load(answer)["count"] == "1"
 
 
-def test_a_cluster_that_does_not_answer_cannot_be_joined(member: Member) -> None:
+def test_joining_unreachable_cluster_fails(member: Member) -> None:
     peer = f"http://127.0.0.1:{member.peer_port}"
     reason = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
     for cluster in (f"m1={peer},m2=http://127.0.0.1:1", f"m1={peer}"):
@@ -229,7 +235,7 @@ def test_an_early_client_waits_until_the_member_is_ready(tmp_path: Path) -> None
             client.recv(10)
 
 
-def test_the_kernel_finds_out_when_a_client_s_machine_is_gone() -> None:
+def test_accepted_connections_have_tcp_keepalive() -> None:
     with listen(parse_url("http://127.0.0.1:0")) as sock, socket.create_connection(sock.getsockname(), timeout=2):
         sock.settimeout(2)
         with sock.accept()[0] as accepted:
@@ -237,14 +243,14 @@ def test_the_kernel_finds_out_when_a_client_s_machine_is_gone() -> None:
             assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) == 30
 
 
-def test_listening(tmp_path: Path) -> None:
+def test_listen_binds_tcp_and_unix_sockets_and_reports_errors(tmp_path: Path) -> None:
     with listen(parse_url("http://localhost:0")) as sock:
         assert address_of(sock).startswith("127.0.0.1:")
         taken = address_of(sock)
         with pytest.raises(ListenError, match="address already in use"):
             listen(parse_url(f"http://{taken}"))
     path = tmp_path / "s"
-    for _ in range(2):  # what an earlier run has left is replaced
+    for _ in range(2):  # the second run replaces the stale socket file of the first
         with listen(parse_url(f"unix://{path}")) as sock:
             assert address_of(sock) == str(path)
     url = parse_url(f"unix://{path}")
@@ -260,7 +266,7 @@ def test_listening(tmp_path: Path) -> None:
         listen(parse_url(f"unix://{tmp_path}/no/s"))
 
 
-def test_the_last_line_names_file_and_offset(tmp_path: Path) -> None:
+def test_fatal_errors_log_cause_and_file_and_set_exit_code(tmp_path: Path) -> None:
     path = tmp_path / "log"
     codes: list[int] = []
     loop = MemberLoop(ZapLog([FileOutput(str(path))]), codes.append)
@@ -289,7 +295,7 @@ def embedded(tmp_path: Path) -> MemberSettings:
     return MemberSettings(server, listen_client_urls=here, listen_peer_urls=here)
 
 
-def test_a_member_may_be_embedded(tmp_path: Path) -> None:
+def test_member_starts_and_stops_in_a_thread(tmp_path: Path) -> None:
     for _ in range(2):
         path = tmp_path / "log"
         thread = MemberThread(embedded(tmp_path), ZapLog([FileOutput(str(path))]))
@@ -307,7 +313,7 @@ def test_a_member_may_be_embedded(tmp_path: Path) -> None:
         assert "closed etcd server" in path.read_text()
 
 
-def test_an_embedded_member_that_cannot_start_says_why(tmp_path: Path) -> None:
+def test_embedded_member_raises_its_startup_error(tmp_path: Path) -> None:
     settings = embedded(tmp_path)
     settings.initial_cluster = "other=http://127.0.0.1:1"
     thread = MemberThread(settings, ZapLog([FileOutput("/dev/null")]))

@@ -27,14 +27,14 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 @pytest.fixture
 def member(tmp_path: Path) -> Member:
-    """A member of our kind on a directory of its own, not started; its ports stay the same through restarts."""
+    """A Quorate member that is not started yet. It keeps its data directory and ports across restarts."""
     found = Member("quorate", str(tmp_path / "data"))
     yield found  # type: ignore[misc]
     found.close()
 
 
-def ctl(member: Member, *words: str) -> str:
-    done = member.etcdctl(*words)
+def ctl(member: Member, *args: str) -> str:
+    done = member.etcdctl(*args)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -47,8 +47,8 @@ def fill(member: Member, prefix: str, count: int) -> None:
         assert done.returncode == 0, done.stderr
 
 
-def facts(member: Member) -> dict[str, object]:
-    """What must survive: every record with its revisions, leases, members, the hash of the history."""
+def durable_state(member: Member) -> dict[str, object]:
+    """Return the state that must survive a restart: keys, revisions, IDs, leases, members and the KV hash."""
     status = json.loads(ctl(member, "endpoint", "status", "-w", "json"))[0]["Status"]
     return {
         "kvs": json.loads(ctl(member, "get", "", "--prefix", "-w", "json")).get("kvs"),
@@ -61,7 +61,7 @@ def facts(member: Member) -> dict[str, object]:
     }
 
 
-def write_a_little(member: Member) -> None:
+def write_sample_data(member: Member) -> None:
     fill(member, "k", 30)
     ctl(member, "put", "k3", "again")
     ctl(member, "del", "k4")
@@ -71,59 +71,59 @@ def write_a_little(member: Member) -> None:
 
 
 @pytest.mark.parametrize("sig", [signal.SIGTERM, signal.SIGKILL])
-def test_everything_survives_a_restart(member: Member, sig: int) -> None:
+def test_keys_leases_and_membership_survive_restart(member: Member, sig: int) -> None:
     member.start()
-    write_a_little(member)
-    before = facts(member)
+    write_sample_data(member)
+    before = durable_state(member)
     assert member.stop(sig) == -sig
     for _ in range(2):
         member.start()
-        assert facts(member) == before
+        assert durable_state(member) == before
         member.stop(sig)
 
 
-def test_snapshots_are_made_and_used(member: Member, tmp_path: Path) -> None:
+def test_member_writes_raft_snapshots_and_restarts_from_them(member: Member, tmp_path: Path) -> None:
     member.flags = ["--snapshot-count=10", "--snapshot-catchup-entries=3"]
     member.start()
     for number in range(40):
         ctl(member, "put", f"k{number}", "x")
-    before = facts(member)
+    before = durable_state(member)
     until(lambda: list((tmp_path / "data/member/snap").glob("*.snap")))
     member.kill()
     member.start()
-    assert facts(member) == before
+    assert durable_state(member) == before
     assert "constructed a snapshot from WAL record" in member.log_tail(20000)
 
 
-def test_a_torn_end_is_repaired(member: Member, tmp_path: Path) -> None:
+def test_torn_wal_tail_is_repaired(member: Member, tmp_path: Path) -> None:
     member.start()
     fill(member, "k", 20)
-    before = facts(member)
+    before = durable_state(member)
     member.kill()
     segment = next((tmp_path / "data/member/wal").glob("*.wal"))
     content = segment.read_bytes().rstrip(b"\0")
     with open(segment, "r+b") as file:
         file.seek(len(content) + (-len(content) % 8))
-        file.write(b"\0\x10\0\0\0\0\0\0\x08\x02")  # a record of 4096 bytes, of which two came to the disk
+        file.write(b"\0\x10\0\0\0\0\0\0\x08\x02")  # a 4096-byte record, of which only two bytes were written
     member.start()
-    assert facts(member) == before
+    assert durable_state(member) == before
 
 
 @pytest.mark.parametrize("part", ["wal", "db"])
-def test_damage_stops_the_member_and_is_named(member: Member, tmp_path: Path, part: str) -> None:
+def test_corrupt_file_fails_startup_and_is_named_in_log(member: Member, tmp_path: Path, part: str) -> None:
     member.start()
     fill(member, "k", 50)
     member.stop()
     if part == "wal":
         path = next((tmp_path / "data/member/wal").glob("*.wal"))
         at = path.read_bytes().index(b"value7")
-        damage = b"\xff"
+        garbage = b"\xff"
     else:
         path = tmp_path / "data/member/snap/db"
-        at, damage = 0, os.urandom(8192)  # both metas
+        at, garbage = 0, os.urandom(8192)  # overwrite both bbolt meta pages
     with open(path, "r+b") as file:
         file.seek(at)
-        file.write(damage)
+        file.write(garbage)
     member.start(wait=False)
     assert member.process is not None
     assert member.process.wait(15) == 1
@@ -134,14 +134,14 @@ def test_damage_stops_the_member_and_is_named(member: Member, tmp_path: Path, pa
         assert last["offset"] > 0
 
 
-def test_a_second_member_does_not_get_the_directory(member: Member) -> None:
+def test_second_member_waits_for_data_directory_lock(member: Member) -> None:
     member.start()
     other = Member("quorate", member.data_dir)
     try:
         other.start(wait=False)
         time.sleep(1.0)
         assert other.process is not None
-        assert other.process.poll() is None  # it waits for the lock, as etcd does
+        assert other.process.poll() is None  # the second member waits for the file lock, as etcd does
         ctl(member, "put", "a", "b")
         member.stop()
         other.wait_healthy()
@@ -150,7 +150,7 @@ def test_a_second_member_does_not_get_the_directory(member: Member) -> None:
         other.close()
 
 
-def test_force_new_cluster(member: Member) -> None:
+def test_force_new_cluster_keeps_keys_and_removes_other_members(member: Member) -> None:
     member.start()
     fill(member, "k", 10)
     done = member.etcdctl("member", "add", "m2", "--peer-urls=http://127.0.0.1:1", "--learner")
@@ -163,7 +163,7 @@ def test_force_new_cluster(member: Member) -> None:
     assert added, done.stderr
 
 
-def test_a_first_start_that_was_cut_short_goes_on(member: Member, tmp_path: Path) -> None:
+def test_interrupted_bootstrap_is_resumed(member: Member, tmp_path: Path) -> None:
     peer = f"http://127.0.0.1:{member.peer_port}"
     member_id = compute_member_id([peer], "etcd-cluster")
     cluster_id = compute_cluster_id([member_id])
@@ -176,7 +176,7 @@ def test_a_first_start_that_was_cut_short_goes_on(member: Member, tmp_path: Path
     member.start()
 
 
-def test_a_cut_short_start_of_another_member_is_not_taken_over(member: Member, tmp_path: Path) -> None:
+def test_interrupted_bootstrap_of_different_cluster_is_refused(member: Member, tmp_path: Path) -> None:
     os.makedirs(tmp_path / "data/member/snap", 0o700)
     metadata = Metadata(NodeID=5, ClusterID=6).SerializeToString()
     Wal.create(OsDisk(), str(tmp_path / "data/member/wal"), metadata, NullLog()).close()
@@ -186,7 +186,7 @@ def test_a_cut_short_start_of_another_member_is_not_taken_over(member: Member, t
     assert "which never started, and --initial-cluster describes another cluster" in member.log_tail()
 
 
-def test_a_database_without_its_log_is_not_mixed_with_a_new_one(member: Member, tmp_path: Path) -> None:
+def test_database_without_wal_fails_startup(member: Member, tmp_path: Path) -> None:
     member.start()
     ctl(member, "put", "a", "b")
     member.stop()
@@ -198,7 +198,7 @@ def test_a_database_without_its_log_is_not_mixed_with_a_new_one(member: Member, 
     assert not (tmp_path / "data/member/wal").exists()
 
 
-def test_a_wal_directory_of_its_own(member: Member, tmp_path: Path) -> None:
+def test_member_restarts_with_separate_wal_directory(member: Member, tmp_path: Path) -> None:
     member.flags = [f"--wal-dir={tmp_path}/elsewhere/wal/"]
     member.start()
     ctl(member, "put", "a", "b")
@@ -211,7 +211,7 @@ def test_a_wal_directory_of_its_own(member: Member, tmp_path: Path) -> None:
 def test_a_write_that_fails_stops_the_member_and_loses_nothing_acknowledged(member: Member) -> None:
     member.start()
     fill(member, "k", 30)
-    time.sleep(0.5)  # the batch commit is done, so that the log is what fails
+    time.sleep(0.5)  # wait for the database commit, so that the next write to fail is the WAL's
     assert member.process is not None
     resource.prlimit(member.process.pid, resource.RLIMIT_FSIZE, (4096, 4096))
     assert member.etcdctl("--command-timeout=2s", "put", "refused", "x" * 10_000).returncode != 0
@@ -219,7 +219,7 @@ def test_a_write_that_fails_stops_the_member_and_loses_nothing_acknowledged(memb
     member.start()
     assert len(ctl(member, "get", "k", "--prefix", "--keys-only").split()) == 30
     assert ctl(member, "get", "refused") == ""
-    assert "repaired" in member.log_tail(20000)  # half of the entry had come to the disk
+    assert "repaired" in member.log_tail(20000)  # the failed write left a partial WAL record
 
 
 def test_a_file_with_much_free_space_is_defragmented_at_the_start(member: Member) -> None:
@@ -231,9 +231,9 @@ def test_a_file_with_much_free_space_is_defragmented_at_the_start(member: Member
     deadline = time.monotonic() + 20
     while status_of(member)["dbSizeInUse"] > 1_000_000:  # type: ignore[operator]
         assert time.monotonic() < deadline
-        ctl(member, "put", "a", "b")  # freed pages are free with the commit after the next
+        ctl(member, "put", "a", "b")  # freed pages count as free only after two more commits
         time.sleep(0.05)
-    before = facts(member)
+    before = durable_state(member)
     assert member.stop() == -signal.SIGTERM
     member.flags = ["--bootstrap-defrag-threshold-megabytes=1000"]
     member.start()
@@ -245,14 +245,14 @@ def test_a_file_with_much_free_space_is_defragmented_at_the_start(member: Member
     while status_of(member)["dbSize"] * 4 > size:  # type: ignore[operator]
         assert time.monotonic() < deadline + 20
         time.sleep(0.05)
-    assert facts(member) == before
+    assert durable_state(member) == before
 
 
 def status_of(member: Member) -> dict[str, object]:
     return json.loads(ctl(member, "endpoint", "status", "-w", "json"))[0]["Status"]
 
 
-def test_memory_is_locked_where_the_system_allows_it(member: Member) -> None:
+def test_mlock_flag_locks_memory_if_permitted(member: Member) -> None:
     allowed = resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] == resource.RLIM_INFINITY or os.geteuid() == 0
     member.flags = ["--experimental-memory-mlock"]
     if not allowed:
@@ -265,19 +265,19 @@ def test_memory_is_locked_where_the_system_allows_it(member: Member) -> None:
     assert int(status.split("VmLck:")[1].split()[0]) > 10_000
 
 
-def test_who_waited_for_a_lock_when_the_member_stopped_is_not_in_the_queue_afterwards(member: Member) -> None:
+def test_shutdown_removes_waiters_from_lock_queue(member: Member) -> None:
     member.start()
 
-    def ask(path: str, **fields: object) -> str:
+    def post(path: str, **fields: object) -> str:
         url = f"http://{member.endpoint}/v3/{path}"
         with urllib.request.urlopen(url, json.dumps(fields).encode(), timeout=30) as answer:
             return str(answer.read())
 
     for lease in (1, 2):
-        ask("lease/grant", ID=lease, TTL=600)
-    ask("lock/lock", name="bG9jaw==", lease=1)
+        post("lease/grant", ID=lease, TTL=600)
+    post("lock/lock", name="bG9jaw==", lease=1)
     with ThreadPoolExecutor() as pool:
-        waiting = pool.submit(ask, "lock/lock", name="bG9jaw==", lease=2)
+        waiting = pool.submit(post, "lock/lock", name="bG9jaw==", lease=2)
         while ctl(member, "get", "lock/", "--prefix", "--keys-only").split() != ["lock/1", "lock/2"]:
             time.sleep(0.02)
         member.stop()

@@ -26,7 +26,7 @@ PARENT = "00f067aa0ba902b7"
 
 
 class Collector(trace_service_pb2_grpc.TraceServiceServicer):  # type: ignore[misc]
-    """Takes spans by OTLP."""
+    """An OTLP collector that stores the spans it receives."""
 
     def __init__(self) -> None:
         self.spans: list[tuple[dict[str, str], Any]] = []
@@ -41,15 +41,15 @@ class Collector(trace_service_pb2_grpc.TraceServiceServicer):  # type: ignore[mi
 @pytest.fixture
 def collector() -> Iterator[tuple[Collector, str]]:
     server = grpc.server(futures.ThreadPoolExecutor(2))
-    taken = Collector()
-    trace_service_pb2_grpc.add_TraceServiceServicer_to_server(taken, server)
+    received = Collector()
+    trace_service_pb2_grpc.add_TraceServiceServicer_to_server(received, server)
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
-    yield taken, f"127.0.0.1:{port}"
+    yield received, f"127.0.0.1:{port}"
     server.stop(None)
 
 
-def work(member: Member) -> None:
+def make_traced_calls(member: Member) -> None:
     sampled = (("traceparent", f"00-{TRACE}-{PARENT}-01"),)
     unsampled = (("traceparent", f"00-{TRACE}-{PARENT}-00"),)
     with grpc.insecure_channel(member.endpoint) as channel:
@@ -62,7 +62,7 @@ def work(member: Member) -> None:
 
 
 def spans(collector: Collector) -> list[dict[str, Any]]:
-    """What is said of the calls of `work`; real etcd has more spans for what it does within them."""
+    """Return the server spans of the traced calls, without upstream etcd's additional internal spans."""
     found = []
     for resource, span in collector.spans:
         if span.trace_id.hex() != TRACE or span.kind != trace_pb2.Span.SPAN_KIND_SERVER:
@@ -82,11 +82,11 @@ def spans(collector: Collector) -> list[dict[str, Any]]:
 
 @pytest.mark.oracle
 @today_only("3.5.1 names what it says of spans otherwise")
-def test_spans_are_those_of_real_etcd(collector: tuple[Collector, str]) -> None:
-    taken, address = collector
-    said = {}
+def test_rpc_spans_match_upstream(collector: tuple[Collector, str]) -> None:
+    received, address = collector
+    exported = {}
     for kind in ("upstream", "quorate"):
-        taken.spans.clear()
+        received.spans.clear()
         flags = [
             "--enable-distributed-tracing",
             f"--distributed-tracing-address={address}",
@@ -94,31 +94,31 @@ def test_spans_are_those_of_real_etcd(collector: tuple[Collector, str]) -> None:
             "--distributed-tracing-instance-id=one",
         ]
         with running(kind, flags=flags) as member:
-            work(member)
+            make_traced_calls(member)
             if kind == "quorate":
-                member.stop(signal.SIGTERM)  # sends what is left
-            until(lambda: len(spans(taken)) >= 2, 30, member.log_tail)
-        said[kind] = spans(taken)
-    assert [span["name"] for span in said["quorate"]] == ["etcdserverpb.KV/Put", "etcdserverpb.KV/Range"]
-    assert {span["parent"] for span in said["quorate"]} == {PARENT}
-    assert said["quorate"] == said["upstream"]
+                member.stop(signal.SIGTERM)  # shutdown flushes the buffered spans
+            until(lambda: len(spans(received)) >= 2, 30, member.log_tail)
+        exported[kind] = spans(received)
+    assert [span["name"] for span in exported["quorate"]] == ["etcdserverpb.KV/Put", "etcdserverpb.KV/Range"]
+    assert {span["parent"] for span in exported["quorate"]} == {PARENT}
+    assert exported["quorate"] == exported["upstream"]
 
 
-def test_the_sampling_rate_decides_for_calls_without_a_parent(collector: tuple[Collector, str]) -> None:
-    taken, address = collector
+def test_sampling_rate_applies_to_calls_without_parent_span(collector: tuple[Collector, str]) -> None:
+    received, address = collector
     for rate, seen in (("0", False), ("1000000", True)):
-        taken.spans.clear()
+        received.spans.clear()
         flags = ["--enable-distributed-tracing", f"--distributed-tracing-address={address}"]
         with running("quorate", flags=[*flags, f"--distributed-tracing-sampling-rate={rate}"]) as member:
             assert member.etcdctl("put", "a", "b").returncode == 0
             member.stop(signal.SIGTERM)
-        names = {span.name for _, span in taken.spans}
+        names = {span.name for _, span in received.spans}
         assert ("etcdserverpb.KV/Put" in names) is seen
-        assert {resource["service.name"] for resource, _ in taken.spans} == ({"etcd"} if seen else set())
+        assert {resource["service.name"] for resource, _ in received.spans} == ({"etcd"} if seen else set())
 
 
-def test_without_the_packages_the_start_says_so(tmp_path: Any) -> None:
-    """A directory in front of the packages that hides them."""
+def test_tracing_without_opentelemetry_fails_with_install_hint(tmp_path: Any) -> None:
+    """A stub package at the front of PYTHONPATH hides the installed opentelemetry."""
     hidden = tmp_path / "opentelemetry"
     hidden.mkdir()
     (hidden / "__init__.py").write_text("raise ImportError('hidden')\n")

@@ -1,4 +1,4 @@
-"""quorate.testing and the pytest fixtures, as their users use them."""
+"""The public API of quorate.testing: embedded members, embedded clusters and the pytest fixtures."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.oracle import ROOT, upstream_binary
 pytest_plugins = ["pytester"]
 
 
-def test_a_member_lives_and_leaves_nothing() -> None:
+def test_embedded_member_restarts_and_removes_temporary_directory() -> None:
     with EmbeddedMember() as etcd:
         folder = Path(etcd.data_dir).parent
         with etcd.client() as client:
@@ -39,7 +39,7 @@ def test_a_member_lives_and_leaves_nothing() -> None:
     assert not etcd.running
 
 
-def test_a_directory_of_ones_own_stays(tmp_path: Path) -> None:
+def test_explicit_data_directory_is_kept(tmp_path: Path) -> None:
     for number in range(2):
         with (
             EmbeddedMember(tmp_path / "data", name="mine", quota_backend_bytes=64 << 20) as etcd,
@@ -51,7 +51,7 @@ def test_a_directory_of_ones_own_stays(tmp_path: Path) -> None:
     assert (tmp_path / "data" / "member" / "snap" / "db").exists()
 
 
-def test_a_taken_port_is_said(tmp_path: Path) -> None:
+def test_start_fails_if_port_is_in_use(tmp_path: Path) -> None:
     with EmbeddedMember() as first:
         second = EmbeddedMember(tmp_path / "d", client_port=first.client_port, peer_port=first.peer_port)
         with pytest.raises(ListenError, match="address already in use"):
@@ -59,7 +59,7 @@ def test_a_taken_port_is_said(tmp_path: Path) -> None:
         assert not second.running
 
 
-def test_a_directory_in_use_is_said(tmp_path: Path) -> None:
+def test_start_fails_if_data_directory_is_locked(tmp_path: Path) -> None:
     with EmbeddedMember(tmp_path / "new" / "data"):
         second = EmbeddedMember(tmp_path / "new" / "data")
         before = set(threading.enumerate())
@@ -69,13 +69,13 @@ def test_a_directory_in_use_is_said(tmp_path: Path) -> None:
         assert "member" not in [thread.name for thread in set(threading.enumerate()) - before]
 
 
-def test_a_start_that_fails_late_leaves_the_directory_free(tmp_path: Path) -> None:
+def test_failed_start_unlocks_data_directory(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="invalid auth options"):
         EmbeddedMember(tmp_path / "d", auth_token="jwt,pub-key=/nope,sign-method=RS256").start()
     EmbeddedMember(tmp_path / "d").start().stop()
 
 
-def test_a_start_that_takes_too_long_leaves_nothing_behind() -> None:
+def test_start_timeout_stops_member_and_its_threads() -> None:
     cluster = EmbeddedCluster()
     threads = set(threading.enumerate())
     try:
@@ -96,7 +96,7 @@ def listening(port: int) -> socket.socket:
     return found
 
 
-def test_a_cluster_goes_round_ports_that_were_taken_meanwhile() -> None:
+def test_cluster_picks_new_ports_if_chosen_ones_are_taken() -> None:
     cluster = EmbeddedCluster()
     taken = [listening(port) for port in (cluster.members[0].client_port, cluster.members[2].peer_port)]
     with cluster, cluster.client(timeout_s=20) as client:
@@ -107,7 +107,7 @@ def test_a_cluster_goes_round_ports_that_were_taken_meanwhile() -> None:
         each.close()
 
 
-def test_a_cluster_in_a_directory_of_ones_own(tmp_path: Path) -> None:
+def test_cluster_restarts_from_explicit_data_directory(tmp_path: Path) -> None:
     for number in range(2):
         with EmbeddedCluster(data_dir=tmp_path / "c") as cluster, cluster.client(timeout_s=20) as client:
             assert client.put("k", "v").header.revision == number + 2
@@ -116,7 +116,7 @@ def test_a_cluster_in_a_directory_of_ones_own(tmp_path: Path) -> None:
         EmbeddedCluster(5, data_dir=tmp_path / "c")
 
 
-def test_a_cluster_has_ports_in_a_row() -> None:
+def test_cluster_members_get_consecutive_ports() -> None:
     with pytest.raises(ValueError, match="overlap"):
         EmbeddedCluster(client_port=2379, peer_port=2380)
     cluster = EmbeddedCluster(client_port=2379, peer_port=3379)
@@ -125,7 +125,7 @@ def test_a_cluster_has_ports_in_a_row() -> None:
     cluster.close()
 
 
-def test_a_cluster_says_which_port_is_taken() -> None:
+def test_cluster_start_error_names_port_in_use() -> None:
     with EmbeddedMember() as other:
         cluster = EmbeddedCluster(client_port=other.client_port - 1)
         with pytest.raises(ListenError, match=f"{other.client_port}: bind: address already in use"):
@@ -134,7 +134,7 @@ def test_a_cluster_says_which_port_is_taken() -> None:
         cluster.close()
 
 
-def test_tls(tmp_path: Path) -> None:
+def test_embedded_members_support_auto_tls_and_mutual_tls(tmp_path: Path) -> None:
     with EmbeddedCluster(auto_tls=True, peer_auto_tls=True) as cluster, cluster.client(timeout_s=20) as client:
         client.put("k", "v")
         urls = {url[:8] for member in client.members() for url in (*member.clientURLs, *member.peerURLs)}
@@ -155,18 +155,18 @@ def put_megabytes(client: BlockingClient, count: int) -> None:
         client.put(str(number), b"x" * 1_000_000)
 
 
-def test_a_full_member_is_cleared() -> None:
+def test_clear_recovers_from_exceeded_quota() -> None:
     makers: list[type[EmbeddedMember] | type[EmbeddedCluster]] = [EmbeddedMember, EmbeddedCluster]
     for maker in makers:
         with maker(quota_backend_bytes=5 << 20) as etcd, etcd.client(timeout_s=20) as client:
             with pytest.raises(EtcdError, match="database space exceeded"):
-                put_megabytes(client, 1000)  # the size is that of the last commit
+                put_megabytes(client, 1000)  # far above the quota, because the database size is updated only on commit
             etcd.clear()
             put_megabytes(client, 2)
             assert client.alarms() == []
 
 
-def test_clear(etcd: EmbeddedMember) -> None:
+def test_clear_removes_keys_leases_and_auth_state(etcd: EmbeddedMember) -> None:
     with etcd.client() as client:
         client.put("k", "v", lease=client.lease_grant(1000).ID)
         client.user_add("root", "toor")
@@ -187,7 +187,7 @@ def test_clear(etcd: EmbeddedMember) -> None:
 
 
 @pytest.mark.oracle
-def test_real_etcdctl_speaks_to_it(etcd: EmbeddedMember, etcd_client: BlockingClient) -> None:
+def test_upstream_etcdctl_works_with_embedded_member(etcd: EmbeddedMember, etcd_client: BlockingClient) -> None:
     etcd_client.put("k", "v")
     done = subprocess.run(
         [upstream_binary("etcdctl"), f"--endpoints={etcd.endpoint}", "get", "k"],
@@ -198,7 +198,7 @@ def test_real_etcdctl_speaks_to_it(etcd: EmbeddedMember, etcd_client: BlockingCl
     assert done.stdout == "k\nv\n"
 
 
-def test_a_cluster(etcd_cluster: EmbeddedCluster) -> None:
+def test_embedded_cluster_survives_leader_stop(etcd_cluster: EmbeddedCluster) -> None:
     with etcd_cluster.client(timeout_s=20) as client:
         client.put("k", "v")
         assert len(client.members()) == 3

@@ -37,12 +37,14 @@ def settings(folder: Path, **keywords: object) -> MemberSettings:
         ("experimental_corrupt_check_time", "1s", SECOND, "server.corrupt_check_ns", SECOND),
     ],
 )
-def test_flags(tmp_path: Path, keyword: str, text: str, typed: object, field: str, found: object) -> None:
+def test_flag_keywords_accept_strings_and_typed_values(
+    tmp_path: Path, keyword: str, text: str, typed: object, field: str, found: object
+) -> None:
     for value in (text, typed):
         assert attrgetter(field)(settings(tmp_path, **{keyword: value})) == found
 
 
-def test_what_no_flag_says_is_a_field_of_the_typed_settings(tmp_path: Path) -> None:
+def test_settings_without_a_flag_can_be_passed_by_field_name(tmp_path: Path) -> None:
     tls = TlsInfo(trusted_ca_file="ca.pem")
     found = settings(tmp_path, client_tls=tls, purge_interval_ns=SECOND)
     assert (found.client_tls, found.server.purge_interval_ns) == (tls, SECOND)
@@ -62,23 +64,25 @@ def test_what_no_flag_says_is_a_field_of_the_typed_settings(tmp_path: Path) -> N
         ({"quota_bytes": 0}, "server.quota_bytes", 2 << 30),
     ],
 )
-def test_released_keywords(tmp_path: Path, keywords: dict[str, object], field: str, found: object) -> None:
+def test_legacy_keywords_map_to_current_settings(
+    tmp_path: Path, keywords: dict[str, object], field: str, found: object
+) -> None:
     assert attrgetter(field)(settings(tmp_path, **keywords)) == found
 
 
-def test_a_member_starts_with_released_keywords() -> None:
+def test_member_starts_with_legacy_keywords() -> None:
     with EmbeddedMember(heartbeat_ms=50, election_ms=200, skip_v2_check=True) as etcd, etcd.client() as client:
         assert client.put("k", "v").header.revision == 2
 
 
-def test_contradictory_released_keywords_are_refused(tmp_path: Path) -> None:
+def test_conflicting_or_invalid_legacy_keywords_are_refused(tmp_path: Path) -> None:
     with pytest.raises(TypeError, match="heartbeat_ms is an alias of heartbeat_interval"):
         settings(tmp_path, heartbeat_ms=10, heartbeat_interval=20)
     with pytest.raises(ValueError, match="heartbeat_ms=0 must be positive"):
         settings(tmp_path, heartbeat_ms=0)
 
 
-def test_what_cannot_be_is_refused(tmp_path: Path) -> None:
+def test_unknown_keywords_and_invalid_values_are_refused(tmp_path: Path) -> None:
     with pytest.raises(TypeError, match="no setting 'heart_rate'"):
         EmbeddedMember(tmp_path / "data", heart_rate=70)
     with pytest.raises(ValueError, match='invalid value "fast" for heartbeat_interval: parse error'):
@@ -87,7 +91,7 @@ def test_what_cannot_be_is_refused(tmp_path: Path) -> None:
         EmbeddedMember(tmp_path / "data", heartbeat_interval=500).start()
 
 
-def test_a_member_starts_with_them(tmp_path: Path) -> None:
+def test_member_starts_with_flag_keywords(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
     wanted = {"heartbeat_interval": 50, "election_timeout": "500", "auto_compaction_mode": "revision"}
     with EmbeddedMember(wal_dir=wal, auto_compaction_retention="5", **wanted) as etcd, etcd.client() as client:  # type: ignore[arg-type]

@@ -55,7 +55,7 @@ class Pair:
 
 
 class Authority:
-    """A certificate authority with a folder of its own."""
+    """A certificate authority (CA) that writes its files to `folder`."""
 
     def __init__(
         self,

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, paddin
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
 CURVES = {"p224": ec.SECP224R1, "p256": ec.SECP256R1, "p384": ec.SECP384R1, "p521": ec.SECP521R1, "k256": ec.SECP256K1}
-HASHES = {  # the hash, and the last arcs of its identifiers: with RSA, with ECDSA, and alone
+HASHES = {  # the hash class, and the OID suffixes for RSA signatures, ECDSA signatures and the hash itself
     "sha1": (hashes.SHA1, "5", "1", ""),
     "sha224": (hashes.SHA224, "14", "3.1", "4"),
     "sha256": (hashes.SHA256, "11", "3.2", "1"),
@@ -95,9 +95,9 @@ class Template:
     time_form: tuple[int, str] = (0x17, "%y%m%d%H%M%SZ")
     digest: str = "sha256"
     pss_salt: int | None = None
-    algorithm_parameters: bytes = b""  # of ECDSA, which should have none
-    issuer: bytes | None = None  # instead of the signer's subject
-    forged: bool = False  # signed with another key than the signer's
+    algorithm_parameters: bytes = b""  # parameters of the ECDSA signature algorithm, normally absent
+    issuer: bytes | None = None  # overrides the issuer name, which is normally the signer's subject
+    forged: bool = False  # if set, the certificate is signed with the wrong key
 
     @property
     def private(self):

@@ -1,4 +1,4 @@
-"""Good and bad certificate chains: each variation of a root, an intermediate and a leaf alone, and random pairs."""
+"""Valid and invalid certificate chains: variations of the root, intermediate and leaf, singly and in random pairs."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Pki:
         self.direct = False  # the root signs the leaf
 
     def sign(self) -> dict[str, bytes]:
-        """Return the certificates that `trusted` and `sent` can name."""
+        """Sign all certificates, and return them by the labels that `trusted` and `sent` use."""
         root, middle = self.root, self.middle
         no_identifier = {**root.extensions, "ski": None}
         foreign = replace(root, subject=name(f"foreign {self.number}"), key_label="foreign", serial=root.serial + 3)
@@ -116,7 +116,7 @@ Variation = tuple[str, bool, list[Change]]
 
 
 def _of_any_certificate(at: str) -> Iterator[Variation]:
-    root = at == "root"  # its own signature is not checked
+    root = at == "root"  # a root certificate's own signature is not checked
     signer = {"leaf": "middle"}.get(at, "root")
     for label, good, fields in [
         ("expired", False, {"days": (-9, -1)}),
@@ -156,7 +156,7 @@ def _of_any_certificate(at: str) -> Iterator[Variation]:
     yield f"{at}: SHA-1 with RSA", root, [rsa, on(at, digest="sha1")]
     yield f"{at}: forged with RSA", root, [rsa, on(at, forged=True)]
     yield f"{at}: forged with Ed25519", root, [on(signer, key_kind="ed25519"), on(at, forged=True)]
-    if not root:  # upstream does not start with these in its CA file
+    if not root:  # upstream etcd does not start if its CA file has such a malformed certificate
         for label, fields in [
             ("negative serial", {"serial": -5}),
             ("duplicate extension", {"one": extension("1.2.3.4", NULL), "two": extension("1.2.3.4", NULL)}),
@@ -260,7 +260,7 @@ def _of_paths() -> Iterator[Variation]:
     yield "the leaf has its intermediate's subject", True, [on("leaf", subject=lambda pki: pki.middle.subject)]
     yield "renewed CA", True, [direct, on("root", ski=identifier), on("leaf", aki=extension("2.5.29.35", old_serial))]
     yield "issuer in another encoding", False, [on("leaf", issuer=lambda pki: name(f"middle {pki.number}", 0x13))]
-    # A known difference: OpenSSL cannot decode such times in a handshake, so only a CA file may have them.
+    # A known difference: OpenSSL cannot decode times without seconds in a handshake, so only a CA file may have them.
     yield "root: times without seconds", True, [on("root", time_form=(0x17, "%y%m%d%H%MZ"))]
     yield "root: version 1", True, [on("root", version=1)]
     yield "middle: version 1", False, [on("middle", version=1)]
@@ -284,7 +284,7 @@ def _of_paths() -> Iterator[Variation]:
 def _of_clients() -> Iterator[Variation]:
     yield "leaf: version 1", True, [on("leaf", version=1)]
     yield "leaf: no names", True, [on("leaf", san=None)]
-    for at in ("leaf", "middle", "root"):  # only what the client sends is looked up
+    for at in ("leaf", "middle", "root"):  # only certificates that the client sends are checked against the CRL
         yield f"{at}: revoked", at == "root", [lambda pki, at=at: pki.revoked.append(getattr(pki, at).serial)]
 
 
@@ -321,7 +321,7 @@ def _of_servers() -> Iterator[Variation]:
 @dataclass
 class Case:
     label: str
-    good: bool | None  # None for a random pair, which only upstream judges
+    good: bool | None  # None for a random pair of variations, where upstream etcd's result is the expectation
     pki: Pki
     sent: list[bytes]
     trusted: list[bytes]
@@ -332,11 +332,11 @@ def cases(role: str) -> list[Case]:
     single = [each for at in ("leaf", "middle", "root") for each in _of_any_certificate(at)]
     single += [*_of_constraints("middle"), *_of_constraints("root"), *_of_policies(), *_of_paths()]
     single += _of_clients() if role == "client" else _of_servers()
-    # Pairs leave out malformed certificates, which a layout could put into the CA file.
+    # Random pairs exclude malformed certificates, because the other variation could put them into the CA file.
     sound = [each for each in single if each[1] and "without seconds" not in each[0]]
     faulty = [each for each in single if not each[1] and (each[0].startswith("root") or " [" in each[0])]
-    chance = random.Random(role)
-    pairs = [(chance.choice(sound), chance.choice(faulty if number % 4 else sound)) for number in range(RANDOM_PAIRS)]
+    rng = random.Random(role)
+    pairs = [(rng.choice(sound), rng.choice(faulty if number % 4 else sound)) for number in range(RANDOM_PAIRS)]
     made = []
     for label, good, changes in [*single, *[(f"{a[0]} + {b[0]}", None, a[2] + b[2]) for a, b in pairs]]:
         pki = Pki(len(made) + 1, role)

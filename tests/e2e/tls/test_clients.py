@@ -32,14 +32,14 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
 class Pki:
-    """An authority, a server's pair, and clients: one to trust, one from elsewhere."""
+    """A CA, a server certificate, a trusted client certificate, and a client certificate from another CA."""
 
     def __init__(self, folder: Path) -> None:
         self.authority = Authority(folder / "here")
-        self.stranger = Authority(folder / "elsewhere", "elsewhere")
+        self.other_ca = Authority(folder / "elsewhere", "elsewhere")
         self.server = self.authority.issue("server", "etcd")
         self.client = self.authority.issue("client", "someone", uses=("client",))
-        self.unknown = self.stranger.issue("unknown", "someone")
+        self.unknown = self.other_ca.issue("unknown", "someone")
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +49,7 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Pki:
 
 @pytest.fixture(scope="module")
 def both(pki: Pki) -> Iterator[list[TlsMember]]:
-    """Real etcd and ours, each wanting certificates, with metrics behind TLS too."""
+    """An upstream and a Quorate member that require client certificates and serve metrics over TLS."""
     members = []
     try:
         for kind in ("upstream", "quorate"):
@@ -68,14 +68,14 @@ def both(pki: Pki) -> Iterator[list[TlsMember]]:
             member.close()
 
 
-def curl(member: TlsMember, pki: Pki, *words: str, pair: Pair | None = None, port: int = 0) -> tuple[int, str]:
+def curl(member: TlsMember, pki: Pki, *args: str, pair: Pair | None = None, port: int = 0) -> tuple[int, str]:
     """Run curl; return its exit status and output."""
     pair = pair or pki.client
     tool = shutil.which("curl")
     assert tool
     done = subprocess.run(
         [tool, "-s", "--cacert", str(pki.authority.cert), "--cert", str(pair.cert), "--key", str(pair.key)]
-        + [*words, "--max-time", "10", f"https://127.0.0.1:{port or member.client_port}/health"],
+        + [*args, "--max-time", "10", f"https://127.0.0.1:{port or member.client_port}/health"],
         capture_output=True,
         text=True,
         check=False,
@@ -83,7 +83,7 @@ def curl(member: TlsMember, pki: Pki, *words: str, pair: Pair | None = None, por
     return done.returncode, done.stdout
 
 
-def test_curl(both: list[TlsMember], pki: Pki) -> None:
+def test_curl_over_tls_gets_same_results_as_from_upstream(both: list[TlsMember], pki: Pki) -> None:
     shown = ["-o", "/dev/null", "-w", "%{http_code} %{http_version} %{ssl_verify_result}"]
     found = []
     for member in both:
@@ -110,7 +110,7 @@ def test_curl(both: list[TlsMember], pki: Pki) -> None:
     assert found[1][6:] == [1, 0, True]
 
 
-def test_openssl(both: list[TlsMember], pki: Pki) -> None:
+def test_openssl_s_client_verifies_server_certificate(both: list[TlsMember], pki: Pki) -> None:
     tool = shutil.which("openssl")
     assert tool
     for member in both:
@@ -123,12 +123,12 @@ def test_openssl(both: list[TlsMember], pki: Pki) -> None:
             timeout=20,
             check=False,
         )
-        # Its input ends at once; whatever has come until then is shown.
+        # s_client exits at the end of its input, possibly before the response arrives.
         assert "verify error" not in done.stderr
         assert done.stdout.startswith("HTTP/1.1 200 OK") or done.stdout == "", done.stdout
 
 
-def test_grpcio(both: list[TlsMember], pki: Pki) -> None:
+def test_grpcio_is_served_only_with_client_certificate(both: list[TlsMember], pki: Pki) -> None:
     files = [path.read_bytes() for path in (pki.authority.cert, pki.client.key, pki.client.cert)]
     for member in both:
         with grpc.secure_channel(member.endpoint, grpc.ssl_channel_credentials(*files)) as channel:
@@ -141,10 +141,10 @@ def test_grpcio(both: list[TlsMember], pki: Pki) -> None:
             assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-def etcdctl_words(member: TlsMember, pki: Pki) -> list[list[str]]:
+def etcdctl_cases(member: TlsMember, pki: Pki) -> list[list[str]]:
     ca, cert, key = f"--cacert={pki.authority.cert}", f"--cert={pki.client.cert}", f"--key={pki.client.key}"
     limit = "--command-timeout=500ms"
-    other = f"--cacert={pki.stranger.cert}"
+    other = f"--cacert={pki.other_ca.cert}"
     return [
         [ca, cert, key, "put", "k", "v"],
         [ca, cert, key, f"--endpoints=https://{member.endpoint}", "get", "k"],
@@ -165,22 +165,22 @@ def etcdctl_words(member: TlsMember, pki: Pki) -> list[list[str]]:
     ]
 
 
-def run_ctl(command: list[str], member: TlsMember, words: list[str]) -> tuple[int, str, str]:
-    endpoint = [] if any(word.startswith("--endpoints") for word in words) else [f"--endpoints={member.endpoint}"]
-    done = run(*command, *endpoint, *words, timeout=30)
+def run_ctl(command: list[str], member: TlsMember, args: list[str]) -> tuple[int, str, str]:
+    endpoint = [] if any(word.startswith("--endpoints") for word in args) else [f"--endpoints={member.endpoint}"]
+    done = run(*command, *endpoint, *args, timeout=30)
     text = "\n".join(line for line in done.stderr.splitlines() if not line.startswith("{"))
-    out = done.stdout if "health" not in words else ""
+    out = done.stdout if "health" not in args else ""
     return done.returncode, out.replace(member.endpoint, "SERVER"), text.replace(member.endpoint, "SERVER")
 
 
-def test_both_etcdctl_against_both_servers(both: list[TlsMember], pki: Pki) -> None:
+def test_etcdctl_tls_flags_give_same_results_with_quorate_and_upstream(both: list[TlsMember], pki: Pki) -> None:
     upstream, quorate = both
     jobs = []
-    for of_real, of_ours in zip(etcdctl_words(upstream, pki), etcdctl_words(quorate, pki), strict=True):
-        jobs.append(([upstream_binary("etcdctl")], upstream, of_real))
-        jobs.append(([upstream_binary("etcdctl")], quorate, of_ours))
-        jobs.append((QUORATE_ETCDCTL, quorate, of_ours))
-    answers = [run_ctl(*job) for job in jobs[:3]]  # what the others get must have been put
+    for upstream_args, quorate_args in zip(etcdctl_cases(upstream, pki), etcdctl_cases(quorate, pki), strict=True):
+        jobs.append(([upstream_binary("etcdctl")], upstream, upstream_args))
+        jobs.append(([upstream_binary("etcdctl")], quorate, quorate_args))
+        jobs.append((QUORATE_ETCDCTL, quorate, quorate_args))
+    answers = [run_ctl(*job) for job in jobs[:3]]  # run the puts first, because the later commands read the key
     with ThreadPoolExecutor(3) as pool:
         answers += pool.map(lambda job: run_ctl(*job), jobs[3:])
     for at in range(0, len(jobs), 3):
@@ -188,7 +188,7 @@ def test_both_etcdctl_against_both_servers(both: list[TlsMember], pki: Pki) -> N
         assert answers[at + 2] == answers[at], jobs[at][2]
 
 
-def test_our_client(both: list[TlsMember], pki: Pki) -> None:
+def test_quorate_client_is_served_only_with_client_certificate(both: list[TlsMember], pki: Pki) -> None:
     options = TlsOptions(str(pki.authority.cert), str(pki.client.cert), str(pki.client.key))
     for member in both:
         with BlockingClient(member.endpoint, tls=options, timeout_s=10) as client:
@@ -197,12 +197,12 @@ def test_our_client(both: list[TlsMember], pki: Pki) -> None:
             assert found is not None
             assert found.value == b"v"
         without = TlsOptions(str(pki.authority.cert))
-        with BlockingClient(member.endpoint, tls=without, timeout_s=1) as nobody, pytest.raises(EtcdError):
-            nobody.get("client")
+        with BlockingClient(member.endpoint, tls=without, timeout_s=1) as unauthenticated, pytest.raises(EtcdError):
+            unauthenticated.get("client")
 
 
 def kubeadm(folder: Path) -> tuple[list[str], Pair, Authority]:
-    """RSA keys, CNs of kube, names and addresses of the host, one CA for servers, members and clients."""
+    """Create files as kubeadm does: RSA keys, the host's names and addresses as SANs, and a single CA."""
     authority = Authority(folder / "etcd", "etcd-ca", key="rsa")
     authority.cert.rename(authority.folder / "ca.crt")
     authority.cert = authority.folder / "ca.crt"
@@ -223,7 +223,7 @@ def kubeadm(folder: Path) -> tuple[list[str], Pair, Authority]:
 
 
 def cfssl(folder: Path) -> tuple[list[str], Pair, Authority]:
-    """EC P-256, an intermediate that signs, the chain in one file, both usages in a peer's certificate."""
+    """Create files as cfssl does: P-256 keys, an intermediate CA, and the chain in one file."""
     root = Authority(folder / "root", "root CA")
     middle = Authority(folder / "cfssl", "intermediate CA", parent=root)
     server = middle.issue("server", "example.org", chain=True, uses=("server",))
@@ -233,7 +233,7 @@ def cfssl(folder: Path) -> tuple[list[str], Pair, Authority]:
 
 
 def by_openssl(folder: Path) -> tuple[list[str], Pair, Authority]:
-    """What the openssl command makes: PKCS 8 keys, text before the PEM block, no usages at all."""
+    """Create files as openssl does: PKCS #8 keys, text before the PEM block, and no extended key usage."""
     authority = Authority(folder, "openssl-ca", key="rsa")
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=self", "-addext"]
@@ -259,7 +259,7 @@ def by_openssl(folder: Path) -> tuple[list[str], Pair, Authority]:
 
 
 @pytest.mark.parametrize("layout", [kubeadm, cfssl, by_openssl], ids=lambda each: each.__name__)
-def test_layouts(layout, tmp_path: Path) -> None:
+def test_certificate_files_from_kubeadm_cfssl_and_openssl_work(layout, tmp_path: Path) -> None:
     flags, client, authority = layout(tmp_path)
     for kind in ("upstream", "quorate"):
         with tls_member(kind, authority, flags, client) as member:
@@ -268,14 +268,14 @@ def test_layouts(layout, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("key", ["ec384", "ed25519"])
-def test_other_keys(key: str, tmp_path: Path) -> None:
+def test_server_works_with_p384_and_ed25519_keys(key: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair = authority.issue("server", key=key)
     with tls_member("quorate", authority, pair.flags()) as member:
         assert member.etcdctl("put", "a", "b").stdout == "OK\n"
 
 
-def test_a_unix_socket(pki: Pki, tmp_path: Path) -> None:
+def test_tls_works_over_unix_socket(pki: Pki, tmp_path: Path) -> None:
     path = tmp_path / "socket"
     member = TlsMember("quorate", pki.authority, [*pki.server.flags()])
     member.flags += [f"--listen-client-urls=unixs://{path},{member.url}", f"--advertise-client-urls={member.url}"]
@@ -291,27 +291,29 @@ def test_a_unix_socket(pki: Pki, tmp_path: Path) -> None:
         member.close()
 
 
-def test_http_on_a_port_of_its_own(pki: Pki) -> None:
+def test_separate_http_port_uses_tls_and_crl(pki: Pki) -> None:
     port = free_port()
     flags = [*pki.server.flags(), f"--trusted-ca-file={pki.authority.cert}"]
     crl = pki.authority.revoke([pki.authority.issue("gone").serial])
     member = TlsMember("quorate", pki.authority, [*flags, f"--client-crl-file={crl}"], client=pki.client)
     member.flags.append(f"--listen-client-http-urls=https://127.0.0.1:{port}")
-    gone = Pair(pki.authority.folder / "gone.pem", pki.authority.folder / "gone-key.pem", pki.client.certificate, None)
+    revoked = Pair(
+        pki.authority.folder / "gone.pem", pki.authority.folder / "gone-key.pem", pki.client.certificate, None
+    )
     try:
         member.start(wait=False)
         until(lambda: served(port, client_context(pki.authority, pki.client)), 30)
         assert json.loads(https_get(port, "/health", client_context(pki.authority, pki.client))[1])["health"] == "true"
         assert member.etcdctl("put", "a", "b").stdout == "OK\n"
         assert https_get(member.client_port, "/health", client_context(pki.authority, pki.client))[0] == 404
-        for each in (port, member.client_port):  # revocation holds on both
-            assert not served(each, client_context(pki.authority, gone))
+        for each in (port, member.client_port):  # the CRL applies to both ports
+            assert not served(each, client_context(pki.authority, revoked))
         assert len(member.log_lines("rejected connection on client endpoint")) == 2
     finally:
         member.close()
 
 
-def test_the_file_of_settings(pki: Pki, tmp_path: Path) -> None:
+def test_tls_settings_are_read_from_config_file(pki: Pki, tmp_path: Path) -> None:
     port, peer = free_port(), free_port()
     settings = {
         "name": "m1",

@@ -32,7 +32,9 @@ def client(authority: Authority) -> Pair:
 @pytest.mark.parametrize(
     "kinds", [["upstream", "quorate", "quorate"], ["quorate", "upstream", "upstream"]], ids="-".join
 )
-def test_a_mixed_cluster(kinds: list[str], authority: Authority, server: Pair, client: Pair) -> None:
+def test_mixed_cluster_replicates_and_adds_member_over_mutual_tls(
+    kinds: list[str], authority: Authority, server: Pair, client: Pair
+) -> None:
     with tls_cluster(kinds, authority, server, client, ["--snapshot-count=50"]) as cluster:
         cluster.leader()
         for number, member in enumerate(cluster.members):
@@ -40,12 +42,12 @@ def test_a_mixed_cluster(kinds: list[str], authority: Authority, server: Pair, c
         for member in cluster.members:
             assert cluster.ctl(member, "get", "k", "--prefix", "--print-value-only").split() == ["m1", "m2", "m3"]
         leader = cluster.leader()
-        for target in cluster.members:  # everybody leads once
+        for target in cluster.members:  # transfer leadership to each of the other members
             if target is not leader:
                 cluster.retry(cluster.leader(), "move-leader", cluster.id_of(target))
                 until(lambda: cluster.leader() is target)  # noqa: B023
                 cluster.retry(target, "put", "leader", target.name)
-        # A member that has been away gets a snapshot over TLS.
+        # A member that was stopped catches up over TLS.
         away = cluster.followers()[0]
         away.stop()
         cluster.leader()
@@ -60,7 +62,7 @@ def test_a_mixed_cluster(kinds: list[str], authority: Authority, server: Pair, c
             assert served(member.peer_port, client_context(authority, server))
 
 
-def test_members_that_trust_each_other_s_names_only(authority: Authority, client: Pair) -> None:
+def test_peer_cert_allowed_cn_rejects_other_names(authority: Authority, client: Pair) -> None:
     members = authority.issue("members", "member")
     flags = ["--peer-cert-allowed-cn=nobody,member"]
     with tls_cluster(["quorate", "upstream"], authority, members, client, []) as cluster:
@@ -76,8 +78,8 @@ def test_members_that_trust_each_other_s_names_only(authority: Authority, client
         assert line["error"] == "client certificate authentication failed"
 
 
-def test_a_pair_of_its_own_for_where_we_dial(authority: Authority, client: Pair) -> None:
-    # A certificate for servers alone is no good where clients' are asked for.
+def test_outgoing_peer_connections_use_peer_client_certificate(authority: Authority, client: Pair) -> None:
+    # The server-only certificate would be rejected if a member presented it as a client certificate.
     serving, dialing = authority.issue("serving", uses=("server",)), authority.issue("dialing", uses=("client",))
     own = [f"--peer-client-cert-file={dialing.cert}", f"--peer-client-key-file={dialing.key}"]
     with tls_cluster(["quorate", "quorate"], authority, serving, client, own) as cluster:
@@ -87,7 +89,7 @@ def test_a_pair_of_its_own_for_where_we_dial(authority: Authority, client: Pair)
         cluster.agree()
 
 
-def test_auto_tls_among_members(authority: Authority) -> None:
+def test_peer_auto_tls_works_in_mixed_cluster(authority: Authority) -> None:
     first, second = (
         TlsMember(kind, authority, ["--peer-auto-tls"], f"m{at}", peers=True)
         for at, kind in enumerate(("upstream", "quorate"))
@@ -107,8 +109,8 @@ def test_auto_tls_among_members(authority: Authority) -> None:
             member.close()
 
 
-def test_a_member_that_is_not_who_its_url_says_is_not_trusted(authority: Authority, client: Pair) -> None:
-    """A certificate for another host: no link comes up, and the log says why."""
+def test_peer_with_certificate_for_another_host_is_rejected(authority: Authority, client: Pair) -> None:
+    """Both members log why the connection failed."""
     good, elsewhere = authority.issue("good"), authority.issue("elsewhere", hosts=["10.9.9.9"])
     with_tls = [
         f"--peer-trusted-ca-file={authority.cert}",
@@ -127,20 +129,20 @@ def test_a_member_that_is_not_who_its_url_says_is_not_trusted(authority: Authori
             (one, "x509: certificate is valid for 10.9.9.9, not 127.0.0.1"),
             (two, "remote error: tls: bad certificate"),
         ):
-            until(says(member, problem), 30)
+            until(has_rejected(member, problem), 30)
     finally:
         for member in both:
             member.close()
 
 
-def says(member: TlsMember, problem: str) -> Callable[[], bool]:
-    """Return what tells whether a member has turned somebody away for this."""
+def has_rejected(member: TlsMember, problem: str) -> Callable[[], bool]:
+    """Return a condition that is true once the member has logged a rejected peer connection with this error."""
     return lambda: problem in [line["error"] for line in member.log_lines("rejected connection on peer endpoint")]
 
 
-def test_members_addresses_as_real_etcd_checks_them(authority: Authority, server: Pair) -> None:
+def test_peer_address_is_checked_against_san_like_upstream(authority: Authority, server: Pair) -> None:
     flags = [*server.flags("peer-"), f"--peer-trusted-ca-file={authority.cert}", *server.flags()]
-    said: dict[str, list[str]] = {}
+    logged: dict[str, list[str]] = {}
     members = [TlsMember(kind, authority, flags, peers=True) for kind in ("upstream", "quorate")]
     contexts = [
         client_context(authority, authority.issue(f"at{number}", hosts=hosts))
@@ -152,10 +154,10 @@ def test_members_addresses_as_real_etcd_checks_them(authority: Authority, server
             answers = [served(member.peer_port, context) for context in contexts]
             assert answers == [problem == "" for _, problem in ADDRESSES]
             lines = until(lambda: found if len(found := member.log_lines("rejected")) == answers.count(False) else [])  # noqa: B023
-            # What a name server says is left out: it is not the same twice.
-            said[member.kind] = [(line["error"] + " (").partition(" (")[0] for line in lines]
-            said[member.kind] += [str((line["ip-addresses"], line["dns-names"])) for line in lines]
+            # Strip the DNS error in parentheses, because it varies between runs.
+            logged[member.kind] = [(line["error"] + " (").partition(" (")[0] for line in lines]
+            logged[member.kind] += [str((line["ip-addresses"], line["dns-names"])) for line in lines]
     finally:
         for member in members:
             member.close()
-    assert said["quorate"] == said["upstream"]
+    assert logged["quorate"] == logged["upstream"]

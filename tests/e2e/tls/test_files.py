@@ -1,4 +1,4 @@
-"""Certificate files as people save them, and files that change while a member runs."""
+"""Formatting variants of certificate files, and files that change while a member runs."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from quorate.tls.pem import revoked_serials
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.forge import pem
 from tests.e2e.tls.matrix import Pki, san
-from tests.e2e.tls.test_gate import Resuming, info
+from tests.e2e.tls.test_gate import ResumingClient, info
 from tests.e2e.tls.world import client_context, embedded, https_get, lines_of, raw, served, tls_member
 
 FORMS = {
@@ -67,7 +67,7 @@ def test_pem_forms_work_in_member_and_client(form: str, authority: Authority, tm
 @pytest.mark.oracle
 @pytest.mark.process
 @pytest.mark.parametrize("kind", ["3.7", "quorate"])
-def test_a_disabled_ca_is_not_trusted(kind: str, authority: Authority, tmp_path: Path) -> None:
+def test_commented_out_or_malformed_ca_is_not_trusted(kind: str, authority: Authority, tmp_path: Path) -> None:
     edits = [
         lambda text: re.sub(rb"(?m)^(?=.)", b"# ", text),
         lambda text: re.sub(rb"(?m)^(?=.)", b"  ", text),
@@ -92,7 +92,7 @@ def test_a_disabled_ca_is_not_trusted(kind: str, authority: Authority, tmp_path:
         assert connection.get_client_ca_list(as_cryptography=True) == [authority.name]
 
 
-def test_a_pair_that_openssl_finds_weak_is_presented(tmp_path: Path) -> None:
+def test_certificate_below_openssl_security_level_can_be_used(tmp_path: Path) -> None:
     pki = Pki(1, "client")
     pki.leaf.key_kind = "rsa1024"
     pki.leaf.extensions.update(usages=None, san=san("IP:127.0.0.1"))
@@ -107,7 +107,7 @@ def test_a_pair_that_openssl_finds_weak_is_presented(tmp_path: Path) -> None:
         assert served(member.client_port, ClientContext(files, NullLog()).blocking())
 
 
-def test_files_may_be_pipes(authority: Authority, tmp_path: Path) -> None:
+def test_certificate_files_can_be_pipes(authority: Authority, tmp_path: Path) -> None:
     pair = authority.issue("both")
     ends = []
     for path in (authority.cert, pair.cert, pair.key):
@@ -133,7 +133,7 @@ def test_files_load_without_dev_fd(authority: Authority, tmp_path: Path, monkeyp
 
 
 @pytest.mark.parametrize("form", [Encoding.DER, Encoding.PEM])
-def test_every_crl_in_a_file_counts(form: Encoding, authority: Authority) -> None:
+def test_all_crls_in_one_file_are_applied(form: Encoding, authority: Authority) -> None:
     first, second = (authority.revoke([serial], form).read_bytes() for serial in (7, 8))
     assert revoked_serials(first + second) == revoked_serials(first + b"\n" + second + b"\n") == {7, 8}
     for size in range(25, len(second) - 1):
@@ -141,14 +141,14 @@ def test_every_crl_in_a_file_counts(form: Encoding, authority: Authority) -> Non
             revoked_serials(first + second[:size])
 
 
-def test_crls_as_people_edit_them(authority: Authority) -> None:
+def test_crl_file_may_have_commented_indented_or_joined_blocks(authority: Authority) -> None:
     first, second = (authority.revoke([serial], Encoding.PEM).read_bytes() for serial in (7, 8))
     assert revoked_serials(re.sub(rb"(?m)^", b"# ", first) + b"\n" + second) == {8}
     assert revoked_serials(re.sub(rb"(?m)^", b"  ", first) + second) == {7, 8}
     assert revoked_serials(first.rstrip() + second) == {7, 8}
 
 
-def test_a_block_that_was_skipped_at_the_start_does_not_prevent_a_reload(authority: Authority, tmp_path: Path) -> None:
+def test_pem_block_skipped_at_startup_does_not_prevent_ca_reload(authority: Authority, tmp_path: Path) -> None:
     new = Authority(tmp_path / "new", "new")
     skipped = new.cert.read_bytes().replace(b"-----END", b"#-----END")
     authority.cert.write_bytes(skipped + authority.cert.read_bytes())
@@ -157,7 +157,7 @@ def test_a_block_that_was_skipped_at_the_start_does_not_prevent_a_reload(authori
     assert trusted.current().subjects() == [new.name.public_bytes()]
 
 
-def test_a_damaged_crl_is_not_skipped(authority: Authority) -> None:
+def test_malformed_crl_is_an_error(authority: Authority) -> None:
     der, text = (authority.revoke([7], form).read_bytes() for form in (Encoding.DER, Encoding.PEM))
     for content in (b"", authority.cert.read_bytes(), text + text.replace(b"\nM", b"\n-M", 1), der + text, text + der):
         with pytest.raises(TlsError, match="malformed crl"):
@@ -178,12 +178,12 @@ def test_the_ca_file_is_reloaded(authority: Authority, tmp_path: Path) -> None:
         assert accepted() == [True, False]
         authority.cert.write_bytes(old_text + new_text)
         assert accepted() == [True, True]
-        resuming = Resuming(member.client_port, resuming_context)
-        assert [resuming.ask()[0] for _ in range(2)] == [False, True]
+        resuming = ResumingClient(member.client_port, resuming_context)
+        assert [resuming.request()[0] for _ in range(2)] == [False, True]
         authority.cert.write_bytes(re.sub(rb"(?m)^(?=.)", b"# ", old_text) + new_text)
         assert accepted() == [False, True]
         with pytest.raises(ssl.SSLError, match="UNKNOWN_CA"):
-            resuming.ask()
+            resuming.request()
         for damaged in (b"", old_text + new_text[:100]):
             authority.cert.write_bytes(damaged)
             assert accepted() == [False, True]
@@ -193,7 +193,7 @@ def test_the_ca_file_is_reloaded(authority: Authority, tmp_path: Path) -> None:
         assert len(lines_of(member.log_path, "still using the previous CAs")) == 3
 
 
-def test_a_dialing_member_reloads_the_ca_file(authority: Authority, tmp_path: Path) -> None:
+def test_ca_file_is_reloaded_for_outgoing_connections(authority: Authority, tmp_path: Path) -> None:
     new = Authority(tmp_path / "new", "new")
     dialing = ClientContext(TlsInfo(trusted_ca_file=str(authority.cert)), NullLog())
     with embedded(tmp_path, TlsInfo(*map(str, ((pair := new.issue("server")).cert, pair.key)))) as member:
@@ -204,7 +204,7 @@ def test_a_dialing_member_reloads_the_ca_file(authority: Authority, tmp_path: Pa
 
 
 @pytest.mark.parametrize("running", [False, True])
-def test_an_expired_automatic_certificate_is_renewed(running: bool, authority: Authority, tmp_path: Path) -> None:
+def test_expired_auto_tls_certificate_is_renewed(running: bool, authority: Authority, tmp_path: Path) -> None:
     made = self_signed(OsDisk(), NullLog(), str(tmp_path / "auto"), parse_urls(["https://127.0.0.1:1"]), 1)
     context = ServerContext(made, NullLog()) if running else None
     expired = authority.issue("expired", valid=timedelta(days=-1))

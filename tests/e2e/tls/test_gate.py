@@ -45,12 +45,12 @@ def only(lines: list[dict[str, Any]]) -> tuple[str, str, str]:
 
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated")
-def test_who_may_come_in(authority: Authority, tmp_path: Path) -> None:
-    stranger = Authority(tmp_path / "other", "other")
+def test_invalid_tls_clients_are_rejected_and_reason_is_logged(authority: Authority, tmp_path: Path) -> None:
+    other_ca = Authority(tmp_path / "other", "other")
     server, good = authority.issue("server"), authority.issue("good", "someone")
     bad = [
         (None, "tls: client didn't provide a certificate"),
-        (stranger.issue("x"), "tls: failed to verify certificate: x509: certificate signed by unknown authority"),
+        (other_ca.issue("x"), "tls: failed to verify certificate: x509: certificate signed by unknown authority"),
         (
             old := authority.issue("old", valid=timedelta(days=-1)),
             "tls: failed to verify certificate: x509: certificate has expired or is not yet valid: "
@@ -70,7 +70,7 @@ def test_who_may_come_in(authority: Authority, tmp_path: Path) -> None:
             error = re.sub(r"current time \S+", "current time NOW", line["error"])
             assert (line["level"], line["msg"], error, line["server-name"]) == ("warn", CLIENTS, text, "")
         with pytest.raises(ssl.SSLError):
-            https_get(member.client_port, "/version", client_context(stranger, good), "localhost")
+            https_get(member.client_port, "/version", client_context(other_ca, good), "localhost")
         line = member.rejected(5)[-1]
         assert line["error"] == "remote error: tls: unknown certificate authority"
         assert line["server-name"] == "localhost"
@@ -90,7 +90,7 @@ def test_who_may_come_in(authority: Authority, tmp_path: Path) -> None:
         assert served(member.client_port, context)
 
 
-def test_each_version_and_its_limits(authority: Authority, tmp_path: Path) -> None:
+def test_min_and_max_tls_versions_are_enforced(authority: Authority, tmp_path: Path) -> None:
     server = authority.issue("server")
     both = (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
     for lowest, highest, expected in (("TLS1.2", "", both), ("TLS1.3", "", both[1:]), ("TLS1.2", "TLS1.2", both[:1])):
@@ -103,7 +103,7 @@ def test_each_version_and_its_limits(authority: Authority, tmp_path: Path) -> No
                 assert served(member.client_port, context) is (version in expected)
 
 
-def test_cipher_suites(authority: Authority, tmp_path: Path) -> None:
+def test_only_configured_cipher_suites_are_accepted(authority: Authority, tmp_path: Path) -> None:
     server = authority.issue("server")
     wanted = ["TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"]
     with embedded(tmp_path, info(server, cipher_suites=wanted, max_version="TLS1.2")) as member:
@@ -115,7 +115,7 @@ def test_cipher_suites(authority: Authority, tmp_path: Path) -> None:
         assert only(member.rejected())[2] == "tls: no cipher suite supported by both client and server"
 
 
-def test_protocols(authority: Authority, tmp_path: Path) -> None:
+def test_alpn_prefers_h2_and_falls_back_to_http1(authority: Authority, tmp_path: Path) -> None:
     server = authority.issue("server")
     with embedded(tmp_path, info(server)) as member:
         for offered, chosen in ((("h2", "http/1.1"), "h2"), (("http/1.1",), "http/1.1"), ((), None), (("x",), None)):
@@ -128,7 +128,7 @@ def test_protocols(authority: Authority, tmp_path: Path) -> None:
                     assert sock.recv(1000).startswith(b"HTTP/1.1 200 OK\r\n")
 
 
-def test_a_certificate_may_be_replaced(authority: Authority, tmp_path: Path) -> None:
+def test_replaced_server_certificate_is_used_without_restart(authority: Authority, tmp_path: Path) -> None:
     first, second = authority.issue("first", serial=1001), authority.issue("second", serial=1002)
     cert, key = tmp_path / "c.pem", tmp_path / "k.pem"
 
@@ -165,7 +165,7 @@ def test_a_certificate_may_be_replaced(authority: Authority, tmp_path: Path) -> 
         open_one.close()
 
 
-def test_an_expired_certificate_of_the_server_is_warned_of(authority: Authority, tmp_path: Path) -> None:
+def test_expired_server_certificate_logs_one_warning(authority: Authority, tmp_path: Path) -> None:
     old, new = authority.issue("old", valid=timedelta(days=-1)), authority.issue("new")
     cert, key = Path(shutil.copy(old.cert, tmp_path / "c.pem")), Path(shutil.copy(old.key, tmp_path / "k.pem"))
     with embedded(tmp_path, TlsInfo(str(cert), str(key))) as member:
@@ -180,7 +180,7 @@ def test_an_expired_certificate_of_the_server_is_warned_of(authority: Authority,
 
 
 @pytest.mark.parametrize("form", ["DER", "PEM"])
-def test_revoked_certificates(form: str, authority: Authority, tmp_path: Path) -> None:
+def test_clients_are_rejected_if_revoked_or_crl_is_unreadable(form: str, authority: Authority, tmp_path: Path) -> None:
     server = authority.issue("server")
     one, two = authority.issue("one", "one", serial=0x0102), authority.issue("two", "two")
     crl = authority.revoke([], getattr(Encoding, form))
@@ -199,7 +199,7 @@ def test_revoked_certificates(form: str, authority: Authority, tmp_path: Path) -
         assert member.rejected(4)[-1]["error"] == f"open {crl}: no such file or directory"
 
 
-def test_a_revoked_certificate_in_the_middle(authority: Authority, tmp_path: Path) -> None:
+def test_client_with_revoked_intermediate_ca_is_rejected(authority: Authority, tmp_path: Path) -> None:
     middle = Authority(tmp_path / "middle", "middle", parent=authority)
     client = middle.issue("client", chain=True)
     crl = authority.revoke([middle.certificate.serial_number])
@@ -208,7 +208,7 @@ def test_a_revoked_certificate_in_the_middle(authority: Authority, tmp_path: Pat
         assert "revoked" in only(member.rejected())[2]
 
 
-def test_an_authority_in_the_middle_is_trusted_by_itself(authority: Authority, tmp_path: Path) -> None:
+def test_intermediate_ca_can_be_trusted_without_its_root(authority: Authority, tmp_path: Path) -> None:
     middle = Authority(tmp_path / "middle", "middle", parent=authority)
     server, inside, outside = authority.issue("server"), middle.issue("inside"), authority.issue("outside")
     with embedded(tmp_path, info(server, middle)) as member:
@@ -216,7 +216,7 @@ def test_an_authority_in_the_middle_is_trusted_by_itself(authority: Authority, t
         assert not served(member.client_port, client_context(authority, outside))
 
 
-def test_allowed_names_of_clients(authority: Authority, tmp_path: Path) -> None:
+def test_client_certificate_must_match_allowed_hostname(authority: Authority, tmp_path: Path) -> None:
     server = authority.issue("server")
     allowed = info(server, authority, allowed_hostnames=["a.example.org", "10.0.0.1"])
     with embedded(tmp_path, allowed) as member:
@@ -226,7 +226,7 @@ def test_allowed_names_of_clients(authority: Authority, tmp_path: Path) -> None:
         assert only(member.rejected()) == ("warn", CLIENTS, "client certificate authentication failed")
 
 
-def test_allowed_names_of_members(authority: Authority, tmp_path: Path) -> None:
+def test_peer_certificate_must_match_allowed_cn(authority: Authority, tmp_path: Path) -> None:
     server = authority.issue("server", "m")
     with embedded(tmp_path, None, info(server, authority, allowed_cns=["m", "n"])) as member:
         for name, good in (("n", True), ("N", False), ("", False)):
@@ -246,7 +246,7 @@ ADDRESSES: list[tuple[list[str], str]] = [
 ]
 
 
-def test_certificates_must_name_the_address_they_come_from(authority: Authority, tmp_path: Path) -> None:
+def test_peer_and_metrics_ports_check_source_address_against_san(authority: Authority, tmp_path: Path) -> None:
     server = authority.issue("server")
     with embedded(tmp_path, info(server, authority), info(server, authority)) as member:
         count = 0
@@ -263,13 +263,13 @@ def test_certificates_must_name_the_address_they_come_from(authority: Authority,
                     assert line["dns-names"] == [host for host in hosts if not host[0].isdigit()]
 
 
-def test_addresses_need_not_match_when_told_so(authority: Authority, tmp_path: Path) -> None:
+def test_skip_client_san_verification_accepts_any_source_address(authority: Authority, tmp_path: Path) -> None:
     server, odd = authority.issue("server"), authority.issue("odd", hosts=["10.9.9.9"])
     with embedded(tmp_path, None, info(server, authority, skip_client_san_verify=True)) as member:
         assert served(member.peer_port, client_context(authority, odd))
 
 
-def test_bytes_that_come_during_the_look_up_are_kept(
+def test_request_sent_during_reverse_dns_lookup_is_served(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def slow(host: str) -> tuple[str, list[str], list[str]]:
@@ -282,9 +282,7 @@ def test_bytes_that_come_during_the_look_up_are_kept(
         assert https_get(member.peer_port, "/version", client_context(authority, client))[0] == 200
 
 
-def test_unfinished_handshakes_are_cut_off(
-    authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unfinished_handshakes_time_out(authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pipe, "HANDSHAKE_S", 0.3)
     with embedded(tmp_path, info(authority.issue("server"))) as member:
         half = ssl.MemoryBIO()
@@ -303,7 +301,7 @@ def test_unfinished_handshakes_are_cut_off(
         assert served(member.client_port, client_context(authority))
 
 
-def test_large_bodies_both_ways(authority: Authority, tmp_path: Path) -> None:
+def test_large_requests_and_responses_pass_over_tls(authority: Authority, tmp_path: Path) -> None:
     from quorate.client import BlockingClient, TlsOptions
 
     with embedded(tmp_path, info(authority.issue("server"))) as member:
@@ -316,18 +314,18 @@ def test_large_bodies_both_ways(authority: Authority, tmp_path: Path) -> None:
     assert "handler failed" not in member.log_path.read_text()
 
 
-def test_ends(authority: Authority, tmp_path: Path) -> None:
+def test_connection_closes_cleanly_on_close_notify_eof_or_bad_record(authority: Authority, tmp_path: Path) -> None:
     with embedded(tmp_path, info(authority.issue("server"))) as member:
         context = client_context(authority)
         sock = context.wrap_socket(raw(member.client_port), server_hostname="localhost")
         sock.sendall(b"GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         data = b""
-        while chunk := sock.recv(1000):  # a proper goodbye, not a reset
+        while chunk := sock.recv(1000):  # the server must close the connection cleanly, without a reset
             data += chunk
         assert data.endswith(b"}")
         sock.close()
         sock = context.wrap_socket(raw(member.client_port), server_hostname="localhost")
-        plain = sock.unwrap()  # our goodbye is answered
+        plain = sock.unwrap()  # returns once the server has answered the client's close_notify
         plain.settimeout(5)
         assert plain.recv(10) == b""
         plain.close()
@@ -337,7 +335,7 @@ def test_ends(authority: Authority, tmp_path: Path) -> None:
         sock.close()
         junk = raw(member.client_port)
         sock = context.wrap_socket(junk.dup(), server_hostname="localhost")
-        junk.sendall(b"\x17\x03\x03\x00\x20" + b"x" * 32)  # a record that no key made
+        junk.sendall(b"\x17\x03\x03\x00\x20" + b"x" * 32)  # a TLS record that cannot be decrypted
         junk.settimeout(5)
         while True:
             try:
@@ -352,8 +350,8 @@ def test_ends(authority: Authority, tmp_path: Path) -> None:
         until(lambda: not group.sockets)
 
 
-class Resuming:
-    """A client of TLS 1.2 that takes its session up again."""
+class ResumingClient:
+    """A TLS 1.2 client that tries to resume its first session on each connection."""
 
     def __init__(self, port: int, context: ssl.SSLContext) -> None:
         context.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -361,8 +359,8 @@ class Resuming:
         self.context = context
         self.session: ssl.SSLSession | None = None
 
-    def ask(self) -> tuple[bool, bytes]:
-        """Tell whether the session went on, and what was answered."""
+    def request(self) -> tuple[bool, bytes]:
+        """Send a request on a new connection. Return whether the session was resumed, and the HTTP status line."""
         with self.context.wrap_socket(raw(self.port), server_hostname="localhost", session=self.session) as sock:
             self.session = self.session or sock.session
             reused = bool(sock.session_reused)
@@ -373,37 +371,37 @@ class Resuming:
                 return reused, b""
 
 
-def test_sessions_do_not_outlive_the_files(authority: Authority, tmp_path: Path) -> None:
-    """A session may be taken up again until the certificate is replaced, and takes no memory of ours."""
+def test_session_is_not_resumed_after_server_certificate_changes(authority: Authority, tmp_path: Path) -> None:
+    """Resumption uses session tickets, so the server needs no session cache."""
     server = authority.issue("server")
     with embedded(tmp_path, info(server, authority)) as member:
-        client = Resuming(member.client_port, client_context(authority, authority.issue("client")))
-        assert [client.ask(), client.ask()] == [(False, b"HTTP/1.1 200"), (True, b"HTTP/1.1 200")]
+        client = ResumingClient(member.client_port, client_context(authority, authority.issue("client")))
+        assert [client.request(), client.request()] == [(False, b"HTTP/1.1 200"), (True, b"HTTP/1.1 200")]
         other = authority.issue("other")
         server.cert.write_bytes(other.cert.read_bytes())
         server.key.write_bytes(other.key.read_bytes())
-        assert client.ask() == (False, b"HTTP/1.1 200")
+        assert client.request() == (False, b"HTTP/1.1 200")
         engine = member.thread.member.listeners.clients[0].listener.gate.context.engine()  # type: ignore[union-attr]
         assert engine.context.get_session_cache_mode() == SSL.SESS_CACHE_OFF
 
 
-def test_a_session_does_not_outlive_what_it_was_begun_with(authority: Authority, tmp_path: Path) -> None:
-    """Whoever is revoked, the client or an authority between it and ours, is looked for again in each session."""
+def test_resumed_session_is_rejected_after_revocation(authority: Authority, tmp_path: Path) -> None:
+    """The CRL is checked again on resumption, for the client certificate and for its intermediate CA."""
     middle = Authority(tmp_path / "middle", "middle", parent=authority)
     clients = [authority.issue("client", serial=77), middle.issue("other", chain=True)]
     crl = authority.revoke([])
     with embedded(tmp_path, info(authority.issue("server"), authority, crl_file=str(crl))) as member:
-        ends = [Resuming(member.client_port, client_context(authority, client)) for client in clients]
+        ends = [ResumingClient(member.client_port, client_context(authority, client)) for client in clients]
         for end in ends:
-            assert [end.ask(), end.ask()] == [(False, b"HTTP/1.1 200"), (True, b"HTTP/1.1 200")]
+            assert [end.request(), end.request()] == [(False, b"HTTP/1.1 200"), (True, b"HTTP/1.1 200")]
         authority.revoke([77, middle.certificate.serial_number])
-        assert [end.ask()[1] for end in ends] == [b"", b""]
+        assert [end.request()[1] for end in ends] == [b"", b""]
         assert len(member.rejected(2)) == 2
 
 
 @pytest.mark.filterwarnings("error")
-def test_junk_that_looks_like_a_handshake(authority: Authority, tmp_path: Path) -> None:
-    chance = random.Random(7)
+def test_fuzzed_handshakes_cause_no_crash_or_leak(authority: Authority, tmp_path: Path) -> None:
+    rng = random.Random(7)
     context = client_context(authority)
     greeting = ssl.MemoryBIO()
     with pytest.raises(ssl.SSLWantReadError):
@@ -415,11 +413,11 @@ def test_junk_that_looks_like_a_handshake(authority: Authority, tmp_path: Path) 
         for number in range(300):
             if number % 2:
                 data = bytearray(hello)
-                for _ in range(chance.randint(1, 8)):
-                    data[chance.randrange(1, len(data))] = chance.randrange(256)
-                data = data[: chance.randint(1, len(data))] if number % 3 == 0 else data
+                for _ in range(rng.randint(1, 8)):
+                    data[rng.randrange(1, len(data))] = rng.randrange(256)
+                data = data[: rng.randint(1, len(data))] if number % 3 == 0 else data
             else:
-                data = bytearray(b"\x16\x03" + chance.randbytes(chance.randint(0, 400)))
+                data = bytearray(b"\x16\x03" + rng.randbytes(rng.randint(0, 400)))
             with raw((member.client_port, member.peer_port)[number % 4 < 2]) as sock:
                 sock.sendall(data)
                 sock.shutdown(socket.SHUT_WR)

@@ -55,7 +55,7 @@ def ca_file(folder: Path, trusted: list[bytes]) -> Path:
 
 
 def check_upstream(made: list[Case], upstream: list[str]) -> None:
-    """Check that the matrix is what it claims to be."""
+    """Check that upstream etcd gives each case's expected result, and that enough cases are accepted and rejected."""
     results = [(case, result == ACCEPTED) for case, result in zip(made, upstream, strict=True)]
     assert [case.label for case, good in results if case.good not in (None, good)] == []
     rejected = sum(not good for _, good in results)
@@ -72,7 +72,7 @@ def check_same(made: list[Case], upstream: list[str], quorate: list[str]) -> Non
     assert not differences, "\n".join(differences)
 
 
-def ask(port: int, context: ssl.SSLContext) -> str:
+def request(port: int, context: ssl.SSLContext) -> str:
     """Return ACCEPTED, the server's alert, or "closed"."""
     try:
         with context.wrap_socket(raw(port)) as sock:
@@ -83,8 +83,8 @@ def ask(port: int, context: ssl.SSLContext) -> str:
         return go_error_text(error) if "alert" in str(error) else "closed"
 
 
-def test_client_certificates(tmp_path: Path) -> None:
-    """Members decide alike and send the same alerts, in both TLS versions."""
+def test_client_certificates_are_verified_like_upstream(tmp_path: Path) -> None:
+    """Quorate and upstream etcd accept the same chains and send the same alerts, in TLS 1.2 and 1.3."""
     made, contexts = map(list, zip(*presentable("client", tmp_path), strict=True))
     authority = Authority(tmp_path)
     admin = authority.issue("admin")
@@ -99,9 +99,9 @@ def test_client_certificates(tmp_path: Path) -> None:
         for version in (ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2):
             for context in contexts:
                 context.maximum_version = version
-            expected = [ask(upstream.client_port, context) for context in contexts]
+            expected = [request(upstream.client_port, context) for context in contexts]
             check_upstream(made, expected)
-            check_same(made, expected, [ask(quorate.client_port, context) for context in contexts])
+            check_same(made, expected, [request(quorate.client_port, context) for context in contexts])
 
 
 class Servers:
@@ -191,8 +191,8 @@ def dial_as_member(context: ClientContext, host: str, peer: Peer) -> None:
     context.verify(session, host)
 
 
-def test_server_certificates(tmp_path: Path) -> None:
-    """The client library, the commands and a dialing member decide as upstream's etcdctl does."""
+def test_server_certificates_are_verified_like_upstream(tmp_path: Path) -> None:
+    """The client library and outgoing peer connections accept the same chains as upstream's etcdctl."""
     pairs = presentable("server", tmp_path)
     made = [case for case, _ in pairs]
     trusted = ca_file(tmp_path, [each for case in made for each in case.trusted])

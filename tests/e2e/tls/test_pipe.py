@@ -19,7 +19,7 @@ from tests.e2e.tls.certs import Authority
 
 
 class Socket:
-    """The transport below: keeps what the pipe writes."""
+    """A fake TCP transport that records what the TLS layer writes."""
 
     def __init__(self) -> None:
         self.written = b""
@@ -45,28 +45,28 @@ class Socket:
         self.on_reading()
 
 
-class Link(asyncio.Protocol):
-    """The protocol above."""
+class Application(asyncio.Protocol):
+    """A fake application protocol that records the decrypted data."""
 
     def __init__(self) -> None:
         self.pieces: list[bytes] = []
         self.pipe: Any = None
-        self.full = 0  # it stops reading with each so many pieces
+        self.pause_every = 0  # if nonzero, pause reading each time this many chunks have arrived
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.pipe = transport
 
     def data_received(self, data: bytes) -> None:
         self.pieces.append(data)
-        if self.full and len(self.pieces) % self.full == 0:
+        if self.pause_every and len(self.pieces) % self.pause_every == 0:
             self.pipe.pause_reading()
 
     def eof_received(self) -> None:
         self.pieces.append(b"")
 
 
-class World:
-    """An open connection of ours to a server that has sent so many session tickets: records that bring no data."""
+class TlsConnection:
+    """Quorate's TLS connection to an in-memory server that sends `tickets` session tickets (records without data)."""
 
     def __init__(self, aio: asyncio.AbstractEventLoop, folder: Path, tickets: int) -> None:
         authority = Authority(folder)
@@ -74,23 +74,23 @@ class World:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(str(pair.cert), str(pair.key))
         context.num_tickets = tickets
-        self.theirs, self.quorate = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self.server = context.wrap_bio(self.theirs, self.quorate, server_side=True)
-        self.link, self.socket = Link(), Socket()
+        self.to_server, self.from_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.server = context.wrap_bio(self.to_server, self.from_server, server_side=True)
+        self.application, self.socket = Application(), Socket()
         settings = ClientContext(TlsInfo(trusted_ca_file=str(authority.cert)), NullLog())
-        self.pipe = ClientPipe(SimpleNamespace(aio=aio), self.link, settings, "localhost", False)  # type: ignore[arg-type]
+        self.pipe = ClientPipe(SimpleNamespace(aio=aio), self.application, settings, "localhost", False)  # type: ignore[arg-type]
         self.pipe.connection_made(self.socket)  # type: ignore[arg-type]
-        while self.link.pipe is None:
+        while self.application.pipe is None:
             self.advance_handshake()
         self.advance_handshake()
 
     def advance_handshake(self) -> None:
-        self.theirs.write(self.socket.written)
+        self.to_server.write(self.socket.written)
         self.socket.written = b""
         try:
             self.server.do_handshake()
         except ssl.SSLWantReadError:
-            self.pipe.data_received(self.quorate.read())
+            self.pipe.data_received(self.from_server.read())
 
 
 @pytest.fixture
@@ -100,61 +100,61 @@ def aio() -> Iterator[asyncio.AbstractEventLoop]:
     loop.close()
 
 
-def test_records_that_bring_nothing_end_the_connection(aio: asyncio.AbstractEventLoop, tmp_path: Path) -> None:
+def test_more_than_16_records_without_data_abort_connection(aio: asyncio.AbstractEventLoop, tmp_path: Path) -> None:
     for tickets in (2, 16, 17, 200):
-        world = World(aio, tmp_path / str(tickets), tickets)
-        world.server.write(b"hello")
+        connection = TlsConnection(aio, tmp_path / str(tickets), tickets)
+        connection.server.write(b"hello")
         reads = 0
-        read = world.pipe.tls.records.read  # type: ignore[union-attr]
+        read = connection.pipe.tls.records.read  # type: ignore[union-attr]
 
         def counted(read: Any = read) -> bytes:
             nonlocal reads
             reads += 1
             return read()
 
-        world.pipe.tls.records.read = counted
-        world.pipe.data_received(world.quorate.read())
-        patient = tickets <= 16
-        assert world.socket.aborted is not patient
-        assert world.link.pieces == ([b"hello"] if patient else [])
-        assert reads == min(tickets, 16) + 1, "one for each record"
+        connection.pipe.tls.records.read = counted
+        connection.pipe.data_received(connection.from_server.read())
+        tolerated = tickets <= 16
+        assert connection.socket.aborted is not tolerated
+        assert connection.application.pieces == ([b"hello"] if tolerated else [])
+        assert reads == min(tickets, 16) + 1, "expected one read per TLS record"
 
 
-def test_records_come_through_however_they_are_cut(aio: asyncio.AbstractEventLoop, tmp_path: Path) -> None:
-    world = World(aio, tmp_path, 2)
+def test_records_are_reassembled_from_any_chunk_size(aio: asyncio.AbstractEventLoop, tmp_path: Path) -> None:
+    connection = TlsConnection(aio, tmp_path, 2)
     sent = [b"a", b"b" * 16384, b"c" * 5000, b"d"]
     for step in (1, 3, 4096, 1 << 20):
-        world.link.pieces.clear()
+        connection.application.pieces.clear()
         for piece in sent:
-            world.server.write(piece)
-        data = world.quorate.read()
+            connection.server.write(piece)
+        data = connection.from_server.read()
         for at in range(0, len(data), step):
-            world.pipe.data_received(data[at : at + step])
-        assert world.link.pieces == sent
+            connection.pipe.data_received(data[at : at + step])
+        assert connection.application.pieces == sent
 
 
-def test_who_stops_reading_gets_no_more_until_he_goes_on(aio: asyncio.AbstractEventLoop, tmp_path: Path) -> None:
-    world = World(aio, tmp_path, 0)
-    world.link.full = 10
+def test_paused_reader_gets_no_data_until_it_resumes(aio: asyncio.AbstractEventLoop, tmp_path: Path) -> None:
+    connection = TlsConnection(aio, tmp_path, 0)
+    connection.application.pause_every = 10
     sent = [b"%d" % number for number in range(35)]
     for piece in sent:
-        world.server.write(piece)
-    world.pipe.data_received(world.quorate.read())
+        connection.server.write(piece)
+    connection.pipe.data_received(connection.from_server.read())
     for turn in range(1, 4):
-        assert world.link.pieces == sent[: 10 * turn]
-        world.pipe.resume_reading()
+        assert connection.application.pieces == sent[: 10 * turn]
+        connection.pipe.resume_reading()
         aio.run_until_complete(asyncio.sleep(0))
-    assert world.link.pieces == sent
+    assert connection.application.pieces == sent
 
 
-def test_the_end_of_a_connection_comes_behind_what_has_waited(aio: asyncio.AbstractEventLoop, tmp_path: Path) -> None:
-    world = World(aio, tmp_path, 0)
-    world.link.full = 1
-    world.socket.on_reading = world.pipe.eof_received
+def test_eof_is_delivered_after_buffered_data(aio: asyncio.AbstractEventLoop, tmp_path: Path) -> None:
+    connection = TlsConnection(aio, tmp_path, 0)
+    connection.application.pause_every = 1
+    connection.socket.on_reading = connection.pipe.eof_received
     for piece in (b"a", b"b", b"c"):
-        world.server.write(piece)
-    world.pipe.data_received(world.quorate.read())
-    while b"" not in world.link.pieces:
-        world.pipe.resume_reading()
+        connection.server.write(piece)
+    connection.pipe.data_received(connection.from_server.read())
+    while b"" not in connection.application.pieces:
+        connection.pipe.resume_reading()
         aio.run_until_complete(asyncio.sleep(0))
-    assert world.link.pieces == [b"a", b"b", b"c", b""]
+    assert connection.application.pieces == [b"a", b"b", b"c", b""]

@@ -52,17 +52,17 @@ CASES: dict[str, list[str]] = {
     "junk key": [*CLIENTS, "--cert-file=D/s.pem", "--key-file=D/junk"],
     "swapped": [*CLIENTS, "--cert-file=D/s-key.pem", "--key-file=D/s.pem"],
     "certificate as key": [*CLIENTS, "--cert-file=D/s.pem", "--key-file=D/o.pem"],
-    "no authority": [*CLIENTS, *PAIR, "--trusted-ca-file=/no/ca"],
+    "no CA file": [*CLIENTS, *PAIR, "--trusted-ca-file=/no/ca"],
     "cipher": ["--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,FOO"],
-    "members without certificate": PEERS,
-    "members without files": [*PEERS, "--peer-cert-file=/no/c", "--peer-key-file=/no/k"],
-    "members without files, in plain text": ["--peer-cert-file=/no/c", "--peer-key-file=/no/k"],
-    "members without key": [*PEERS, "--peer-cert-file=/no/c"],
-    "members' key alone": [*PEERS, "--peer-key-file=/no/c"],
-    "members without authority": [*PEERS, *PEER_PAIR, "--peer-trusted-ca-file=/no/ca"],
+    "peer TLS without certificate": PEERS,
+    "peer TLS without files": [*PEERS, "--peer-cert-file=/no/c", "--peer-key-file=/no/k"],
+    "peer TLS without files, in plain text": ["--peer-cert-file=/no/c", "--peer-key-file=/no/k"],
+    "peer TLS without key": [*PEERS, "--peer-cert-file=/no/c"],
+    "peer key only": [*PEERS, "--peer-key-file=/no/c"],
+    "peer TLS without CA file": [*PEERS, *PEER_PAIR, "--peer-trusted-ca-file=/no/ca"],
     "metrics without files": ["--listen-metrics-urls=https://METRICS", "--cert-file=/no/c", "--key-file=/no/k"],
     "no validity": ["--auto-tls", "--self-signed-cert-validity=0"],
-    "no validity for members": ["--peer-auto-tls", "--self-signed-cert-validity=0"],
+    "no validity for peers": ["--peer-auto-tls", "--self-signed-cert-validity=0"],
     "junk validity": ["--auto-tls", "--self-signed-cert-validity=-1"],
 }
 
@@ -79,7 +79,7 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def run(kind: str, flags: list[str], pki: Path, folder: Path) -> tuple[int | None, list[dict[str, Any]]]:
-    """Run a server until it ends or serves clients (status None); return its status and log lines."""
+    """Run a server until it exits or serves clients. Return its exit status (None if serving) and its log lines."""
     folder.mkdir(mode=0o700, exist_ok=True)
     ports = {name: f"127.0.0.1:{free_port()}" for name in ("CLIENT", "PEER", "METRICS")}
     given = " ".join(flags)
@@ -87,15 +87,15 @@ def run(kind: str, flags: list[str], pki: Path, folder: Path) -> tuple[int | Non
         flags = ["--listen-client-urls=http://CLIENT", "--advertise-client-urls=http://CLIENT", *flags]
     if "listen-peer-urls" not in given:
         flags = [*[flag.replace("https", "http") for flag in PEERS], *flags]
-    words = [f"--data-dir={folder}/data", *flags]
+    args = [f"--data-dir={folder}/data", *flags]
     for name, address in ports.items():
-        words = [word.replace(name, address) for word in words]
+        args = [word.replace(name, address) for word in args]
     command = [upstream_binary("etcd")] if kind == "upstream" else quorate_command()
     env = environment({"PYTHONPATH": quorate_path()})
-    words = [word.replace("=D/", f"={pki}/") for word in words]
+    args = [word.replace("=D/", f"={pki}/") for word in args]
     log = folder / "log"
     with open(log, "wb") as file:
-        process = subprocess.Popen([*command, *words], stderr=file, stdout=subprocess.DEVNULL, env=env, cwd=folder)
+        process = subprocess.Popen([*command, *args], stderr=file, stdout=subprocess.DEVNULL, env=env, cwd=folder)
     until(lambda: process.poll() is not None or "serving client traffic" in log.read_text(), 40)
     status = process.poll()
     process.kill()
@@ -106,42 +106,42 @@ def run(kind: str, flags: list[str], pki: Path, folder: Path) -> tuple[int | Non
     return status, [json.loads(line) for line in text.splitlines() if line.startswith("{")]
 
 
-def ending(found: tuple[int | None, list[dict[str, Any]]]) -> tuple[int | None, list[tuple[str, str]]]:
-    """Return the status and what the fatal lines say."""
+def fatal_errors(found: tuple[int | None, list[dict[str, Any]]]) -> tuple[int | None, list[tuple[str, str]]]:
+    """Return the exit status, and the message and error of each fatal log line."""
     status, lines = found
     return status, [(line["msg"], line.get("error", "")) for line in lines if line["level"] == "fatal"]
 
 
-def test_what_cannot_be_ends_the_start_in_real_etcd_s_words(pki: Path, tmp_path: Path) -> None:
+def test_invalid_tls_flags_fail_startup_with_upstream_errors(pki: Path, tmp_path: Path) -> None:
     jobs = [(kind, name) for name in CASES for kind in ("upstream", "quorate")]
     with ThreadPoolExecutor(3) as pool:
-        results = pool.map(lambda job: ending(run(job[0], CASES[job[1]], pki, tmp_path / "-".join(job))), jobs)
+        results = pool.map(lambda job: fatal_errors(run(job[0], CASES[job[1]], pki, tmp_path / "-".join(job))), jobs)
         found = dict(zip(jobs, results, strict=True))
     for name in CASES:
         assert found["quorate", name] == found["upstream", name], name
         assert found["quorate", name][0] != 0, name
 
 
-def test_what_3_6_says_otherwise(pki: Path, tmp_path: Path) -> None:
+def test_conflicting_or_incomplete_tls_flags_fail_startup(pki: Path, tmp_path: Path) -> None:
     both = [*PEERS, *PEER_PAIR, "--peer-cert-allowed-cn=a,b", "--peer-cert-allowed-hostname=c"]
     text = 'AllowedCNs and AllowedHostnames are mutually exclusive (cns=["a" "b"], hostnames=["c"])'
-    assert ending(run("quorate", both, pki, tmp_path / "a")) == (1, [("discovery failed", text)])
+    assert fatal_errors(run("quorate", both, pki, tmp_path / "a")) == (1, [("discovery failed", text)])
     text = "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
     metrics = ["--listen-metrics-urls=https://METRICS"]
-    assert ending(run("quorate", metrics, pki, tmp_path / "b")) == (1, [("discovery failed", text)])
+    assert fatal_errors(run("quorate", metrics, pki, tmp_path / "b")) == (1, [("discovery failed", text)])
     half = [*CLIENTS, *PAIR, "--client-cert-file=D/o.pem"]
     text = "ClientKeyFile and ClientCertFile must both be present or both absent: key: , cert: D/o.pem]"
-    assert ending(run("quorate", half, pki, tmp_path / "c")) == (1, [("listener failed", text)])
+    assert fatal_errors(run("quorate", half, pki, tmp_path / "c")) == (1, [("listener failed", text)])
     http2 = [*CLIENTS, *PAIR, "--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA"]
-    status, lines = ending(run("quorate", http2, pki, tmp_path / "d"))
+    status, lines = fatal_errors(run("quorate", http2, pki, tmp_path / "d"))
     assert status == 1
     assert lines[0][1].startswith("http2: TLSConfig.CipherSuites is missing an HTTP/2-required AES_128_GCM_SHA256")
 
 
-def test_files_for_plain_urls_are_ignored_with_a_warning(pki: Path, tmp_path: Path) -> None:
+def test_tls_files_for_http_urls_are_ignored_with_warning(pki: Path, tmp_path: Path) -> None:
     flags = [*PAIR, "--client-cert-auth", *PEER_PAIR, "--peer-client-cert-auth", "--auto-tls", "--peer-auto-tls"]
 
-    def said(kind: str) -> list[tuple[str, str]]:
+    def logged(kind: str) -> list[tuple[str, str]]:
         _, lines = run(kind, flags, pki, tmp_path / kind)
         wanted = ("ignor", "starting with")
         return [
@@ -149,15 +149,15 @@ def test_files_for_plain_urls_are_ignored_with_a_warning(pki: Path, tmp_path: Pa
         ]
 
     client = [("scheme is HTTP while", "scheme is http or unix while")] * 2  # what 3.6 says
-    upstream = said("upstream")
+    upstream = logged("upstream")
     for at, line in enumerate(upstream):
         if at > 4 and line[0].startswith("scheme"):
             upstream[at] = (line[0].replace(*client[0]), "")
-    assert said("quorate") == upstream
+    assert logged("quorate") == upstream
     assert len(upstream) == 8
 
 
-def test_directories_and_files_have_etcd_s_permissions(pki: Path, tmp_path: Path) -> None:
+def test_directory_and_file_permissions_match_upstream(pki: Path, tmp_path: Path) -> None:
     found = {}
     for kind in ("upstream", "quorate"):
         data = tmp_path / kind / "data"
@@ -175,35 +175,35 @@ def test_directories_and_files_have_etcd_s_permissions(pki: Path, tmp_path: Path
     assert found["quorate"] == found["upstream"]
 
 
-def test_open_directories_are_warned_about(pki: Path, tmp_path: Path) -> None:
-    said = {}
+def test_world_readable_data_directories_log_warning(pki: Path, tmp_path: Path) -> None:
+    logged = {}
     for kind in ("upstream", "quorate"):
         for path in ("", "data", "data/member", "data/member/snap"):
             (tmp_path / kind / path).mkdir(mode=0o755)
         status, lines = run(kind, [], pki, tmp_path / kind)
         assert status is None
-        said[kind] = [line["error"] for line in lines if line["msg"] == "check file permission"]
-    member = [text for text in said["quorate"] if '"T/data/member"' in text]  # 3.6 alone looks at this one always
+        logged[kind] = [line["error"] for line in lines if line["msg"] == "check file permission"]
+    member = [text for text in logged["quorate"] if '"T/data/member"' in text]  # 3.6 alone looks at this one always
     assert len(member) == 1
-    assert [text for text in said["quorate"] if text not in member] == [
-        text for text in said["upstream"] if text not in member
+    assert [text for text in logged["quorate"] if text not in member] == [
+        text for text in logged["upstream"] if text not in member
     ]
-    assert all('"drwxr-xr-x"' in text for text in said["quorate"])
+    assert all('"drwxr-xr-x"' in text for text in logged["quorate"])
 
 
-def test_auto_tls(tmp_path: Path) -> None:
+def test_auto_tls_generates_certificates_like_upstream(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     certificates = {}
     for kind in ("upstream", "quorate"):
         member = TlsMember(
             kind, authority, ["--auto-tls", "--peer-auto-tls", "--self-signed-cert-validity=2"], peers=True
         )
-        anybody = client_context(None)
+        unverified = client_context(None)
         try:
             for _ in range(2):
                 member.start(wait=False)
-                until(lambda: served(member.client_port, anybody), 30)  # noqa: B023
-                assert https_get(member.client_port, "/health", anybody)[0] == 200
+                until(lambda: served(member.client_port, unverified), 30)  # noqa: B023
+                assert https_get(member.client_port, "/health", unverified)[0] == 200
                 member.stop()
             made = []
             for name in ("client", "peer"):

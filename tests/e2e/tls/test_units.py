@@ -47,11 +47,11 @@ from tests.e2e.tls.certs import Authority
         ([""], "", False),
     ],
 )
-def test_names(names: list[str], host: str, good: bool) -> None:
+def test_host_name_is_matched_against_dns_sans(names: list[str], host: str, good: bool) -> None:
     assert Identity("", names, [], 1).is_for(host) is good
 
 
-def test_addresses() -> None:
+def test_ip_address_is_matched_against_ip_sans_only() -> None:
     four, six = parse_address("10.1.2.3"), parse_address("::1")
     assert four is not None
     assert six is not None
@@ -64,14 +64,14 @@ def test_addresses() -> None:
     assert parse_address("localhost") is None
 
 
-def test_reverse_names() -> None:
+def test_reverse_dns_names_match_exact_and_wildcard_sans() -> None:
     assert name_matches_reverse(["a.b"], ["x", "a.b."])
     assert name_matches_reverse(["*.b"], ["deep.a.b"])
     assert not name_matches_reverse(["*.b"], ["b", "xb"])
     assert not name_matches_reverse(["a.b"], [])
 
 
-def test_identity_of_a_certificate(tmp_path: Path) -> None:
+def test_common_name_sans_and_serial_are_parsed_from_certificate(tmp_path: Path) -> None:
     pair = Authority(tmp_path).issue("x", "someone", ["a.b", "10.0.0.1"], serial=0x0A0B)
     identity = Certificate(pair.certificate.public_bytes(Encoding.DER)).identity
     assert (identity.common_name, identity.dns_names, identity.serial) == ("someone", ["a.b"], 0x0A0B)
@@ -80,7 +80,7 @@ def test_identity_of_a_certificate(tmp_path: Path) -> None:
         Certificate(b"\x30\x00")
 
 
-def test_cipher_names() -> None:
+def test_unknown_or_http2_incompatible_cipher_suites_are_rejected() -> None:
     ciphers.check_names(["TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305", "TLS_AES_128_GCM_SHA256", "TLS_RSA_WITH_RC4_128_SHA"])
     with pytest.raises(StartError, match='unexpected TLS cipher suite "X"'):
         ciphers.check_names(["X"])
@@ -97,12 +97,12 @@ def test_cipher_names() -> None:
         (["TLS_RSA_WITH_AES_128_CBC_SHA", "TLS_RSA_WITH_RC4_128_SHA"], {"AES128-SHA"}),
     ],
 )
-def test_ciphers_of_a_context(asked: list[str], given: set[str]) -> None:
+def test_go_cipher_suite_names_map_to_openssl_ciphers(asked: list[str], given: set[str]) -> None:
     engine = Engine(TlsInfo(cipher_suites=asked), True, None, ("", ""))
     assert set(SSL.Connection(engine.context).get_cipher_list()) - set(ciphers.TLS13) == given
 
 
-def test_without_a_cipher_of_tls_1_2_only_tls_1_3_is_left(tmp_path: Path) -> None:
+def test_configuring_only_tls_1_3_ciphers_disables_tls_1_2(tmp_path: Path) -> None:
     pair = Authority(tmp_path).issue("x")
     info = TlsInfo(str(pair.cert), str(pair.key), cipher_suites=["TLS_AES_128_GCM_SHA256"])
     assert ClientContext(info, NullLog()).blocking().minimum_version == ssl.TLSVersion.TLSv1_3
@@ -119,10 +119,10 @@ def test_a_changed_file_is_read_again(tmp_path: Path) -> None:
     path.write_bytes(b"one")
     file = WatchedFile(str(path))
     assert file.refresh() == file.refresh() == 1
-    path.write_bytes(b"two")  # as long as before, and perhaps within the same tick of the clock
+    path.write_bytes(b"two")  # same size as before, and possibly the same mtime
     assert file.refresh() == 2
     assert file.content == b"two"
-    for name in (path,):  # old enough to be trusted by its stat alone
+    for name in (path,):  # change the mtime but not the content
         os.utime(name, ns=(1, 1))
     assert file.refresh() == 2
     path.unlink()
@@ -133,7 +133,7 @@ def test_a_changed_file_is_read_again(tmp_path: Path) -> None:
     assert file.refresh() == 3
 
 
-def test_an_unchanged_file_costs_a_stat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unchanged_file_is_not_reopened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "f"
     path.write_bytes(b"one")
     file = WatchedFile(str(path))
@@ -143,7 +143,7 @@ def test_an_unchanged_file_costs_a_stat(tmp_path: Path, monkeypatch: pytest.Monk
     assert file.refresh() == 1
 
 
-def test_pem_blocks() -> None:
+def test_pem_parser_returns_valid_blocks_and_skips_other_text() -> None:
     text = (
         b"# note\n-----BEGIN A-----\nQUI=\n-----END A-----\njunk\n"
         b"-----BEGIN B KEY-----\nDEK-Info: x\n\nQUI=\n-----END B KEY-----"
@@ -154,14 +154,14 @@ def test_pem_blocks() -> None:
 
 @pytest.mark.parametrize("key", ["ec", "ec384", "rsa", "ed25519"])
 @pytest.mark.parametrize("form", ["", "pkcs8"])
-def test_keys(key: str, form: str, tmp_path: Path) -> None:
+def test_all_key_types_and_formats_load(key: str, form: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair = authority.issue("x", key=key, form=form)
     KeyPair(pair.cert.read_bytes(), pair.key.read_bytes())
     ServerContext(TlsInfo(str(pair.cert), str(pair.key)), NullLog()).engine()
 
 
-def test_crls(tmp_path: Path) -> None:
+def test_crl_and_certificate_files_are_parsed(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     for form in (Encoding.DER, Encoding.PEM):
         assert revoked_serials(authority.revoke([7, 255], form).read_bytes()) == {7, 255}
@@ -172,7 +172,7 @@ def test_crls(tmp_path: Path) -> None:
     ]
 
 
-def test_what_we_show_where_we_dial_may_be_replaced(tmp_path: Path) -> None:
+def test_client_context_reloads_replaced_certificate(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     pair, other = authority.issue("x"), authority.issue("y")
     client = ClientContext(TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=str(authority.cert)), NullLog())
@@ -188,12 +188,12 @@ def test_what_we_show_where_we_dial_may_be_replaced(tmp_path: Path) -> None:
     assert client.blocking().verify_mode == ssl.CERT_REQUIRED
     assert client.server_name("host") == "host"
     assert ClientContext(TlsInfo(server_name="example.org"), NullLog()).server_name("host") == "example.org"
-    made_by_us = TlsInfo(str(other.cert), str(other.key), self_signed=True)
-    assert ClientContext(made_by_us, NullLog()).blocking().verify_mode == ssl.CERT_NONE
+    self_signed = TlsInfo(str(other.cert), str(other.key), self_signed=True)
+    assert ClientContext(self_signed, NullLog()).blocking().verify_mode == ssl.CERT_NONE
 
 
 @pytest.mark.parametrize("name", [None, "localhost", "a-very-long-name.example.org"])
-def test_the_name_that_a_client_asks_for(name: str | None) -> None:
+def test_sni_is_extracted_from_client_hello(name: str | None) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     sent = ssl.MemoryBIO()
@@ -205,7 +205,7 @@ def test_the_name_that_a_client_asks_for(name: str | None) -> None:
         assert (name or "").startswith(server_name_of(hello[:length]))
 
 
-def test_words() -> None:
+def test_tls_errors_and_settings_are_formatted_like_go() -> None:
     assert go_error_text(ssl.SSLEOFError(8, "EOF occurred")) == "EOF"
     assert go_error_text(OSError("broken")) == "broken"
     assert quote("a") == '"a"'

@@ -24,7 +24,7 @@ from quorate.tls.verify import CertPool, parse_peer, verify_client
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.matrix import Pki, cases
 from tests.e2e.tls.test_files import http
-from tests.e2e.tls.test_gate import Resuming, info
+from tests.e2e.tls.test_gate import ResumingClient, info
 from tests.e2e.tls.world import client_context, embedded, raw, served
 
 
@@ -33,21 +33,21 @@ def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path / "pki")
 
 
-def test_no_changed_byte_is_accepted_or_crashes_the_verifier() -> None:
-    chance = random.Random(1)
+def test_chain_with_one_corrupted_byte_is_rejected_without_crash() -> None:
+    rng = random.Random(1)
     good = [case for case in cases("client") if case.good and len(case.sent) == 2]
     for case in good:
         roots = CertPool(map(Certificate, case.trusted))
         verify_client(parse_peer(case.sent, "client"), roots)
         for _ in range(40):
             sent = [bytearray(each) for each in case.sent]
-            changed = chance.choice(sent)
-            changed[chance.randrange(len(changed))] ^= chance.choice([1, 0x80, chance.randrange(1, 256)])
+            changed = rng.choice(sent)
+            changed[rng.randrange(len(changed))] ^= rng.choice([1, 0x80, rng.randrange(1, 256)])
             with pytest.raises(VerificationError):
                 verify_client(parse_peer(list(map(bytes, sent)), "client"), roots)
 
 
-def test_the_search_for_a_path_is_bounded() -> None:
+def test_chain_building_limits_signature_checks() -> None:
     pki = Pki(1, "client")
     middles = [replace(pki.middle, key_label=f"key {number}") for number in range(8)]
     sent = [pki.leaf.signed_by(middles[0]), *(one.signed_by(other) for one in middles for other in middles)]
@@ -68,7 +68,7 @@ def test_a_socket_without_an_explicit_handshake_still_verifies(use, authority: A
             unconnected.connect(("127.0.0.1", member.client_port))
 
 
-def test_the_context_can_be_adjusted_like_any_other(authority: Authority, tmp_path: Path) -> None:
+def test_client_context_honors_check_hostname_and_load_verify_locations(authority: Authority, tmp_path: Path) -> None:
     other = Authority(tmp_path / "other", "other")
     with embedded(tmp_path, info(authority.issue("server", hosts=["elsewhere"]))) as member:
         for more in ({"cadata": authority.cert.read_text()}, {"capath": authority.folder}):
@@ -81,24 +81,28 @@ def test_the_context_can_be_adjusted_like_any_other(authority: Authority, tmp_pa
             assert not served(member.client_port, context)
 
 
-def test_system_roots(authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_uses_system_roots_without_ca_file(
+    authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with embedded(tmp_path, info(authority.issue("server"))) as member:
         assert not served(member.client_port, http(TlsOptions()))
         monkeypatch.setenv("SSL_CERT_FILE", str(authority.cert))
         assert served(member.client_port, http(TlsOptions()))
 
 
-def test_a_verified_client_is_verified_again(authority: Authority, tmp_path: Path, monkeypatch) -> None:
-    """What is remembered does not stand in for an intermediate that is not sent, and does not outlive it."""
+def test_cached_verification_does_not_accept_missing_or_expired_intermediate(
+    authority: Authority, tmp_path: Path, monkeypatch
+) -> None:
+    """A client that was accepted once must still send its intermediate CA, and is rejected when that expires."""
     middle = Authority(tmp_path / "middle", "middle", parent=authority, valid=timedelta(days=2))
     pair = middle.issue("client", chain=True)
     complete, resuming_context = client_context(authority, pair), client_context(authority, pair)
     pair.cert.write_bytes(pair.cert.read_bytes().removesuffix(middle.cert.read_bytes()))
     with embedded(tmp_path, info(authority.issue("server"), authority)) as member:
-        resuming = Resuming(member.client_port, resuming_context)
-        assert resuming.ask() == (False, b"HTTP/1.1 200")
+        resuming = ResumingClient(member.client_port, resuming_context)
+        assert resuming.request() == (False, b"HTTP/1.1 200")
         assert not served(member.client_port, client_context(authority, pair))
-        assert resuming.ask() == (True, b"HTTP/1.1 200")
+        assert resuming.request() == (True, b"HTTP/1.1 200")
 
         class Later(datetime):
             @classmethod
@@ -108,12 +112,12 @@ def test_a_verified_client_is_verified_again(authority: Authority, tmp_path: Pat
         for module in ("quorate.tls.verify", "quorate.runtime.tls.contexts"):
             monkeypatch.setattr(f"{module}.datetime", Later)
         assert not served(member.client_port, complete)
-        assert resuming.ask() == (True, b"")
+        assert resuming.request() == (True, b"")
 
 
 @pytest.mark.parametrize("suite", ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"])
 @pytest.mark.parametrize("rejecting", ["client", "server"])
-def test_the_peer_can_read_a_rejection(suite: str, rejecting: str, authority: Authority) -> None:
+def test_rejected_peer_can_decrypt_bad_certificate_alert(suite: str, rejecting: str, authority: Authority) -> None:
     files = authority.issue("both")
     pair = KeyPair(files.cert.read_bytes(), files.key.read_bytes())
     engines = [Engine(TlsInfo(client_cert_auth=True), server, pair, ("", "")) for server in (False, True)]
@@ -135,7 +139,7 @@ def test_the_peer_can_read_a_rejection(suite: str, rejecting: str, authority: Au
         (server.handshake if rejecting == "client" else client.records.read)()
 
 
-def test_the_key_exchange_is_the_one_that_go_prefers(authority: Authority, tmp_path: Path) -> None:
+def test_key_exchange_prefers_x25519_like_go(authority: Authority, tmp_path: Path) -> None:
     context = SSL.Context(SSL.TLS_METHOD)
     assert Binding.lib.SSL_CTX_set1_curves_list(context._context, b"X25519:P-256:P-384")
     with embedded(tmp_path, info(authority.issue("server"))) as member, raw(member.client_port) as sock:
@@ -147,16 +151,16 @@ def test_the_key_exchange_is_the_one_that_go_prefers(authority: Authority, tmp_p
 
 
 def test_a_handshake_of_too_many_records_is_refused(authority: Authority, tmp_path: Path) -> None:
-    hello = b"\x01\x00\x80\x00" + bytes(2000)  # announces 32 KB
+    hello = b"\x01\x00\x80\x00" + bytes(2000)  # a ClientHello header that declares a length of 32 KB
     with embedded(tmp_path, info(authority.issue("server"))) as member, raw(member.client_port) as sock:
         sock.sendall(b"".join(b"\x16\x03\x01\x00\x01" + bytes([byte]) for byte in hello))
         assert member.rejected()[0]["error"] == "tls: too many handshake records"
 
 
-def test_the_scheme_of_an_endpoint_may_be_in_capitals() -> None:
+def test_endpoint_scheme_is_case_insensitive() -> None:
     assert [parse_targets([each], False)[0].tls for each in ("HTTP://a:1", "Https://a:1")] == [False, True]
 
 
-def test_equal_options_compare_equal() -> None:
+def test_tls_options_compare_and_hash_by_value() -> None:
     assert TlsOptions("ca", "cert") == TlsOptions(ca_file="ca", cert_file="cert") != TlsOptions("ca")
     assert len({TlsOptions("ca"), TlsOptions("ca"), TlsOptions("ca", skip_verify=True)}) == 2

@@ -28,7 +28,7 @@ from tests.support.waiting import until
 
 
 def client_context(authority: Authority | None, pair: Pair | None = None, alpn: tuple[str, ...] = ()) -> ssl.SSLContext:
-    """Return a client's context; without an authority every server is trusted."""
+    """Return an SSL context for a client. Without a CA, it does not verify the server."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if authority is None:
         context.check_hostname = False
@@ -45,7 +45,7 @@ def client_context(authority: Authority | None, pair: Pair | None = None, alpn: 
 def https_get(
     port: int, path: str, context: ssl.SSLContext, host: str = "127.0.0.1", timeout: float = 10
 ) -> tuple[int, bytes]:
-    """GET; raises OSError."""
+    """Send an HTTPS GET request, and return the status and body. Raises OSError."""
     connection = http.client.HTTPSConnection(host, port, timeout=timeout, context=context)
     try:
         connection.request("GET", path)
@@ -56,7 +56,7 @@ def https_get(
 
 
 def served(port: int, context: ssl.SSLContext) -> bool:
-    """Tell whether a client with this context gets an answer."""
+    """Return whether a client with this SSL context gets an HTTP response."""
     try:
         return https_get(port, "/version", context)[0] in (200, 404)
     except (OSError, http.client.HTTPException):
@@ -64,7 +64,7 @@ def served(port: int, context: ssl.SSLContext) -> bool:
 
 
 class TlsMember(Member):
-    """A process whose clients (and with `peers` the other members) speak TLS; etcdctl gets the client's pair."""
+    """A member process with TLS on its client port, and with `peers` also on its peer port."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class TlsMember(Member):
 
     @property
     def tls_errors(self) -> list[str]:
-        """What etcdctl is told."""
+        """The TLS flags that etcdctl needs for this member."""
         pair = [f"--cert={self.client.cert}", f"--key={self.client.key}"] if self.client else []
         return [f"--cacert={self.authority.cert}", *pair]
 
@@ -112,7 +112,7 @@ def lines_of(path: Path, text: str) -> list[dict[str, Any]]:
 
 
 class TlsCluster(Cluster):
-    """A cluster with mutual TLS on both kinds of ports."""
+    """A cluster with mutual TLS on the client and peer ports."""
 
     def __init__(self, kinds: list[str], authority: Authority, server: Pair, client: Pair, flags: list[str]) -> None:
         self.authority, self.server, self.client = authority, server, client
@@ -138,7 +138,7 @@ class TlsCluster(Cluster):
 
 
 class PeerTlsMember(Member):
-    """A process that speaks TLS with the other members alone."""
+    """A member process with TLS on its peer port only."""
 
     @property
     def peer_url(self) -> str:
@@ -188,7 +188,7 @@ def tls_member(kind: str, authority: Authority, flags: list[str], client: Pair |
 
 
 class Embedded:
-    """Our member in this process: TLS for clients, members and metrics, each on a port of the kernel's choice."""
+    """An in-process Quorate member with optional TLS, on ephemeral client, peer and metrics ports."""
 
     def __init__(self, folder: Path, client_tls: TlsInfo | None = None, peer_tls: TlsInfo | None = None) -> None:
         self.log_path = folder / "log"
@@ -211,7 +211,7 @@ class Embedded:
         self.metrics_port = member.listeners.metrics[0].sock.getsockname()[1] if client_tls else 0
 
     def rejected(self, count: int = 1) -> list[dict[str, Any]]:
-        """Wait for that many lines about connections that were turned away, and return what they say."""
+        """Wait for at least `count` log lines about rejected connections, and return them."""
         lines = until(lambda: found if len(found := lines_of(self.log_path, "rejected connection")) >= count else [])
         for line in lines:
             assert line["remote-addr"].startswith("127.0.0.1:")

@@ -20,7 +20,7 @@ class Lines(Log):
         self.lines.append(fields)
 
 
-def test_the_longest_are_kept_and_very_long_ones_are_logged() -> None:
+def test_slowest_callbacks_are_recorded_and_logged_above_threshold() -> None:
     steps, log = Steps(), Lines()
     steps.took("at the start", 10 * LONG_NS)
     steps.log = log
@@ -31,7 +31,7 @@ def test_the_longest_are_kept_and_very_long_ones_are_logged() -> None:
     assert len(log.lines) == 9
 
 
-def test_steps_are_named_by_their_work() -> None:
+def test_callback_description_is_derived_from_its_module() -> None:
     def compiled(name: str) -> object:
         return type(name, (), {"__module__": "quorate.mvcc.compaction"})()
 
@@ -41,18 +41,18 @@ def test_steps_are_named_by_their_work() -> None:
     assert step_name(time.sleep) == step_name(compiled) == OTHER_WORK
 
 
-def test_a_loop_names_its_steps() -> None:
+def test_event_loop_logs_blocking_jobs_callbacks_and_timers() -> None:
     loop, log = UvLoop(), Lines()
     loop.steps.log = log
 
-    def dawdle() -> None:
+    def block_loop() -> None:
         time.sleep(LONG_NS / 1e9 + 0.001)
 
-    dawdle.__module__ = "quorate.storage.defrag"
-    loop.scheduler.submit(BACKGROUND, dawdle)
-    for call in (dawdle, lambda: None):
+    block_loop.__module__ = "quorate.storage.defrag"
+    loop.scheduler.submit(BACKGROUND, block_loop)
+    for call in (block_loop, lambda: None):
         loop.soon(call)
-    loop.later(1_000_000, dawdle)
+    loop.later(1_000_000, block_loop)
     loop.later(1_000_000, lambda: loop.later(1_000_000, loop.stop))
     loop.run()
     loop.close()

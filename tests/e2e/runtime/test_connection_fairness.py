@@ -21,7 +21,7 @@ WORK_NS = 4_000_000
 
 
 class Transport:
-    """Takes all that is written."""
+    """A fake transport that records all writes."""
 
     def __init__(self):
         self.written = b""
@@ -43,7 +43,7 @@ class Transport:
         self.written += data
 
 
-class World:
+class FakeListener:
     """A socket group with a number of connections. Each request takes WORK_NS."""
 
     def __init__(self, kind, count):
@@ -57,7 +57,7 @@ class World:
         self.sockets = [Socket(self.group, self.connection(kind, str(number))) for number in range(count)]
         for sock in self.sockets:
             sock.connection_made(Transport())
-        self.end_turn()
+        self.end_iteration()
 
     def connection(self, kind, name):
         def work():
@@ -78,7 +78,7 @@ class World:
         router.unary("/test.Echo/Unary", call)
         return ServerConnection(router, self.group.limits, self.clock, name, self.group.stats)
 
-    def end_turn(self):
+    def end_iteration(self):
         ends = self.ends[:]
         self.ends.clear()
         for call in ends:
@@ -95,31 +95,31 @@ def request(kind):
 
 
 @pytest.mark.parametrize("kind", ["HTTP/1.1", "HTTP/2"])
-def test_all_connections_together_leave_a_turn_to_others(kind):
-    world = World(kind, 40)
-    a_turn = ITERATION_NS // WORK_NS + 1
-    for sock in world.sockets:
+def test_connections_share_one_time_budget_per_loop_iteration(kind):
+    listener = FakeListener(kind, 40)
+    per_iteration = ITERATION_NS // WORK_NS + 1
+    for sock in listener.sockets:
         sock.data_received(request(kind))
-    assert len(world.served) == a_turn
-    world.end_turn()
-    assert len(world.served) == a_turn + 1, "after the deadline, one waiting connection is still served"
-    while world.ends:
-        before = len(world.served)
-        world.end_turn()
-        assert len(world.served) - before <= a_turn
-    assert sorted(world.served, key=int) == [str(number) for number in range(40)]
-    assert all(b"ok" in sock.transport.written and not sock.transport.paused for sock in world.sockets)
+    assert len(listener.served) == per_iteration
+    listener.end_iteration()
+    assert len(listener.served) == per_iteration + 1, "after the deadline, one waiting connection is still served"
+    while listener.ends:
+        before = len(listener.served)
+        listener.end_iteration()
+        assert len(listener.served) - before <= per_iteration
+    assert sorted(listener.served, key=int) == [str(number) for number in range(40)]
+    assert all(b"ok" in sock.transport.written and not sock.transport.paused for sock in listener.sockets)
 
 
-def test_who_had_no_time_in_one_turn_is_first_in_the_next():
-    world = World("HTTP/1.1", 12)
-    for number, sock in enumerate(world.sockets):
+def test_connection_skipped_in_one_iteration_is_served_first_in_next():
+    listener = FakeListener("HTTP/1.1", 12)
+    for number, sock in enumerate(listener.sockets):
         sock.data_received(request("HTTP/1.1") * (20 if number < 11 else 1))
-    turns = 0
-    while "11" not in world.served:
-        world.end_turn()
-        turns += 1
-    assert turns <= 3
-    while world.ends:
-        world.end_turn()
-    assert len(world.served) == 221
+    iterations = 0
+    while "11" not in listener.served:
+        listener.end_iteration()
+        iterations += 1
+    assert iterations <= 3
+    while listener.ends:
+        listener.end_iteration()
+    assert len(listener.served) == 221

@@ -24,8 +24,8 @@ from tests.support.oracle import upstream_binary
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 PASSWORD = "Tr0ub4dor-of-root"
-BY_NAME: list[tuple[str, list[str]]] = [
-    # The certificate's CommonName, and what its owner asks for.
+COMMON_NAME_CASES: list[tuple[str, list[str]]] = [
+    # Each case has the client certificate's CommonName and the etcdctl arguments.
     ("root", ["user", "list"]),
     ("root", ["get", "", "--prefix", "--keys-only"]),
     ("alice", ["put", "app/1", "v"]),
@@ -47,7 +47,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 
 @pytest.fixture(scope="module")
-def people(authority: Authority) -> dict[str, Pair]:
+def client_pairs(authority: Authority) -> dict[str, Pair]:
     return {name: authority.issue(f"client-{name}", name) for name in ("root", "alice", "ghost", "")}
 
 
@@ -56,7 +56,7 @@ def server(authority: Authority) -> Pair:
     return authority.issue("server", "etcd")
 
 
-def strict(authority: Authority, server: Pair) -> list[str]:
+def mutual_tls_flags(authority: Authority, server: Pair) -> list[str]:
     return [*server.flags(), f"--trusted-ca-file={authority.cert}", "--client-cert-auth", "--bcrypt-cost=4"]
 
 
@@ -64,11 +64,13 @@ def without_warnings(text: str) -> str:
     return "\n".join(line for line in text.splitlines() if not line.startswith("{"))
 
 
-def test_users_named_by_certificates(authority: Authority, server: Pair, people: dict[str, Pair]) -> None:
+def test_common_name_authentication_matches_upstream(
+    authority: Authority, server: Pair, client_pairs: dict[str, Pair]
+) -> None:
     found = {}
     for kind in ("upstream", "quorate"):
-        with tls_member(kind, authority, strict(authority, server), people["root"]) as member:
-            for words in (
+        with tls_member(kind, authority, mutual_tls_flags(authority, server), client_pairs["root"]) as member:
+            for args in (
                 ["user", "add", "root:pw"],
                 ["user", "grant-role", "root", "root"],
                 ["user", "add", "alice", "--no-password"],
@@ -77,22 +79,22 @@ def test_users_named_by_certificates(authority: Authority, server: Pair, people:
                 ["user", "grant-role", "alice", "app"],
                 ["auth", "enable"],
             ):
-                done = member.etcdctl(*words)
-                assert done.returncode == 0, (kind, words, done.stderr)
+                done = member.etcdctl(*args)
+                assert done.returncode == 0, (kind, args, done.stderr)
             answers = []
-            for name, words in BY_NAME:
-                member.client = people[name]
-                done = member.etcdctl(*words, timeout=20)
-                shown = done.stdout if "member" not in words else ""
-                answers.append((name, words, done.returncode, shown, without_warnings(done.stderr)))
+            for name, args in COMMON_NAME_CASES:
+                member.client = client_pairs[name]
+                done = member.etcdctl(*args, timeout=20)
+                shown = done.stdout if "member" not in args else ""
+                answers.append((name, args, done.returncode, shown, without_warnings(done.stderr)))
             found[kind] = answers
-            status, text = gateway(member, client_context(authority, people["alice"]))
+            status, text = gateway(member, client_context(authority, client_pairs["alice"]))
             assert status == 400
             assert (
                 text
                 == b"CommonName of client sending a request against gateway will be ignored and not used as expected\n"
             )
-            assert gateway(member, client_context(authority, people[""]))[0] == 200
+            assert gateway(member, client_context(authority, client_pairs[""]))[0] == 200
     for upstream, quorate in zip(found["upstream"], found["quorate"], strict=True):
         assert quorate == upstream
     codes = [code for _, _, code, _, _ in found["quorate"]]
@@ -111,10 +113,10 @@ def gateway(member: TlsMember, context: object) -> tuple[int, bytes]:
         connection.close()
 
 
-def typed(member: TlsMember, words: list[str], answers: list[str]) -> tuple[int, str]:
-    """Run the real etcdctl at a terminal, and type an answer each time it asks; return its status and what it shows."""
+def etcdctl_in_terminal(member: TlsMember, args: list[str], answers: list[str]) -> tuple[int, str]:
+    """Run upstream etcdctl in a terminal, and type an answer at each prompt. Return its exit status and output."""
     main, side = pty.openpty()
-    command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", *member.tls_errors, *words]
+    command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", *member.tls_errors, *args]
     process = subprocess.Popen(command, stdin=side, stdout=side, stderr=side, close_fds=True, start_new_session=True)
     os.close(side)
     shown, asked, end = "", 0, time.monotonic() + 30
@@ -143,7 +145,7 @@ def typed(member: TlsMember, words: list[str], answers: list[str]) -> tuple[int,
     return status, shown.replace("\r", "")
 
 
-OPERATORS: list[tuple[list[str], list[str]]] = [
+SCRIPT: list[tuple[list[str], list[str]]] = [
     (["get", "/", "--prefix", "--keys-only"], []),
     (["user", "add", "root"], [PASSWORD, PASSWORD]),
     (["user", "add", "root2"], [PASSWORD, "different"]),
@@ -167,29 +169,31 @@ OPERATORS: list[tuple[list[str], list[str]]] = [
 SECRETS = (PASSWORD, "wrong-password", "dev-password", "new-password", "different", "$2a$", "$2b$")
 
 
-def operate(cluster: Cluster) -> list[tuple[list[str], int, str]]:
-    """Run the script, a command on each member in turn."""
+def run_script(cluster: Cluster) -> list[tuple[list[str], int, str]]:
+    """Run the script's commands, rotating through the members."""
     lines = []
-    for number, (words, answers) in enumerate(OPERATORS):
+    for number, (args, answers) in enumerate(SCRIPT):
         member = cluster.members[number % len(cluster.members)]
         assert isinstance(member, TlsMember)
-        status, shown = typed(member, words, answers)
-        lines.append((words, status, without_warnings(shown)))
+        status, shown = etcdctl_in_terminal(member, args, answers)
+        lines.append((args, status, without_warnings(shown)))
     return lines
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_the_operators_script(count: int, authority: Authority, server: Pair, people: dict[str, Pair]) -> None:
+def test_auth_setup_over_tls_matches_upstream_and_logs_no_secrets(
+    count: int, authority: Authority, server: Pair, client_pairs: dict[str, Pair]
+) -> None:
     shown = {}
     for kind, more in (("upstream", []), ("quorate", ["--log-level=debug"])):
-        with tls_cluster([kind] * count, authority, server, people[""], ["--bcrypt-cost=4", *more]) as cluster:
+        with tls_cluster([kind] * count, authority, server, client_pairs[""], ["--bcrypt-cost=4", *more]) as cluster:
             cluster.leader()
-            shown[kind] = operate(cluster)
+            shown[kind] = run_script(cluster)
             for member in cluster.members:
                 log = Path(member.log_path).read_text()
                 for secret in SECRETS:
                     assert secret not in log, (kind, secret)
-                assert not re.search(r"\b[A-Za-z]{16}\.[0-9]+", log), "a token"
+                assert not re.search(r"\b[A-Za-z]{16}\.[0-9]+", log), "the log contains an auth token"
                 assert "PRIVATE KEY" not in log
     for upstream, quorate in zip(shown["upstream"], shown["quorate"], strict=True):
         assert quorate == upstream

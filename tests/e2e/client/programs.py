@@ -1,7 +1,7 @@
-"""Small programs with each Python client of etcd, written as its documentation says: python -m tests.e2e.client.others.
+"""Small programs that use each Python client for etcd as its documentation recommends. `faults.py` runs them.
 
-Arguments: client, what to do, endpoints. `watch` writes the keys that it sees, `lock` a line for each moment at which
-it works under a lock, `read` what came of 20 reads.
+Arguments: client, action, endpoints. `watch` prints the keys of the events, `lock` prints timestamps while it holds
+the lock, and `read` prints the outcome of 20 reads.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ STEP_S = 0.05
 READS = 20
 
 
-def say(*words: object) -> None:
-    """Write a line at once."""
+def emit(*words: object) -> None:
+    """Print a line and flush it."""
     sys.stdout.write(" ".join(map(str, words)) + "\n")
     sys.stdout.flush()
 
@@ -27,14 +27,14 @@ def say(*words: object) -> None:
 def work() -> None:
     until_s = time.monotonic() + WORK_S
     while time.monotonic() < until_s:
-        say(time.monotonic())
+        emit(time.monotonic())
         time.sleep(STEP_S)
 
 
 async def work_async() -> None:
     until_s = time.monotonic() + WORK_S
     while time.monotonic() < until_s:
-        say(time.monotonic())
+        emit(time.monotonic())
         await asyncio.sleep(STEP_S)
 
 
@@ -47,10 +47,10 @@ async def quorate_watch(endpoint: str) -> None:
     from quorate.client import Client
 
     async with Client(endpoint) as client, client.watch("w/", prefix=True) as watcher:
-        say("ready")
+        emit("ready")
         async for batch in watcher:
             for event in batch.events:
-                say(event.kv.key.decode())
+                emit(event.kv.key.decode())
 
 
 async def quorate_lock(endpoint: str) -> None:
@@ -67,18 +67,18 @@ async def quorate_read(endpoint: str) -> None:
         for _ in range(READS):
             try:
                 await client.get("k")
-                say("ok")
+                emit("ok")
             except EtcdError:
-                say("failed")
+                emit("failed")
 
 
 def etcd3_watch(endpoint: str) -> None:
     import etcd3
 
     events, _ = etcd3.client(**address(endpoint)).watch_prefix("w/")
-    say("ready")
+    emit("ready")
     for event in events:
-        say(event.key.decode())
+        emit(event.key.decode())
 
 
 def etcd3_lock(endpoint: str) -> None:
@@ -93,9 +93,9 @@ async def aetcd_watch(endpoint: str) -> None:
 
     async with aetcd.Client(**address(endpoint)) as client:
         watch = await client.watch_prefix(b"w/")
-        say("ready")
+        emit("ready")
         async for event in watch:
-            say(event.kv.key.decode())
+            emit(event.kv.key.decode())
 
 
 async def aetcd_lock(endpoint: str) -> None:
@@ -109,9 +109,9 @@ def etcd3gw_watch(endpoint: str) -> None:
     import etcd3gw
 
     events, _ = etcd3gw.client(**address(endpoint), api_path="/v3/").watch_prefix("w/")
-    say("ready")
+    emit("ready")
     for event in events:
-        say(event["kv"]["key"].decode())
+        emit(event["kv"]["key"].decode())
 
 
 def etcd3gw_lock(endpoint: str) -> None:
@@ -127,10 +127,10 @@ async def etcd3aio_watch(endpoint: str) -> None:
     import etcd3aio
 
     async with etcd3aio.Etcd3Client([endpoint]) as client:
-        say("ready")
+        emit("ready")
         async for answer in client.watch.watch(b"w/", b"w0"):
             for event in answer.events:
-                say(event.kv.key.decode())
+                emit(event.kv.key.decode())
 
 
 async def etcd3aio_lock(endpoint: str) -> None:
@@ -144,9 +144,9 @@ async def etcd_client_py_watch(endpoint: str) -> None:
     import etcd_client
 
     async with etcd_client.Client([f"http://{endpoint}"]).connect() as client:
-        say("ready")
+        emit("ready")
         async for event in client.watch_prefix(b"w/"):
-            say(bytes(event.key).decode())
+            emit(bytes(event.key).decode())
 
 
 async def etcd_client_py_lock(endpoint: str) -> None:
@@ -164,9 +164,9 @@ async def etcd_client_py_read(endpoints: str) -> None:
         for _ in range(READS):
             try:
                 await asyncio.wait_for(client.get(b"k"), 1)
-                say("ok")
+                emit("ok")
             except Exception:
-                say("failed")
+                emit("failed")
 
 
 def main(client: str, what: str, endpoints: str) -> None:

@@ -1,4 +1,4 @@
-"""`etcd grpc-proxy`: words, flags and refusals like real etcd's."""
+"""The flags, help and startup errors of `etcd grpc-proxy` match upstream's."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ import re
 
 import pytest
 
-from tests.e2e.proxy.commands import once, without_log
+from tests.e2e.proxy.commands import run_etcd, without_log
 from tests.support.oracle import free_port, old_real
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
-WORDS = [
+COMMAND_LINES = [
     "grpc-proxy",
     "grpc-proxy --help",
     "grpc-proxy nope",
@@ -24,29 +24,29 @@ WORDS = [
 ]
 
 
-@pytest.mark.parametrize("words", WORDS)
-def test_words_and_exit_codes(words: str) -> None:
-    upstream, quorate = (once(kind, *words.split()) for kind in ("upstream", "quorate"))
+@pytest.mark.parametrize("args", COMMAND_LINES)
+def test_output_and_exit_code_match_upstream(args: str) -> None:
+    upstream, quorate = (run_etcd(kind, *args.split()) for kind in ("upstream", "quorate"))
     assert (quorate.returncode, quorate.stdout) == (upstream.returncode, upstream.stdout)
     assert without_log(quorate.stderr) == without_log(upstream.stderr)
 
 
 @pytest.mark.parametrize("scheme", ["https", "HTTPS"])
 def test_metrics_over_tls_need_a_certificate(scheme: str) -> None:
-    words = f"grpc-proxy start --listen-addr 127.0.0.1:0 --metrics-addr {scheme}://127.0.0.1:{free_port()}"
-    test_words_and_exit_codes(words)
+    args = f"grpc-proxy start --listen-addr 127.0.0.1:0 --metrics-addr {scheme}://127.0.0.1:{free_port()}"
+    test_output_and_exit_code_match_upstream(args)
 
 
 @pytest.mark.parametrize("flag", ["--nope", "-x", "--resolver-ttl=x", "--max-send-bytes", "--debug=maybe"])
-def test_flags_that_do_not_fit(flag: str) -> None:
-    upstream, quorate = (once(kind, "grpc-proxy", "start", flag) for kind in ("upstream", "quorate"))
+def test_invalid_flag_errors_match_upstream(flag: str) -> None:
+    upstream, quorate = (run_etcd(kind, "grpc-proxy", "start", flag) for kind in ("upstream", "quorate"))
     assert (quorate.returncode, quorate.stdout) == (upstream.returncode, upstream.stdout) == (1, "")
     assert quorate.stderr.splitlines()[0] == upstream.stderr.splitlines()[0]
     assert quorate.stderr.splitlines()[-1] == upstream.stderr.splitlines()[-1]
 
 
 def flags_of(text: str) -> dict[str, str]:
-    """Return each flag's line, with single spaces, by its name."""
+    """Map each flag in a help text to its line, with whitespace normalized."""
     found = {}
     for line in text.splitlines():
         match = re.match(r"\s+(?:-h, )?--([a-z-]+)", line)
@@ -55,9 +55,9 @@ def flags_of(text: str) -> dict[str, str]:
     return found
 
 
-def test_every_flag_of_real_etcd_is_there_with_its_words() -> None:
+def test_help_lists_same_flags_and_descriptions_as_upstream() -> None:
     upstream, quorate = (
-        flags_of(once(kind, "grpc-proxy", "start", "--help").stdout) for kind in ("upstream", "quorate")
+        flags_of(run_etcd(kind, "grpc-proxy", "start", "--help").stdout) for kind in ("upstream", "quorate")
     )
     assert len(upstream) > 30
     assert {name: quorate.get(name) for name in upstream} == upstream
@@ -75,15 +75,15 @@ def test_every_flag_of_real_etcd_is_there_with_its_words() -> None:
     assert set(quorate) - set(upstream) == (later if old_real() else set())
 
 
-def test_an_endpoint_that_is_none_is_refused() -> None:
-    words = ["--endpoints=x", "--listen-addr=127.0.0.1:0"]
-    answer = once("quorate", "grpc-proxy", "start", *words)
+def test_endpoint_without_port_is_refused() -> None:
+    args = ["--endpoints=x", "--listen-addr=127.0.0.1:0"]
+    answer = run_etcd("quorate", "grpc-proxy", "start", *args)
     assert answer.returncode == 1
     assert answer.stderr.splitlines()[-1] == "address x: missing port in address"
 
 
 @pytest.mark.parametrize("flag", ["--experimental-leasing-prefix=x", "--experimental-enable-grpc-logging"])
-def test_what_is_not_there_is_refused(flag: str) -> None:
-    answer = once("quorate", "grpc-proxy", "start", flag)
+def test_unsupported_experimental_flags_are_refused(flag: str) -> None:
+    answer = run_etcd("quorate", "grpc-proxy", "start", flag)
     assert answer.returncode == 1
     assert "is not supported" in answer.stderr

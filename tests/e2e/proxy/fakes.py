@@ -1,4 +1,4 @@
-"""Members and clients that are played, around the parts of a proxy in this process."""
+"""Fake members and clients for in-process tests of the gRPC proxy."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class _Methods(grpc.GenericRpcHandler):  # type: ignore[misc]
 
 @contextmanager
 def member(methods: dict[bytes, Method]) -> Iterator[str]:
-    """A server with these methods, by path. They get and give messages as bytes."""
+    """Run a gRPC server with these handlers, keyed by method path, and yield its endpoint. Messages are raw bytes."""
     server = grpc.server(ThreadPoolExecutor(4))
     server.add_generic_rpc_handlers((_Methods(methods),))
     port = server.add_insecure_port("127.0.0.1:0")
@@ -40,29 +40,29 @@ def member(methods: dict[bytes, Method]) -> Iterator[str]:
 
 
 def learner(_: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
-    """A method as a learner has it."""
+    """A gRPC handler that rejects the call as a learner does."""
     context.abort(grpc.StatusCode.FAILED_PRECONDITION, errors.NOT_SUPPORTED_FOR_LEARNER.text)
     yield b""
 
 
-class Mute:
-    """A method that never answers, but says in `asked` that it was called; `first` is what it says before that."""
+class HangingHandler:
+    """A gRPC handler that sends the messages in `first`, sets the event `called`, and then hangs."""
 
     def __init__(self, *first: bytes) -> None:
-        self.asked = Event()
+        self.called = Event()
         self._first = first
 
     def __call__(self, requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
         next(requests)
         yield from self._first
-        self.asked.set()
+        self.called.set()
         over = Event()
         if context.add_callback(over.set):
             over.wait(60)
 
 
 class Call:
-    """A client's stream. It keeps its further messages while it is paused."""
+    """A fake client stream, as the proxy sees it. It sends no requests while it is paused."""
 
     def __init__(self) -> None:
         self.ended = False
@@ -96,12 +96,12 @@ class Call:
         self.sent.put_nowait(error)
 
     async def next(self) -> Any:
-        """Return the next answer, or the error at the end."""
+        """Return the next response, or the error that ended the stream."""
         async with asyncio.timeout(20):
             return await self.sent.get()
 
     def flood(self, message: bytes, most: int) -> int:
-        """Send a message again and again while it is taken; return how often it was."""
+        """Send a message repeatedly until the proxy pauses the stream. Return the number of messages sent."""
         for count in range(most):
             if self.paused:
                 return count
@@ -109,6 +109,6 @@ class Call:
         return most
 
     def leave(self) -> None:
-        """The client is gone."""
+        """Simulate a client disconnect."""
         self.ended = True
         self.on_end()

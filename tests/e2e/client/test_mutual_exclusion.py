@@ -1,7 +1,7 @@
-"""Two bodies are never at work under one lock for longer than docs/client.md says, whatever befalls their processes.
+"""Two lock holders never overlap for longer than docs/client.md allows, under any fault.
 
-Processes that want the same locks are stopped, cut off, robbed of their leases and cancelled at random. Each writes
-down when it was at work. QUORATE_EXCLUSION_S sets the length, QUORATE_SEED repeats a run.
+Competing processes are paused, partitioned and cancelled at random, and their leases are revoked. Each records when
+it held a lock. QUORATE_EXCLUSION_S sets the duration, and QUORATE_SEED reproduces a run.
 """
 
 from __future__ import annotations
@@ -27,43 +27,43 @@ SECONDS = float(os.environ.get("QUORATE_EXCLUSION_S", "10"))
 SEED = int(os.environ.get("QUORATE_SEED", "0")) or random.randrange(1, 10**6)
 WORKERS = 3
 TTL_S = 2
-TROUBLES = ["stop", "cut off", "cut"]
-BOUNDS_S = {  # what docs/client.md says, and something for a machine that has other things to do
-    "trouble": 0.05,
-    "robbery": TTL_S + 0.5,
+FAULTS = ["stop", "partition", "disconnect"]
+BOUNDS_S = {  # the overlap that docs/client.md allows, plus a margin for a busy machine
+    "pauses and partitions": 0.05,
+    "revoked leases": TTL_S + 0.5,
 }
 
 
-async def befall(
-    trouble: str, dice: random.Random, client: Client, proxy: Proxy, process: subprocess.Popen[bytes]
+async def inject_fault(
+    fault: str, rng: random.Random, client: Client, proxy: Proxy, process: subprocess.Popen[bytes]
 ) -> None:
-    """Do one bad thing to a worker, and undo it."""
-    pause_s = dice.choice([0.2, TTL_S, 2 * TTL_S])
-    match trouble:
+    """Inject one fault into a worker, and then end the fault."""
+    pause_s = rng.choice([0.2, TTL_S, 2 * TTL_S])
+    match fault:
         case "stop":
             process.send_signal(signal.SIGSTOP)
             await asyncio.sleep(pause_s)
             process.send_signal(signal.SIGCONT)
-        case "cut off":
-            proxy.swallow_answers(True)
+        case "partition":
+            proxy.hold_responses(True)
             await asyncio.sleep(pause_s)
-            proxy.swallow_answers(False)
-        case "cut":
+            proxy.hold_responses(False)
+        case "disconnect":
             proxy.refusing = True
-            proxy.cut(reset=dice.random() < 0.5)
+            proxy.cut(reset=rng.random() < 0.5)
             await asyncio.sleep(pause_s / 2)
             proxy.refusing = False
-        case "rob":
+        case "revoke":
             found = await client.range("job/", prefix=True)
             if found.kvs:
                 with contextlib.suppress(LeaseLostError):
-                    await client.lease_revoke(dice.choice(found.kvs).lease)
+                    await client.lease_revoke(rng.choice(found.kvs).lease)
             await asyncio.sleep(0.3)
 
 
-async def haunted(member: Member, path: Path, troubles: list[str]) -> None:
-    """Have workers write down their work under some locks, through trouble."""
-    dice = random.Random(SEED)
+async def run_workers(member: Member, path: Path, faults: list[str]) -> None:
+    """Run workers that record in `path` when they hold locks, and inject random faults."""
+    rng = random.Random(SEED)
     proxies = [await Proxy(member.client_port).start() for _ in range(WORKERS)]
     processes = [
         subprocess.Popen(
@@ -73,7 +73,7 @@ async def haunted(member: Member, path: Path, troubles: list[str]) -> None:
                 "tests.e2e.client.worker",
                 proxy.endpoint,
                 str(path),
-                str(dice.random())[2:8],
+                str(rng.random())[2:8],
                 str(TTL_S),
             ],
             env={**os.environ, "PYTHONPATH": f"{ROOT / 'src'}:{ROOT}"},
@@ -81,10 +81,10 @@ async def haunted(member: Member, path: Path, troubles: list[str]) -> None:
         for proxy in proxies
     ]
 
-    async def haunt(proxy: Proxy, process: subprocess.Popen[bytes]) -> None:
+    async def inject_faults(proxy: Proxy, process: subprocess.Popen[bytes]) -> None:
         while True:
-            await asyncio.sleep(dice.random() * TTL_S)
-            await befall(dice.choice(troubles), dice, client, proxy, process)
+            await asyncio.sleep(rng.random() * TTL_S)
+            await inject_fault(rng.choice(faults), rng, client, proxy, process)
 
     try:
         async with Client(member.endpoint) as client:
@@ -92,7 +92,7 @@ async def haunted(member: Member, path: Path, troubles: list[str]) -> None:
                 await asyncio.sleep(0.01)
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(SECONDS):
-                    await asyncio.gather(*map(haunt, proxies, processes))
+                    await asyncio.gather(*map(inject_faults, proxies, processes))
     finally:
         for process in processes:
             process.kill()
@@ -102,25 +102,25 @@ async def haunted(member: Member, path: Path, troubles: list[str]) -> None:
 
 
 @pytest.mark.parametrize("kind", BOUNDS_S)
-def test_one_at_a_time(member: Member, tmp_path: Path, kind: str) -> None:
+def test_lock_holders_overlap_no_longer_than_documented(member: Member, tmp_path: Path, kind: str) -> None:
     path = tmp_path / "work"
     path.touch()
-    asyncio.run(haunted(member, path, TROUBLES + ["rob"] * (kind == "robbery")))
+    asyncio.run(run_workers(member, path, FAULTS + ["revoke"] * (kind == "revoked leases")))
     times: dict[str, dict[int, list[float]]] = defaultdict(lambda: defaultdict(list))
     for line in path.read_text().splitlines():
         name, revision, at_s = line.split()
         times[name][int(revision)].append(float(at_s))
     holders = sum(map(len, times.values()))
-    assert holders > SECONDS / 2, "too little happened"
-    worst_s = max(map(together_s, times.values()))
-    print(f"{kind}: {holders} holders, seed {SEED}: at most {worst_s * 1000:.0f} ms together")
+    assert holders > SECONDS / 2, "too few lock acquisitions for a meaningful test"
+    worst_s = max(map(overlap_s, times.values()))
+    print(f"{kind}: {holders} holders, seed {SEED}: at most {worst_s * 1000:.0f} ms of overlap")
     assert worst_s <= BOUNDS_S[kind], f"seed {SEED}: {worst_s} s"
 
 
-def together_s(times: dict[int, list[float]]) -> float:
-    """Return how long two holders of a lock were at work at once; `times` are the steps of each, by its revision."""
+def overlap_s(times: dict[int, list[float]]) -> float:
+    """Return the longest overlap of two lock holders. `times` maps each holder's revision to its timestamps."""
     worst_s = last_s = 0.0
     for revision in sorted(times):
         worst_s = max(worst_s, last_s - min(times[revision]))
-        last_s = max([last_s, *times[revision][:-1]])  # whoever is stopped in a step may finish it
+        last_s = max([last_s, *times[revision][:-1]])  # a paused holder may still finish its last step
     return worst_s

@@ -11,21 +11,21 @@ from tests.support.fakes.dns_server import dns_server
 A = ("m1.a.test", "A")
 
 
-def test_service_names() -> None:
+def test_srv_service_name_includes_ssl_and_custom_suffix() -> None:
     assert service_of("etcd-client", "", "http") == "etcd-client"
     assert service_of("etcd-client", "", "https") == "etcd-client-ssl"
     assert service_of("etcd-client", "blue", "http") == "etcd-client-blue"
     assert service_of("etcd-client", "blue", "https") == "etcd-client-ssl-blue"
 
 
-def test_services_come_by_priority() -> None:
+def test_srv_records_are_sorted_by_priority() -> None:
     records = {("_x._tcp.a.test", "SRV"): ["20 0 3 c.a.test.", "10 0 2 b.a.test.", "5 0 1 a.a.test."]}
     with dns_server(records) as server:
         found = Names(server.address).services("x", "a.test")
     assert found == [Service("a.a.test.", 1, 5, 0), Service("b.a.test.", 2, 10, 0), Service("c.a.test.", 3, 20, 0)]
 
 
-def test_weights_decide_within_a_priority() -> None:
+def test_srv_records_of_equal_priority_are_shuffled_by_weight() -> None:
     heavy, light, none = Service("heavy.", 1, 0, 90), Service("light.", 1, 0, 10), Service("none.", 1, 0, 0)
     records = {("_x._tcp.a.test", "SRV"): ["0 0 1 none.", "0 10 1 light.", "0 90 1 heavy."]}
     with dns_server(records) as server:
@@ -35,7 +35,7 @@ def test_weights_decide_within_a_priority() -> None:
     assert first.count(heavy) > first.count(light) > 0
 
 
-def test_texts_of_failures() -> None:
+def test_lookup_errors_use_go_wording() -> None:
     with dns_server({A: ["127.0.0.9"]}) as server:
         names = Names(server.address)
         with pytest.raises(LookupFailedError) as gone:
@@ -47,7 +47,7 @@ def test_texts_of_failures() -> None:
         assert str(broken.value) == f"lookup _x._tcp.a.test on {server.address}: server misbehaving"
 
 
-def test_addresses() -> None:
+def test_host_names_resolve_to_ipv4_and_ipv6_addresses() -> None:
     with dns_server({A: ["127.0.0.9"], ("six.a.test", "AAAA"): ["::9"]}) as server:
         names = Names(server.address)
         assert names.tcp_address("m1.a.test:2380") == "127.0.0.9:2380"
@@ -60,7 +60,7 @@ def test_addresses() -> None:
     assert Names("").tcp_address("localhost:7") == "127.0.0.1:7"
 
 
-def test_client_endpoints_of_a_domain(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_endpoints_are_discovered_from_srv_records(monkeypatch: pytest.MonkeyPatch) -> None:
     records = {
         ("_etcd-client-ssl._tcp.a.test", "SRV"): ["0 0 2379 s.a.test."],
         ("_etcd-client._tcp.a.test", "SRV"): ["0 0 2379 p.a.test."],
@@ -78,7 +78,7 @@ def test_client_endpoints_of_a_domain(monkeypatch: pytest.MonkeyPatch) -> None:
     assert str(nothing.value) == f"dns lookup errors: {first} and {second}"
 
 
-def test_initial_members_of_a_domain() -> None:
+def test_initial_cluster_is_discovered_from_srv_records() -> None:
     records = {
         ("_etcd-server._tcp.a.test", "SRV"): ["1 0 1 m1.a.test.", "2 0 1 m2.a.test.", "3 0 2 m1.a.test."],
         ("_lost._tcp.a.test", "SRV"): ["0 0 1 nowhere.a.test."],
@@ -92,7 +92,7 @@ def test_initial_members_of_a_domain() -> None:
             return initial_members(names, scheme, service, "me", "a.test", urls)
 
         assert found("http://127.0.0.2:1") == ["0=http://m1.a.test:1", "me=http://m2.a.test:1", "1=http://m1.a.test:2"]
-        # A record that is ours by address, with another scheme, is left out.
+        # A record with this member's own address but a different scheme is skipped.
         assert found("http://m1.a.test:1", scheme="https") == ["0=https://m2.a.test:1", "1=https://m1.a.test:2"]
         with pytest.raises(LookupFailedError) as lost:
             found("http://m1.a.test:1", service="lost")

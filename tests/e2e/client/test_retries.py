@@ -1,7 +1,7 @@
-"""Calls that a server has certainly not executed are made again.
+"""The client retries calls that the server has certainly not executed.
 
-Who is named by a certificate has no token to renew when users change under a call. And a server that found no leader
-within its own limit says DeadlineExceeded, while the caller may have time left.
+Two cases: the auth revision changes during the call of a client that has no token (as with certificate auth), and a
+server without a leader returns DeadlineExceeded before the caller's own deadline.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def server(request: pytest.FixtureRequest) -> Iterator[tuple[Puts, str]]:
     running.stop(None)
 
 
-def test_the_client_tries_again(server: tuple[Puts, str]) -> None:
+def test_client_retries_put_that_server_did_not_execute(server: tuple[Puts, str]) -> None:
     puts, endpoint = server
 
     async def put() -> None:
@@ -63,7 +63,7 @@ def test_the_client_tries_again(server: tuple[Puts, str]) -> None:
     assert puts.calls == REFUSALS + 1
 
 
-def test_etcdctl_tries_again(server: tuple[Puts, str]) -> None:
+def test_etcdctl_retries_put_that_server_did_not_execute(server: tuple[Puts, str]) -> None:
     puts, endpoint = server
     done = run(*QUORATE_ETCDCTL, f"--endpoints={endpoint}", "--command-timeout=30s", "put", "k", "v")
     assert (done.returncode, done.stdout) == (0, "OK\n"), done.stderr
