@@ -108,7 +108,7 @@ async def write(rng: random.Random, writer: Client, expected: dict[int, dict[byt
         known = {key: value for key, value in (known | new).items() if value is not None}
     expected[revision] = known
     if rng.random() < 0.05:
-        # Etcd 3.5.1 forgets the deletions of the very revision that it compacts to, so that must be one without any.
+        # Compact at a new revision, because the write above may have changed nothing.
         revision = (await writer.put("elsewhere", "x")).header.revision
         expected[revision] = known
         await writer.compact(revision)

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from quorate.cli.benchmark.main import run as benchmark
 from quorate.client import BlockingClient, Client, EtcdError, PermissionDeniedError, TlsOptions
-from tests.support.oracle import QUORATE_ETCDCTL, Member, old_real, run, running, upstream_binary
+from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running, upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -88,8 +88,6 @@ def test_error_states_why_client_certificate_was_rejected(member: TlsMember, fil
     pair = str(member.folder / file) if file else ""
     # In TLS 1.3, the client finishes its handshake before the server checks the client certificate.
     text = f"error reading server preface: remote error: tls: {reason}"
-    if member.kind == "upstream" and old_real():
-        text = "remote error: tls: bad certificate"
     with (
         BlockingClient(member.endpoint, tls=TlsOptions(member.ca, pair, pair), timeout_s=1) as client,
         pytest.raises(EtcdError, match=text),

@@ -113,8 +113,7 @@ def events(proxy: Proxy) -> list[dict[str, object]]:
     for line in proxy.log().splitlines():
         entry = json.loads(line)
         if "endpoint" in entry["msg"] or entry["msg"] in ("activated", "ready to proxy client requests"):
-            # 3.5 prints seconds, later releases a duration.
-            found.append({key: entry[key] for key in entry if key not in ("ts", "caller", "interval")})
+            found.append({key: entry[key] for key in entry if key not in ("ts", "caller")})
     return found
 
 

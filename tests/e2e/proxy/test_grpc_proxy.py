@@ -216,7 +216,7 @@ def test_http_endpoints_match_upstream_proxy(pair: ProxyPair) -> None:
     for path in ("/metrics", "/proxy/metrics"):
         upstream, quorate = (http_request(side, path) for side in pair.sides)
         assert quorate[0] == upstream[0]
-        assert quorate[1].startswith(upstream[1])  # 3.5's says nothing of escaping
+        assert quorate[1] == upstream[1]
     names = [sorted(line.split()[0] for line in text.splitlines() if line.startswith("etcd_grpc_proxy"))
              for _, _, text in (http_request(side, "/proxy/metrics") for side in pair.sides)]  # fmt: skip
     assert names[1] == names[0]

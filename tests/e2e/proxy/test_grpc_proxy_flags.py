@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.e2e.proxy.commands import run_etcd, without_log
-from tests.support.oracle import free_port, old_real
+from tests.support.oracle import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -60,19 +60,7 @@ def test_help_lists_same_flags_and_descriptions_as_upstream() -> None:
         flags_of(run_etcd(kind, "grpc-proxy", "start", "--help").stdout) for kind in ("upstream", "quorate")
     )
     assert len(upstream) > 30
-    assert {name: quorate.get(name) for name in upstream} == upstream
-    later = {
-        "dial-keepalive-time",
-        "dial-keepalive-timeout",
-        "endpoints-auto-sync-interval",
-        "experimental-enable-grpc-logging",
-        "listen-cipher-suites",
-        "max-concurrent-streams",
-        "permit-without-stream",
-        "tls-max-version",
-        "tls-min-version",
-    }
-    assert set(quorate) - set(upstream) == (later if old_real() else set())
+    assert quorate == upstream
 
 
 def test_endpoint_without_port_is_refused() -> None:

@@ -18,7 +18,7 @@ from quorate.proto.rpc_pb2 import PutRequest, RangeRequest
 from tests.support.oracle import Member
 from tests.support.rpc import unary
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 MEGABYTE = 1 << 20
 SEGMENT = 64_000_000

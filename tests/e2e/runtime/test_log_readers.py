@@ -133,6 +133,7 @@ def test_a_slow_reader_gets_the_last_line_before_exit(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.process
+@pytest.mark.oracle
 def test_member_serves_and_shuts_down_while_log_pipe_is_full(fifo: Path) -> None:
     with closing(Reader(fifo)), closing(Member("quorate")) as member:
         filler = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK)

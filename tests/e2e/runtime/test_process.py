@@ -82,6 +82,7 @@ def test_startup_and_shutdown_messages_are_logged_in_etcd_order(member: Member, 
     assert received["signal"] == name
 
 
+@pytest.mark.oracle
 def test_open_watch_does_not_delay_shutdown(member: Member) -> None:
     member.start()
     command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", "watch", "a"]

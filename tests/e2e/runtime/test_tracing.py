@@ -15,7 +15,7 @@ from opentelemetry.proto.collector.trace.v1 import trace_service_pb2, trace_serv
 from opentelemetry.proto.trace.v1 import trace_pb2
 
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest
-from tests.support.oracle import ROOT, Member, quorate_command, running, today_only
+from tests.support.oracle import ROOT, Member, quorate_command, running
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
@@ -81,7 +81,6 @@ def spans(collector: Collector) -> list[dict[str, Any]]:
 
 
 @pytest.mark.oracle
-@today_only("3.5.1 names what it says of spans otherwise")
 def test_rpc_spans_match_upstream(collector: tuple[Collector, str]) -> None:
     received, address = collector
     exported = {}
@@ -104,6 +103,7 @@ def test_rpc_spans_match_upstream(collector: tuple[Collector, str]) -> None:
     assert exported["quorate"] == exported["upstream"]
 
 
+@pytest.mark.oracle
 def test_sampling_rate_applies_to_calls_without_parent_span(collector: tuple[Collector, str]) -> None:
     received, address = collector
     for rate, seen in (("0", False), ("1000000", True)):

@@ -148,11 +148,7 @@ def test_tls_files_for_http_urls_are_ignored_with_warning(pki: Path, tmp_path: P
             (line["msg"], line.get("tls-info", "")) for line in lines if any(word in line["msg"] for word in wanted)
         ]
 
-    client = [("scheme is HTTP while", "scheme is http or unix while")] * 2  # what 3.6 says
     upstream = logged("upstream")
-    for at, line in enumerate(upstream):
-        if at > 4 and line[0].startswith("scheme"):
-            upstream[at] = (line[0].replace(*client[0]), "")
     assert logged("quorate") == upstream
     assert len(upstream) == 8
 
@@ -183,11 +179,8 @@ def test_world_readable_data_directories_log_warning(pki: Path, tmp_path: Path) 
         status, lines = run(kind, [], pki, tmp_path / kind)
         assert status is None
         logged[kind] = [line["error"] for line in lines if line["msg"] == "check file permission"]
-    member = [text for text in logged["quorate"] if '"T/data/member"' in text]  # 3.6 alone looks at this one always
-    assert len(member) == 1
-    assert [text for text in logged["quorate"] if text not in member] == [
-        text for text in logged["upstream"] if text not in member
-    ]
+    assert sum('"T/data/member"' in text for text in logged["quorate"]) == 1
+    assert logged["quorate"] == logged["upstream"]
     assert all('"drwxr-xr-x"' in text for text in logged["quorate"])
 
 
