@@ -1,6 +1,7 @@
-"""Write the generated sections of docs/monitoring.md. With --check, only report whether they are up to date.
+"""Write the generated sections of docs/monitoring.md, and copy doctor's procedures into the pages of the manual.
 
-Each section is between `<!-- BEGIN name -->` and `<!-- END name -->`. The rest of the page is edited by hand.
+Each section is between `<!-- BEGIN name -->` and `<!-- END name -->`. The rest of a page is edited by hand.
+With --check, only report whether the pages are up to date.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import re
 import sys
 import textwrap
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 
 import yaml
@@ -29,11 +31,31 @@ WIDTH = 120
 PROCEDURES = {each.title: each for runbook in RUNBOOKS.values() for each in runbook.procedures}
 
 
+def marker_name(title: str) -> str:
+    return f'"{title}" from src/quorate/ops/doctor/runbooks/procedures.py'
+
+
+@cache
+def location(title: str) -> tuple[Path, str]:
+    """Return the page that has a procedure's markers, and the anchor of the heading above them."""
+    begin = f"<!-- BEGIN {marker_name(title)} -->"
+    paths = [path for path in PAGE.parent.glob("*.md") if begin in path.read_text()]
+    if len(paths) != 1:
+        raise SystemExit(f"exactly one page in docs/ must contain {begin}, but {len(paths)} do")
+    heading = re.findall(r"^#+ (.*)", paths[0].read_text().partition(begin)[0], re.MULTILINE)[-1]
+    return paths[0], heading.lower().replace(" ", "-")
+
+
+def link(title: str) -> str:
+    path, anchor = location(title)
+    return f"[{title}]({path.name}#{anchor})"
+
+
 def paragraph(text: str, head: str = "") -> str:
     """Wrap text, and turn its references to runbooks and procedures into links."""
     text = re.sub(r"`quorate doctor --explain ([a-z-]+)`", r"[`\1`](#\1)", text)
     for title in PROCEDURES:
-        text = text.replace(f'"{title}"', f"[{title}](#{title.lower().replace(' ', '-')})")
+        text = text.replace(f'"{title}"', link(title))
     return wrap(text, WIDTH, head)
 
 
@@ -74,24 +96,27 @@ def checks() -> list[str]:
 
 
 def procedures() -> list[str]:
-    return [part for title, each in PROCEDURES.items() for part in (f"### {title}", numbered(each.steps))]
+    return ["\n".join(f"- {link(title)}" for title in PROCEDURES)]
 
 
-def page() -> str:
-    text = PAGE.read_text()
-    for section in (metrics, alerts, checks, procedures):
-        begin, end = f"<!-- BEGIN {section.__name__} -->", f"<!-- END {section.__name__} -->"
-        text = "\n\n".join([text[: text.index(begin) + len(begin)], *section(), text[text.index(end) :]])
-    return text
+def pages() -> dict[Path, str]:
+    """Return the up-to-date text of every page that has a generated section."""
+    sections = [(PAGE, section.__name__, section()) for section in (metrics, alerts, checks, procedures)]
+    sections += [(location(title)[0], marker_name(title), [numbered(each.steps)]) for title, each in PROCEDURES.items()]
+    texts = {path: path.read_text() for path, _, _ in sections}
+    for path, name, parts in sections:
+        text, begin, end = texts[path], f"<!-- BEGIN {name} -->", f"<!-- END {name} -->"
+        texts[path] = "\n\n".join([text[: text.index(begin) + len(begin)], *parts, text[text.index(end) :]])
+    return texts
 
 
 def main() -> int:
-    text = page()
-    if "--check" not in sys.argv[1:]:
-        PAGE.write_text(text)
-    elif PAGE.read_text() != text:
-        print(f"{PAGE.name} is out of date: run python tools/gen_monitoring_doc.py", file=sys.stderr)
+    stale = {path: text for path, text in pages().items() if path.read_text() != text}
+    if stale and "--check" in sys.argv[1:]:
+        print(f"out of date: {', '.join(path.name for path in stale)}; run `make docs`", file=sys.stderr)
         return 1
+    for path, text in stale.items():
+        path.write_text(text)
     return 0
 
 

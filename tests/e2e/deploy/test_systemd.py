@@ -83,14 +83,14 @@ def test_rolling_restart_and_new_certificates(site: Site) -> None:
 
 def add_member(machine: Machine) -> str:
     """Follow the procedure, and return the health of all members."""
-    (step,) = commands("Add a member", "operations.md")
+    _, step = commands("Replace a member", "operations.md")
     typed(machine, step.replace("member replace", "member replace --yes"))
     return typed(machine, "etcdctl endpoint health --cluster")
 
 
 def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
     (verify,) = commands("Verify a data directory", "snapshots.md")
-    stop, restore, check = commands("Restore a snapshot", "snapshots.md")
+    verify_snapshot, stop, restore, check = commands("Restore a snapshot", "snapshots.md")
     first, second, third = site.machines.values()
     typed(first, "etcdctl put saved 1")
     typed(first, "".join(commands("Take a snapshot", "snapshots.md")))
@@ -111,7 +111,7 @@ def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
     typed(first, "etcdctl put late 1")
     for machine in (second, third):
         shutil.copy(first.home / "backup.db", machine.home)
-    for step in (stop, restore):
+    for step in (verify_snapshot + stop, restore):
         for machine in site.machines.values():
             typed(machine, step)
     assert healthy(typed(second, check)) == SERVING

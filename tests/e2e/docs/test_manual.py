@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,8 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.process
 
 ENABLE_AUTH, AUTH_STATUS = commands("Enable authentication")
+CHECK_OTHERS, REPLACE = commands("Replace a member", "operations.md")
+NEW_HISTORY, LIST_ARCHIVE = commands("Resume the backups", "backup.md")
 READ = "etcdctl get kept --print-value-only"
 
 
@@ -61,9 +64,8 @@ def add_user(lab: Lab) -> None:
     assert output.endswith("Error: etcdserver: permission denied\n")
 
 
-def add_member(lab: Lab, member: str, heading: str = "Add a member") -> str:
+def add_member(lab: Lab, member: str, step: str = REPLACE) -> str:
     """Follow the procedure, and return the health of all members."""
-    (step,) = commands(heading, "operations.md")
     assert f"Promoted {member}." in lab.run(step.replace("member replace", "member replace --yes"), member)
     return lab.run("etcdctl endpoint health --cluster", member)
 
@@ -77,7 +79,10 @@ def test_user_with_a_certificate(lab: Lab) -> None:
 def test_nospace(lab: Lab) -> None:
     (fill,) = commands("Rehearse NOSPACE", "operations.md")
     assert "mvcc: database space exceeded" in lab.run(fill)
-    output = lab.run(*commands("Recover from NOSPACE", "operations.md"))
+    doctor, maintain, delete = commands("Recover from NOSPACE", "operations.md")
+    assert "--explain no-space" in lab.attempt(doctor)[1]
+    lab.run(delete)
+    output = lab.run(maintain)
     assert output.count("Defragmented") == 3
     assert "Disarmed NOSPACE" in output
     assert lab.run("etcdctl put filler ok; etcdctl alarm list") == "OK\n"
@@ -92,7 +97,9 @@ def test_routine_procedures(lab: Lab) -> None:
     assert "defragment" in lab.run(*commands("Defragmentation", "operations.md")).lower()
     (move,) = commands("Move the leader", "operations.md")
     assert "Leadership transferred" in lab.run(move, "etcd2")
-    save, compare, check = commands("Members hold different data", "snapshots.md")
+    copy, save, compare, check = commands("Members hold different data", "snapshots.md")
+    lab.run(f"stop_member\n{copy}start_member; wait_member", "etcd3")
+    assert list(lab.directory.glob("etcd3/data.copy-*/member/snap/db"))
     lab.run(save)
     assert lab.run(compare) == ""
     lab.doctor(check)
@@ -124,7 +131,8 @@ def test_passwords_jwt_renewal_and_revocation(lab: Lab) -> None:
 @pytest.mark.long
 def test_replace_add_and_remove_members(lab: Lab) -> None:
     lab.destroy("etcd3")
-    assert healthy_count(add_member(lab, "etcd3", "Replace a member")) == 3
+    assert "--explain members-down" in lab.attempt(CHECK_OTHERS)[1]
+    assert healthy_count(add_member(lab, "etcd3")) == 3
     settings = 'ETCD_NAME="etcd2"\nETCD_INITIAL_CLUSTER_STATE="existing"'
     assert "are not for etcd3" in lab.attempt(f"echo '{settings}' | join_member", "etcd3")[1]
     lab.run('join_member </dev/null; member_is_running; test -d "$DATA_DIR/member"', "etcd3")
@@ -137,31 +145,90 @@ def test_replace_add_and_remove_members(lab: Lab) -> None:
 
 @pytest.mark.long
 def test_quorum_loss_with_a_surviving_disk(lab: Lab) -> None:
-    (recover,) = commands("Recover from one survivor", "recovery.md")
-    report, choose = commands("Choose among several survivors", "recovery.md")
-    assert commands("Add the other members again", "recovery.md") == commands("Add a member", "operations.md")
+    recover, report, choose, rejoin = commands("Recover from the survivors", "recovery.md")
     lab.destroy("etcd1")
     lab.run(report, "etcd2")
     assert "Survivors of cluster" in lab.attempt(choose, "etcd3")[1]  # without --yes, it changes nothing
     lab.destroy("etcd3")
     lab.run(recover.replace("recover", "recover --yes") + "wait_member", "etcd2")
     assert lab.run("etcdctl member list", "etcd2").count(", started, ") == 1
-    assert healthy_count(add_member(lab, "etcd1")) == 2
-    assert healthy_count(add_member(lab, "etcd3")) == 3
+    assert healthy_count(add_member(lab, "etcd1", rejoin)) == 2
+    assert healthy_count(add_member(lab, "etcd3", rejoin)) == 3
     assert healthy_count(lab.run(*commands("Restart the members", "operations.md"), on="etcd2")) == 3
     assert lab.run(READ) == "yes\n"
 
 
 @pytest.mark.long
-def test_quorum_loss_without_a_surviving_disk(lab: Lab) -> None:
+def test_peer_network_procedure_reaches_every_member(lab: Lab) -> None:
+    members, connect, update = commands("Test the peer network", "operations.md")
+    assert lab.run(members).count(" started ") == 3
+    assert lab.run(connect).count('"etcdserver"') == 3
+    assert "updated in cluster" in lab.run(update)
+
+
+@pytest.mark.long
+def test_peer_tls_is_enabled_on_a_running_cluster(unstarted: Lab) -> None:
+    lab = unstarted
+    lab.run_on_each(
+        """sed -i '/^ETCD_PEER_/d' "$CONF"
+        printf '%s\\n' ETCD_{LISTEN,INITIAL_ADVERTISE}_PEER_URLS=$PEER_URL ETCD_INITIAL_CLUSTER=$INITIAL_CLUSTER |
+            sed s/https:/http:/g >> "$CONF"
+        """
+    )
+    lab.run(START)
+    assert lab.run("etcdctl member list").count("http://") == 3
+    usage, doctor, add_certificates, switch_url = commands("Turn on TLS between members", "security.md")
+    assert "Server Authentication, TLS Web Client Authentication" in lab.run(usage)
+    lab.run_on_each(add_certificates)
+    lab.run_on_each(switch_url)
+    lab.doctor(doctor)
+    assert "http://" not in lab.run("etcdctl member list")
+    _, connect, _ = commands("Test the peer network", "operations.md")
+    assert lab.run(connect).count('"etcdserver"') == 3
+
+
+@contextmanager
+def backup_agent(lab: Lab, script: str) -> Iterator[None]:
+    """Run commands that end with `quorate backup run` in the background, and wait for the agent's first snapshot."""
+    log = lab.directory / "agent.log"
+    log.write_text("")
+    lab.run(f"{script.strip()} </dev/null >agent.log 2>&1 &\necho $! >agent.pid")
+    try:
+        until(lambda: "uploaded a full snapshot" in log.read_text(), 60, log.read_text)
+        yield
+    finally:
+        lab.attempt("kill $(cat agent.pid); while grep -qas backup /proc/$(cat agent.pid)/cmdline; do sleep 0.1; done")
+
+
+def put_and_wait_until_archived(lab: Lab, key: str) -> None:
+    revision = json.loads(lab.run(f"etcdctl put {key} yes -w json"))["header"]["revision"]
+    listing = f"sleep 1; ARCHIVE=archive\n{LIST_ARCHIVE}"  # an agent uploads once a second
+    until(lambda: re.search(rf"restorable .*\b{revision} ", lab.attempt(listing)[1]), 60, f"{key} was not archived")
+
+
+def restore_continuous_backup(lab: Lab) -> None:
+    stop, restore, start_again, health = commands("Restore a cluster", "backup.md")
+    lab.run("etcdctl del archived")
+    lab.run_on_each(stop)
+    outputs = lab.run_on_each(f"ARCHIVE=archive\n{restore}")
+    assert len({re.findall(r"for cluster \w+", output)[0] for output in outputs}) == 1
+    lab.run_on_each(start_again)
+    lab.run_on_each("wait_member")
+    assert healthy_count(lab.run(health)) == 3
+    assert lab.run("etcdctl get archived --print-value-only") == "yes\n"
+
+
+def restore_snapshot_after_losing_all_disks(lab: Lab) -> None:
     for step in commands("Take a snapshot", "snapshots.md"):
         lab.run(step)
     lab.run("etcdctl put late yes")
     for member in MEMBERS:
         lab.destroy(member)
-    stop, restore, check = commands("Restore a snapshot", "snapshots.md")
+    verify, stop, restore, check = commands("Restore a snapshot", "snapshots.md")
+    lab.run(verify)
     lab.run_on_each(stop)
     assert all("restored snapshot" in output for output in lab.run_on_each(restore))
+    lab.run_on_each("wait_member")
     output = lab.run(check)
     assert healthy_count(output) == 3
     assert "kept" in output.split()
@@ -169,26 +236,25 @@ def test_quorum_loss_without_a_surviving_disk(lab: Lab) -> None:
 
 
 @pytest.mark.long
-def test_continuous_backup_and_restore(lab: Lab) -> None:
-    (agent,) = commands("Run a separate agent", "backup.md")
-    (check,), (prune,) = commands("Check the archive", "backup.md"), commands("Retention", "backup.md")
-    lab.run(f"{agent.strip()} </dev/null >agent.log 2>&1 &\necho $! >agent.pid")
-    try:
-        revision = json.loads(lab.run("etcdctl put archived yes -w json"))["header"]["revision"]
-        until(lambda: re.search(rf"restorable .*\b{revision} ", lab.attempt("quorate backup list archive")[1]), 60)
-    finally:
-        lab.run("kill $(cat agent.pid); while grep -qas backup /proc/$(cat agent.pid)/cmdline; do sleep 0.1; done")
-    assert "OK: the archive restores" in lab.run(check)
-    assert "nothing to delete" in lab.run(prune)
-    stop, restore, start_again, healthy = commands("Restore a cluster", "backup.md")
-    lab.run("etcdctl del archived")
-    lab.run_on_each(stop)
-    assert (
-        len({re.findall(r"for cluster \w+", each)[0] for each in lab.run_on_each(f"ARCHIVE=archive\n{restore}")}) == 1
-    )
-    lab.run_on_each(start_again)
-    assert healthy_count(lab.run(healthy)) == 3
-    assert lab.run("etcdctl get archived --print-value-only") == "yes\n"
+def test_both_restore_procedures_bring_back_the_keys_and_end_with_backups_running(unstarted: Lab) -> None:
+    lab = unstarted
+    start(lab)
+    with backup_agent(lab, *commands("Run a separate agent", "backup.md")):
+        put_and_wait_until_archived(lab, "archived")
+    checked = lab.run(*commands("Check the archive", "backup.md"))
+    assert "OK: the archive restores" in checked
+    assert "nothing to delete" in lab.run(*commands("Retention", "backup.md"))
+
+    # From the next start on, the members run their own agents.
+    recipient = re.findall(r"age1\w+", checked)[0]
+    lab.run_on_each(f'printf "%s\\n" "ETCD_BACKUP_URL=$PWD/archive" ETCD_BACKUP_RECIPIENT={recipient} >> "$CONF"')
+    restore_continuous_backup(lab)
+    put_and_wait_until_archived(lab, "after-archive-restore")
+
+    restore_snapshot_after_losing_all_disks(lab)
+    with backup_agent(lab, f"ARCHIVE=archive\n{NEW_HISTORY.strip()} --recipient={recipient}"):
+        pass
+    put_and_wait_until_archived(lab, "after-snapshot-restore")
 
 
 def start_upstream(lab: Lab, release: str) -> None:

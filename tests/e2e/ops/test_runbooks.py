@@ -1,4 +1,4 @@
-"""Every check and every alert has a runbook, `doctor --explain` prints it, and docs/monitoring.md is current."""
+"""Every check and every alert has a runbook, `doctor --explain` prints it, and the manual's copies are current."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from quorate.http.collect import FAMILIES
 from quorate.ops.backup.status import METRICS
 from quorate.ops.doctor.checks import CHECKS, check_id, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
+from quorate.ops.doctor.runbooks.procedures import SHELL_SETUP
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from tests.e2e.ops.test_doctor import FAULTS, healthy
 from tests.support.oracle import QUORATE_ETCDCTL, ROOT, run
@@ -54,6 +55,25 @@ def test_runbook_is_self_contained(check: str) -> None:
     assert ".md" not in text
     script = "\n".join(command for step in steps for command in step.commands)
     subprocess.run(["bash", "-n"], input=script, text=True, check=True)
+
+
+@pytest.mark.parametrize("check", [check for check, runbook in RUNBOOKS.items() if runbook.procedures])
+def test_explain_defines_the_shell_variables_and_functions_that_its_procedures_use(check: str) -> None:
+    text = explain(check, wants_json=False)
+    procedures = text[text.index("Procedure: ") :]
+    for variable in re.findall(r"\$\{?([A-Z_]+)", procedures):
+        assert f" {variable}=" in text or f"set `{variable}`" in text
+    for function in re.findall(r"\b\w+_member\b", procedures):
+        assert f" {function}() " in text
+
+
+def test_shell_setup_has_the_values_of_the_systemd_operator_script() -> None:
+    (setup,) = SHELL_SETUP
+    script = "\n".join(setup.commands)
+    show = f"declare -p {' '.join(re.findall('([A-Z_]+)=', script))}; declare -f stop_member start_member"
+    printed = run("bash", "-ec", f"{script}\n{show}")
+    assert printed.returncode == 0, printed.stderr
+    assert printed.stdout == run("bash", "-ec", f". '{ROOT}/deploy/systemd/operator.sh'\n{show}").stdout
 
 
 def test_explain_needs_no_cluster() -> None:
@@ -96,7 +116,7 @@ def test_every_alert_has_a_runbook() -> None:
         assert f"\n### {rule['alert']}\n" in page
 
 
-def test_monitoring_page_is_current_and_names_existing_metrics() -> None:
+def test_generated_runbooks_and_procedures_are_current_and_documented_metrics_exist() -> None:
     done = run(sys.executable, str(Path(ROOT, "tools/gen_monitoring_doc.py")), "--check")
     assert (done.returncode, done.stderr) == (0, "")
     page = Path(ROOT, "docs/monitoring.md").read_text()

@@ -3,7 +3,7 @@
 A runbook is self-contained, because docs/ is not installed. Shell completion imports this package for the keys of
 `RUNBOOKS`, so it must not import anything heavy.
 
-Reading order: `model` (the structure and its markup), `procedures` (recovery procedures that several runbooks share),
+Reading order: `model` (the structure and its markup), `procedures` (shared by several runbooks and by the manual),
 then the runbooks in `consensus`, `data`, `performance`, `clients` and `security`, and `text` (formatting). After a
 change, run tools/gen_monitoring_doc.py.
 """

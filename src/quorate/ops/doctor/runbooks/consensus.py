@@ -8,7 +8,9 @@ from quorate.ops.doctor.runbooks.procedures import (
     RECOVER_QUORUM,
     REPLACE_MEMBER,
     RESOLVE_DIVERGENCE,
+    RESTORE_BACKUP,
     RESTORE_SNAPSHOT,
+    RESUME_BACKUPS,
     TEST_PEER_NETWORK,
 )
 
@@ -43,9 +45,9 @@ RUNBOOKS = {
               $ systemctl start --no-block etcd
             - If the member's data is lost or corrupt and the cluster has quorum, follow "Replace a member". Never start
               a member with an empty data directory under its old member ID.
-            - If a majority of the voters is permanently lost, follow "Recover from quorum loss".
+            - If half of the voters or more are permanently lost, follow "Recover from quorum loss".
         """,
-        procedures=(REPLACE_MEMBER, RECOVER_QUORUM, RESTORE_SNAPSHOT),
+        procedures=(REPLACE_MEMBER, RECOVER_QUORUM, RESTORE_BACKUP, RESTORE_SNAPSHOT, RESUME_BACKUPS),
     ),
     "members-unknown": runbook(
         "The member list is not available",
@@ -180,7 +182,7 @@ RUNBOOKS = {
             - If these members should form one cluster, each side may hold writes that the other lacks. Follow "Resolve
               diverged data".
         """,
-        procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT),
+        procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT, RESUME_BACKUPS),
     ),
     "member-lists-differ": runbook(
         "Members report different member lists",
@@ -202,7 +204,7 @@ RUNBOOKS = {
               $ quorate doctor --explain peers-apart
             - If each side has its own leader, follow "Resolve diverged data".
         """,
-        procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT),
+        procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT, RESUME_BACKUPS),
     ),
     "peers-apart": runbook(
         "Two members are not connected to each other",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate.ops.doctor import thresholds as limit
 from quorate.ops.doctor.runbooks.model import runbook
-from quorate.ops.doctor.runbooks.procedures import RECLAIM_SPACE, RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT
+from quorate.ops.doctor.runbooks.procedures import RECLAIM_SPACE, RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT, RESUME_BACKUPS
 
 RUNBOOKS = {
     "corrupt": runbook(
@@ -31,7 +31,7 @@ RUNBOOKS = {
               $ etcdctl alarm disarm
             - In every other case, follow "Resolve diverged data".
         """,
-        procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT),
+        procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT, RESUME_BACKUPS),
     ),
     "no-space": runbook(
         "The NOSPACE alarm is active",
@@ -221,9 +221,9 @@ RUNBOOKS = {
             - If a test restore is overdue, check the free space in the agent's work directory, and `--verify-interval`.
             - A gap cannot be filled, but the points before and after it can be restored. To prevent gaps, set
               `--auto-compaction-retention` to more than the longest outage of the agent or the store.
-            - If the archive belongs to another cluster, correct the URL. To add this cluster to that archive, start the
-              agent once with `--new-history`.
-              $ quorate backup run URL --new-history
+            - If the archive belongs to another cluster, correct the URL. If this cluster replaces the archived one, as
+              after a restore, follow "Resume the backups".
         """,
+        procedures=(RESUME_BACKUPS,),
     ),
 }

@@ -1,8 +1,8 @@
 """The structure of a runbook, and the markup of its steps.
 
 Steps are written as one block of text. A line that starts with "- " begins a step, and a line that starts with "$ " is
-a shell command of that step. After a command that ends with a backslash, the next line continues the command. Any other
-line continues the step's text. Backticks mark code.
+a shell command of that step. After a command that ends with a backslash, the next line continues the command. So does a
+line that starts with "> ", which keeps its indentation. Any other line continues the step's text. Backticks mark code.
 """
 
 from __future__ import annotations
@@ -59,6 +59,8 @@ def parse_steps(block: str) -> list[Step]:
         text, commands = steps[-1]
         if line.startswith("$ "):
             commands.append(line[2:])
+        elif line.startswith("> "):
+            commands[-1] += f"\n{line[2:]}"
         elif commands:
             assert commands[-1].endswith("\\"), f"text after a command: {line}"
             commands[-1] += f"\n    {line}"

@@ -1,107 +1,182 @@
-"""Recovery procedures that several runbooks share. They must agree with docs/snapshots.md and docs/operations.md."""
+"""The emergency procedures: the only source for `quorate doctor --explain` and for the manual.
+
+`make docs` copies each procedure into the page that has its BEGIN and END markers, and tests/e2e/docs/test_manual.py
+runs the commands from there. A title in double quotes refers to another procedure, and becomes a link in the manual.
+"""
 
 from __future__ import annotations
 
 from quorate.ops.doctor.runbooks.model import Procedure, parse_steps
 
+# deploy/ is not installed, so `--explain` prints this substitute for deploy/systemd/operator.sh before the procedures.
+SHELL_SETUP = parse_steps(r"""
+    - The procedures below use bash variables and functions. As root on each member's machine, load them with
+      `. /etc/etcd/operator.sh`. If you do not have that file, adapt these lines and paste them instead.
+      $ NAME=$HOSTNAME DATA_DIR=/var/lib/etcd CONF=/etc/etcd/etcd.conf SSL_DIR=/etc/etcd/ssl
+      $ CLIENT_URL=https://$NAME:2379 PEER_URL=https://$NAME:2380
+      $ INITIAL_CLUSTER=etcd1=https://etcd1:2380,etcd2=https://etcd2:2380,etcd3=https://etcd3:2380
+      $ export ETCDCTL_ENDPOINTS=https://etcd1:2379,https://etcd2:2379,https://etcd3:2379
+      $ stop_member() { systemctl stop etcd; }
+      $ start_member() { systemctl start --no-block etcd; }
+      $ wait_member() { until ETCDCTL_ENDPOINTS=$CLIENT_URL etcdctl get health; do sleep 1; done; }
+      $ join_member() { cat; }  # only prints the settings, which you then apply by hand
+""")
+
+_DIVERGED = "`corrupt`, `member-lists-differ`, `leaders-differ` or `clusters-differ`"
+_JOIN = '$ quorate member replace "$NAME" --peer-urls="$PEER_URL" | join_member'
+_FIND_ID = '$ id=$(etcdctl member list | grep -F ", $NAME," | cut -d, -f1)'
+_MOVE_DATA_ASIDE = """\
+    - On each member, stop the server and move its data aside. If it uses `--wal-dir`, move the files in that directory
+      away too, and pass the same flag in the next step. Finish this step on all members before you continue.
+      $ stop_member
+      $ if [ -d "$DATA_DIR/member" ]; then mv "$DATA_DIR/member" "$DATA_DIR.old-$(date +%s)"; fi"""
+
 REPLACE_MEMBER = Procedure(
     "Replace a member",
-    parse_steps(r"""
-        - Check that the other members have quorum and hold the same data. If doctor reports `corrupt`,
-          `member-lists-differ`, `leaders-differ` or `clusters-differ`, do not remove any member. Resolve that finding
-          first.
+    parse_steps(f"""
+        - Check that the other members have quorum and hold the same data. If doctor reports {_DIVERGED}, do not remove
+          any member. Resolve that finding first.
           $ quorate doctor
-        - On any machine, replace the member, here `etcd3`. The command shows its plan, removes the member, adds a
-          learner, prints its settings, and promotes it when it has caught up. It is safe to interrupt and to run
-          again. If two of five members are lost, replace one after the other.
-          $ quorate member replace etcd3 --peer-urls=https://etcd3:2380
-        - While the command waits, start `etcd3` with an empty data directory and the printed settings. On its machine,
-          run this function of `/etc/etcd/operator.sh` and paste the settings. It stops the member, moves the old data
-          aside, appends the settings to `/etc/etcd/etcd.conf`, and starts the member. If the member uses `--wal-dir`,
-          move the files in that directory away first.
-          $ . /etc/etcd/operator.sh && join_member
+        - Run this on the member's machine. If the member is still running, give its ID instead of `$NAME`. If it uses
+          `--wal-dir`, stop it and move the files in that directory away first. The command shows its plan, removes the
+          member, adds a learner, and promotes the learner when it has caught up. It is safe to interrupt and to run
+          again. If several members are lost, replace one after the other.
+          {_JOIN}
+        - The `join_member` of `operator.sh` does this step for you. Without that file, or for a container or a static
+          pod, leave out `| join_member` and do it by hand while the command waits: stop the member, move
+          `$DATA_DIR/member` aside, add the printed settings to its configuration (`$CONF`), and start it.
     """),
 )
 
 RECOVER_QUORUM = Procedure(
     "Recover from quorum loss",
-    parse_steps(r"""
-        - Use this procedure only if a majority of the voters is permanently lost. Writes that were acknowledged shortly
-          before the failure may be missing afterward. If no member has its data directory, follow "Restore a snapshot"
-          instead.
-        - Stop the member on every surviving machine. If there are several, write a report on each, and copy the reports
-          to all of them.
-          $ systemctl stop etcd
-          $ quorate recover --data-dir=/var/lib/etcd --write-report=$HOSTNAME.json
-        - Recover, with one `--report` for each other survivor. The command shows what may be lost, keeps a copy, and
-          turns the directory into a one-member cluster. If another survivor has a more complete log, it names that
-          machine instead. Then start only the recovered member, with its usual settings.
-          $ quorate recover --data-dir=/var/lib/etcd --report=etcd2.json && systemctl start etcd
-        - Point `ETCDCTL_ENDPOINTS` at that member. Add the others one at a time, with steps 2 and 3 of "Replace a
-          member".
+    parse_steps(f"""
+        - Use this procedure only if half of the voters or more are permanently lost. Writes that were acknowledged
+          shortly before the failure may be missing afterward. If no member has its data directory, follow "Restore the
+          continuous backup" instead, or "Restore a snapshot" if you have only a snapshot file.
+        - Disable the service on every lost machine that may come back. Former members that start with their old data
+          can form a second cluster.
+        - If only one member survives, run this on its machine, and continue with step 6. If the member uses
+          `--wal-dir`, pass that flag to every `quorate recover`. The command shows what may be lost, asks, keeps a copy
+          of the old data, and turns the directory into a one-member cluster, which clients can use at once.
+          $ stop_member
+          $ quorate recover --data-dir="$DATA_DIR" && start_member
+        - If several members survive, write a report on all of their machines but one. Do not start a member after
+          writing its report.
+          $ stop_member
+          $ quorate recover --data-dir="$DATA_DIR" --write-report="$NAME.json"
+        - Copy the reports to the remaining machine, and recover there with one `--report` for each. If another survivor
+          is the better choice, the command changes nothing, and prints the command to run on that machine.
+          $ stop_member
+          $ quorate recover --data-dir="$DATA_DIR" --report=etcd2.json && start_member
+        - Add the other members again, one at a time, each on its own machine. This is step 2 of "Replace a member". Two
+          voters tolerate no failure, so add the third member soon.
+          {_JOIN}
+        - When the cluster is healthy, delete the copy, `$DATA_DIR/member/before-recover-*`.
+    """),
+)
+
+RESTORE_BACKUP = Procedure(
+    "Restore the continuous backup",
+    parse_steps(rf"""
+        {_MOVE_DATA_ASIDE}
+        - On each member, set `ARCHIVE` to the archive's URL, and restore the newest state. For an earlier one, add
+          `--to TIME` or `--revision N`. Leave out `--identity` if the archive is not encrypted. Finish this step on all
+          members too, and check that they all print the same cluster.
+          $ quorate restore "$ARCHIVE" --identity=backup.key --data-dir="$DATA_DIR" \
+              --name="$NAME" --initial-cluster="$INITIAL_CLUSTER"
+          $ chown -R --reference="$DATA_DIR" "$DATA_DIR"
+        - On each member, start the server.
+          $ start_member
+        - Check the cluster. When it works, delete the `.old-*` directories, and remove the secret key from the
+          machines.
+          $ wait_member
+          $ etcdctl endpoint health
+        - Follow "Resume the backups". Members with `--backup-url` resume on their own, and need only its last step. A
+          separate agent backs up nothing until you have done all steps.
     """),
 )
 
 RESTORE_SNAPSHOT = Procedure(
     "Restore a snapshot",
-    parse_steps(r"""
-        - If you have a continuous backup, write its newest state as a snapshot. Add `--identity FILE` if it is
-          encrypted.
-          $ quorate restore URL --output=backup.db
-        - Copy the same snapshot, here `backup.db`, to every machine and verify it. All writes made after the snapshot
-          will be lost.
+    parse_steps(rf"""
+        - Copy the same snapshot, here `backup.db`, to every member's machine, and verify it. All writes made after the
+          snapshot will be lost.
           $ quorate utl verify backup.db
-        - On every machine, stop the member and move its data away. If it uses `--wal-dir`, move the files in that
-          directory away too, and pass the same `--wal-dir` in the next step. Continue only when all are stopped.
-          $ systemctl stop etcd
-          $ if [ -d /var/lib/etcd/member ]; then mv /var/lib/etcd/member /var/lib/etcd.old-$(date +%s); fi
-        - Restore on every machine. Use the same `--initial-cluster-token` on all members, and a new one for every
-          restore. `--bump-revision` and `--mark-compacted` make watch clients read all keys again instead of missing
-          events. Kubernetes requires them.
-          $ etcdutl snapshot restore backup.db --data-dir=/var/lib/etcd --name=$HOSTNAME \
-              --initial-cluster=etcd1=https://etcd1:2380,etcd2=https://etcd2:2380,etcd3=https://etcd3:2380 \
-              --initial-cluster-token=restored-1 --initial-advertise-peer-urls=https://$HOSTNAME:2380 \
-              --bump-revision=1000000000 --mark-compacted
-          $ chown -R etcd: /var/lib/etcd
-        - Start all members, then check the cluster.
-          $ systemctl start --no-block etcd
-          $ quorate doctor
+        {_MOVE_DATA_ASIDE}
+        - On each member, restore the snapshot and start the server. Use the same token on all members, and a new one
+          for every restore (`restored-2` next time). `--bump-revision` and `--mark-compacted` make watch clients read
+          all keys again instead of missing events. Expect a log line that says `restored snapshot`.
+          $ etcdutl snapshot restore backup.db --data-dir="$DATA_DIR" --name="$NAME" \
+              --initial-cluster="$INITIAL_CLUSTER" --initial-advertise-peer-urls="$PEER_URL" \
+              --initial-cluster-token=restored-1 --bump-revision=1000000000 --mark-compacted
+          $ chown -R --reference="$DATA_DIR" "$DATA_DIR"
+          $ start_member
+        - When all members are started, check the cluster. Expect the keys of the snapshot, and `is healthy` for every
+          member unless the snapshot contained an alarm. When the cluster works, delete the `.old-*` directories.
+          $ wait_member
+          $ etcdctl endpoint health
+          $ etcdctl get "" --prefix --keys-only --limit=10
+        - If the cluster has a continuous backup, follow "Resume the backups". Until then no write is backed up, even if
+          the members have `--backup-url`.
+    """),
+)
+
+RESUME_BACKUPS = Procedure(
+    "Resume the backups",
+    parse_steps("""
+        - On one machine, set `ARCHIVE` to the archive's URL, and add the restored cluster to the archive. The old
+          backups are kept. If the archive is encrypted, add your usual `--recipient`. A bucket needs its credentials in
+          the environment. For a directory, run the command as the usual agent's user, because no other user can read
+          the new files: under systemd, put `runuser -u etcd --` before it.
+          $ quorate backup run "$ARCHIVE" --new-history
+        - When the command logs `uploaded a full snapshot`, stop it with Ctrl-C. Members with `--backup-url` take over.
+          If you use a separate agent, start it again with its usual flags.
+        - After a minute, check that the archive has a new history whose `Last upload` is only seconds ago.
+          $ quorate backup list "$ARCHIVE"
     """),
 )
 
 RESOLVE_DIVERGENCE = Procedure(
     "Resolve diverged data",
     parse_steps(r"""
-        - Stop the clients. Do not remove a member, delete a data directory, compact, or disarm an alarm.
+        - Stop the clients. Do not remove a member, empty a data directory, compact, or disarm an alarm.
         - If a member is down, copy its data directory before you start it, because the leader may overwrite its data.
-          $ cp -a /var/lib/etcd /var/lib/etcd.copy-$(date +%s)
-        - Save a snapshot and a dump of each member, and compare the dumps.
-          $ for m in etcd1 etcd2 etcd3; do ETCDCTL_ENDPOINTS=https://$m:2379 etcdctl snapshot save $m.db; done
-          $ for m in etcd1 etcd2 etcd3; do ETCDCTL_ENDPOINTS=https://$m:2379 \
-              etcdctl get "" --prefix --consistency=s > $m.txt; done
-          $ diff -a etcd1.txt etcd2.txt
-          $ diff -a etcd2.txt etcd3.txt
-        - Decide from the values which member is correct. Do not trust the majority: a member that joined later copied
-          the leader's data, including any corruption.
-        - Follow "Restore a snapshot" with the snapshot of the correct member. Keep the other snapshots.
-        - Clear the alarms that the snapshot contained, then start the clients.
+          $ cp -a "$DATA_DIR" "$DATA_DIR.copy-$(date +%s)"
+        - On one machine, save the snapshot and the keys of each member. `$ETCDCTL_ENDPOINTS` must list all members, and
+          the files are numbered in its order.
+          $ n=0
+          $ for url in ${ETCDCTL_ENDPOINTS//,/ }; do
+          >     n=$((n + 1))
+          >     ETCDCTL_ENDPOINTS=$url etcdctl snapshot save member$n.db
+          >     ETCDCTL_ENDPOINTS=$url etcdctl get "" --prefix --consistency=s > member$n.txt
+          > done
+        - Compare the keys, and decide from the values which member is correct. Only the owner of the data can tell. Do
+          not trust the majority: a member that joined later copied the leader's data, including any corruption.
+          $ diff -a member1.txt member2.txt
+          $ diff -a member2.txt member3.txt
+        - Copy the correct member's snapshot to `backup.db`, and follow "Restore a snapshot". Keep the other files.
+        - Clear the alarms that the snapshot contained, and check that the members agree. Then start the clients.
           $ etcdctl alarm disarm
+          $ quorate doctor
     """),
 )
 
 RECLAIM_SPACE = Procedure(
     "Reclaim space",
-    parse_steps(r"""
-        - If doctor reports `corrupt`, `member-lists-differ`, `leaders-differ` or `clusters-differ`, resolve that
-          finding first. Compaction deletes the history that you need to compare the members.
+    parse_steps(f"""
+        - If doctor reports {_DIVERGED}, resolve that finding first. Compaction deletes the history that you need to
+          compare the members. Do not run `etcdctl alarm disarm`, which also clears a CORRUPT alarm.
           $ quorate doctor
-        - Compact, defragment one member at a time, and disarm NOSPACE if every member then has room. This permanently
-          deletes all but the last 10,000 revisions, or more if those nearly fill the quota. Each member needs free disk
-          space for a copy of its data, and an upstream etcd member serves no requests while it defragments.
+        - Compact, defragment one member at a time, and disarm NOSPACE. This permanently deletes all but the last 10,000
+          revisions, or more if those nearly fill the quota. Each member needs free disk space for a copy of its data,
+          and an upstream etcd member serves no requests while it defragments. If the command exits with status 0, you
+          are done.
           $ quorate maintain
-        - If the command reports that live keys fill the quota, delete the keys that you do not need, and run it again.
-          Deletes are accepted during a NOSPACE alarm. If you need all keys, raise `--quota-backend-bytes` on all
-          members instead, for example with `ETCD_QUOTA_BACKEND_BYTES=8589934592`, and restart them one at a time.
+        - If it reports `not all members are healthy`, start or remove the member that it names, and repeat step 2.
+        - If it reports `Live keys fill the quota`, delete the keys that you do not need, and repeat step 2. Deletes are
+          accepted during a NOSPACE alarm. If you need all keys, raise the quota on all members instead, for example
+          with `ETCD_QUOTA_BACKEND_BYTES=8589934592`, and restart them one at a time.
           $ quorate du
           $ etcdctl del --prefix /UNNEEDED/PREFIX/
     """),
@@ -109,16 +184,45 @@ RECLAIM_SPACE = Procedure(
 
 TEST_PEER_NETWORK = Procedure(
     "Test the peer network",
-    parse_steps(r"""
+    parse_steps(rf"""
         - Check that every peer URL is correct. `--consistency=s` works without quorum.
           $ etcdctl member list --consistency=s -w table
-        - From each member's machine, connect to the peer URL of each other member. Use the member's peer certificate. A
-          timeout points to a firewall or routing problem, and a TLS error to the certificates.
-          $ curl --max-time 5 --cacert /etc/etcd/ssl/peer-ca.pem --cert /etc/etcd/ssl/peer.pem \
-              --key /etc/etcd/ssl/peer-key.pem https://etcd2:2380/version
-        - Search the server log on both sides for the reason.
-          $ journalctl -u etcd --since=-15min | grep -iE 'peer|rejected|tls'
-        - If a peer URL is wrong, correct it. This requires quorum.
-          $ etcdctl member update MEMBER_ID --peer-urls=https://etcd2:2380
+        - From each member's machine, connect to every peer URL with the member's peer certificate. Expect a version
+          from each. A timeout points to a firewall or routing problem, and a TLS error to the certificates.
+          $ for peer in ${{INITIAL_CLUSTER//,/ }}; do
+          >     curl -sS --max-time 5 -w " $peer\n" --cacert "$SSL_DIR/peer-ca.pem" \
+          >         --cert "$SSL_DIR/peer.pem" --key "$SSL_DIR/peer-key.pem" "${{peer#*=}}/version"
+          > done
+        - Search the server log on both sides for the reason. Under systemd, use
+          `journalctl -u etcd --since=-15min | grep -iE 'peer|rejected|tls'`.
+        - If the member list has a wrong peer URL, correct it from that member's machine. This requires quorum, so leave
+          the disconnected member out of `$ETCDCTL_ENDPOINTS`.
+          {_FIND_ID}
+          $ etcdctl member update "$id" --peer-urls="$PEER_URL"
+    """),
+)
+
+ENABLE_PEER_TLS = Procedure(
+    "Enable peer TLS",
+    parse_steps(rf"""
+        - Install peer certificates from one CA on all members. This command must list both server and client
+          authentication, or no extension. Members reject each other's certificates if they are for servers only, as
+          those of public CAs are.
+          $ openssl x509 -noout -ext extendedKeyUsage -in "$SSL_DIR/peer.pem"
+        - In the next two steps, change one member at a time. Wait 30 seconds after each restart, and continue only if
+          doctor reports no error and no `peers-apart`. `etcdctl endpoint health` does not detect lost peer connections.
+          $ quorate doctor
+        - Restart each member with all four of these settings. Keep `http` in its peer URLs. Afterward, every member can
+          connect to a peer that uses TLS.
+          $ printf '%s\n' "ETCD_PEER_CERT_FILE=$SSL_DIR/peer.pem" "ETCD_PEER_KEY_FILE=$SSL_DIR/peer-key.pem" \
+              "ETCD_PEER_TRUSTED_CA_FILE=$SSL_DIR/peer-ca.pem" ETCD_PEER_CLIENT_CERT_AUTH=true >> "$CONF"
+          $ stop_member; start_member; wait_member
+        - On each member, change its URL in the member list to `https`, and immediately restart it with `https` in
+          `--listen-peer-urls` and `--initial-advertise-peer-urls`. If these two are not in `$CONF`, edit them by hand
+          in place of the `sed` command.
+          {_FIND_ID}
+          $ etcdctl member update "$id" --peer-urls="${{PEER_URL/http:/https:}}"
+          $ sed -i '/PEER_URLS=/s|http:|https:|g' "$CONF"
+          $ stop_member; start_member; wait_member
     """),
 )

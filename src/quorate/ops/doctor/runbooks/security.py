@@ -3,28 +3,12 @@
 from __future__ import annotations
 
 from quorate.ops.doctor import thresholds as limit
-from quorate.ops.doctor.runbooks.model import Procedure, parse_steps, runbook
+from quorate.ops.doctor.runbooks.model import runbook
+from quorate.ops.doctor.runbooks.procedures import ENABLE_PEER_TLS
 
 _EXPIRY = (
     f"This is a warning when less than {limit.CERTIFICATE_DAYS} days and less than {limit.CERTIFICATE_SHARE:.0%} of "
     f"its lifetime remain. It is an error below {limit.URGENT_DAYS} days and {limit.URGENT_SHARE:.0%}, or after expiry."
-)
-
-ENABLE_PEER_TLS = Procedure(
-    "Enable peer TLS",
-    parse_steps("""
-        - Issue peer certificates from one CA. They must allow both server and client authentication, or have no
-          extended key usage. Members reject each other's server-only certificates.
-          $ openssl x509 -noout -ext extendedKeyUsage -in /etc/etcd/ssl/peer.pem
-        - In the next two steps, change one member at a time. Wait 30 seconds after each restart, and continue only if
-          doctor reports no error and no `peers-apart`. `etcdctl endpoint health` does not detect lost peer connections.
-          $ quorate doctor
-        - Restart each member with all four of `--peer-cert-file`, `--peer-key-file`, `--peer-trusted-ca-file` and
-          `--peer-client-cert-auth`. Keep `http` in its peer URLs. Every member can now connect to a TLS peer.
-        - For each member, change its peer URL to `https`. Then immediately restart it with `https` in
-          `--listen-peer-urls`.
-          $ etcdctl member update MEMBER_ID --peer-urls=https://etcd1:2380
-    """),
 )
 
 RUNBOOKS = {

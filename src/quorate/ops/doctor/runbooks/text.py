@@ -7,6 +7,7 @@ import textwrap
 from collections.abc import Callable, Sequence
 
 from quorate.ops.doctor.runbooks.model import CONVENTIONS, Runbook, Step
+from quorate.ops.doctor.runbooks.procedures import SHELL_SETUP
 
 
 def wrap(text: str, width: int, head: str) -> str:
@@ -14,6 +15,12 @@ def wrap(text: str, width: int, head: str) -> str:
     protected = re.sub(r"`[^`]*`", lambda code: code[0].replace(" ", "\0"), text)
     wrapper = textwrap.TextWrapper(max(width, 1), head, " " * len(head), break_long_words=False, break_on_hyphens=False)
     return wrapper.fill(protected).replace("\0", " ")
+
+
+def _needs_shell_setup(runbook: Runbook) -> bool:
+    """Return whether the runbook's procedures use a variable or function of the operator shell."""
+    commands = [command for each in runbook.procedures for step in each.steps for command in step.commands]
+    return any(re.search(r"\$(?!ARCHIVE)|_member\b", command) for command in commands)
 
 
 def as_text(check: str, runbook: Runbook, width: int, heading: Callable[[str], str]) -> str:
@@ -32,6 +39,7 @@ def as_text(check: str, runbook: Runbook, width: int, heading: Callable[[str], s
         "Before you start": wrap(CONVENTIONS, width, "  "),
         "Confirm": numbered(runbook.confirm),
         "Fix": numbered(runbook.fix),
+        **({"Shell setup": numbered(SHELL_SETUP)} if _needs_shell_setup(runbook) else {}),
         **{f"Procedure: {each.title}": numbered(each.steps) for each in runbook.procedures},
     }
     parts = [heading(f"{check}: {runbook.summary}"), *[f"{heading(title)}\n{body}" for title, body in sections.items()]]
@@ -52,5 +60,6 @@ def as_dict(check: str, runbook: Runbook) -> dict[str, object]:
         "conventions": CONVENTIONS,
         "confirm": listed(runbook.confirm),
         "fix": listed(runbook.fix),
+        "shell_setup": listed(SHELL_SETUP) if _needs_shell_setup(runbook) else [],
         "procedures": [{"title": each.title, "steps": listed(each.steps)} for each in runbook.procedures],
     }
