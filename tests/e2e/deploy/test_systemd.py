@@ -72,7 +72,7 @@ def test_rolling_restart_and_new_certificates(site: Site) -> None:
         typed(machine, RESTART)
     assert healthy(machines[2].run(LOOK)) == SERVING
 
-    _, renew, _ = commands("Renew certificates", "security.md")
+    _, renew, _ = commands("Renew certificates", "certificates.md")
     shown = certificate(site)
     assert "etcd2, renewed" in first.run(PREPARE)
     for machine in machines:

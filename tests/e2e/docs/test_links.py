@@ -1,4 +1,4 @@
-"""Relative links in the Markdown pages lead to files and headings that exist."""
+"""Relative links in the Markdown pages lead to files and headings that exist, and quoted error texts exist."""
 
 import re
 
@@ -32,3 +32,11 @@ def test_links_resolve(page):
 def test_the_readme_links_to_every_page():
     readme = (ROOT / "README.md").read_text()
     assert [page.name for page in ROOT.glob("docs/*.md") if f"(docs/{page.name})" not in readme] == []
+
+
+def test_error_texts_of_the_troubleshooting_page_are_in_the_source():
+    first_cells = re.findall(r"^\| (`.*?) \|", prose(ROOT / "docs/troubleshooting.md"), re.MULTILINE)
+    texts = re.findall("`(.*?)`", " ".join(first_cells))
+    source = "".join(path.read_text() for path in ROOT.glob("src/quorate/**/*.py"))
+    assert texts
+    assert [text for text in texts if text not in source] == []

@@ -115,12 +115,12 @@ def test_passwords_jwt_renewal_and_revocation(lab: Lab) -> None:
     lab.run_on_each(install)
     assert lab.run(f"password=$(cat password)\n{check}") == "/app/owner\nalice\n"
 
-    renew, _, expiry = commands("Renew certificates", "security.md")
+    renew, _, expiry = commands("Renew certificates", "certificates.md")
     before = lab.run(expiry)
     lab.run(renew)
     assert lab.run(expiry) != before
 
-    revoke, install, check = commands("Revoke a certificate", "security.md")
+    revoke, install, check = commands("Revoke a certificate", "certificates.md")
     lab.run(check)
     lab.run(revoke)
     lab.run_on_each(install)
