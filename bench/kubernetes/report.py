@@ -1,4 +1,4 @@
-"""Print the Markdown tables of docs/performance.md from the JSON of `python -m bench.kubernetes`, and draw the plot."""
+"""Print the JSON of `python -m bench.kubernetes` as Markdown tables, and update docs/performance.md and its plot."""
 
 from __future__ import annotations
 
@@ -8,17 +8,33 @@ from pathlib import Path
 from bench.kubernetes import plot, tables
 from bench.kubernetes.results import Results
 
+BEGIN, END = "<!-- BEGIN kubernetes -->", "<!-- END kubernetes -->"
+
+
+def update_page(page: Path, results: Results) -> None:
+    """Replace the page's main table. Raises OSError or ValueError."""
+    before, _, rest = page.read_text(encoding="utf-8").partition(BEGIN)
+    if END not in rest:
+        raise ValueError(f"the page has no section between {BEGIN} and {END}")
+    page.write_text(f"{before}{BEGIN}\n\n{tables.summary(results)}\n\n{rest[rest.index(END) :]}", encoding="utf-8")
+
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.kubernetes.report", description=__doc__)
     parser.add_argument("files", nargs="+", type=Path, metavar="JSON", help="a later file's rows replace earlier ones")
     parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plot, such as docs/pictures/kubernetes.svg")
+    parser.add_argument("--page", type=Path, metavar="FILE", help="replace the main table, as in docs/performance.md")
     args = parser.parse_args()
     try:
         results = Results.load(args.files)
     except (OSError, ValueError, KeyError, TypeError) as error:
         parser.exit(1, f"failed to read the results: {error!r}\n")
     print(tables.markdown(results))
+    if args.page:
+        try:
+            update_page(args.page, results)
+        except (OSError, ValueError) as error:
+            parser.exit(1, f"failed to update {args.page}: {error}\n")
     if args.svg:
         try:
             args.svg.write_text(plot.svg(results), encoding="utf-8")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import math
+import platform
+import re
 import statistics
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, field
@@ -116,6 +118,13 @@ class Results:
             results.about = results.about or saved["about"]
             results.rows.update({row["name"]: Row(**row) for row in saved["rows"]})
         return results
+
+
+def cpu_model() -> str:
+    """Return this machine's CPU model. A hypervisor may shorten the name, so the family and model numbers follow."""
+    fields = dict(re.findall(r"^(.+?)\s*: (.*)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE))
+    name: str = fields.get("model name", platform.machine())
+    return f"{name} (family {fields['cpu family']}, model {fields['model']})" if "cpu family" in fields else name
 
 
 def format_number(value: float) -> str:

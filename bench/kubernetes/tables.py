@@ -77,6 +77,20 @@ def _losses(results: Results) -> Iterator[str]:
             yield f"| {row.title} | {', '.join(lost)} |"
 
 
+def summary(results: Results) -> str:
+    """Return the main table of docs/performance.md, with its caption. Raises ValueError if there is no load row."""
+    rows = results.of_kind("load")
+    if not rows:
+        raise ValueError("the results have no throughput row")
+    rounds = " or ".join(map(str, sorted({len(row.values("quorate", "rate")) for row in rows})))
+    machine = f", on {results.about['cores']} cores of {results.about['cpu']}" if "cpu" in results.about else ""
+    lines = ["| Load | per second | ratio (range) | p99 ms | resident MB |", "|---|--:|--:|--:|--:|"]
+    for row in rows:
+        rate, p99, memory = (_medians(row, metric) for metric in ("rate", "p99_ms", "rss_mb"))
+        lines.append(f"| {row.title} | {rate} | {format_spread(row.ratio('rate'), True)} | {p99} | {memory} |")
+    return "\n".join([f"Medians of {rounds} rounds{machine}.", "", *lines])
+
+
 def markdown(results: Results) -> str:
     """Return the ratios and the medians of each kind of row, and then the figures in which etcd is better."""
     tables = [table for kind in METRICS if (rows := results.of_kind(kind)) for table in _markdown_tables(kind, rows)]
