@@ -31,8 +31,8 @@ def environment_file(path: Path) -> dict[str, str]:
 def unit_settings(host: str) -> dict[str, str]:
     """Return the environment that the unit gives to a member on a machine of this name."""
     text = (DEPLOY / "systemd" / "etcd.service").read_text().replace("%H", host)
-    own = re.findall(r"^Environment=(\w+)=(.*)$", text, re.MULTILINE)
-    return dict(own) | environment_file(DEPLOY / "systemd" / "etcd.conf")
+    from_unit = re.findall(r"^Environment=(\w+)=(.*)$", text, re.MULTILINE)
+    return dict(from_unit) | environment_file(DEPLOY / "systemd" / "etcd.conf")
 
 
 def services() -> dict[str, dict[str, Any]]:
@@ -42,14 +42,14 @@ def services() -> dict[str, dict[str, Any]]:
 
 
 def image_command() -> list[str]:
-    """Return the command that the image runs by itself."""
-    (words,) = re.findall(r"^CMD (.*)$", (DEPLOY / "container" / "Containerfile").read_text(), re.MULTILINE)
-    found: list[str] = json.loads(words)
+    """Return the command that the image runs by default (its CMD)."""
+    (args,) = re.findall(r"^CMD (.*)$", (DEPLOY / "container" / "Containerfile").read_text(), re.MULTILINE)
+    found: list[str] = json.loads(args)
     return found
 
 
 def image_user(target: str = "") -> str:
-    """Return the user as whom an image runs that is built of this stage, or of the last one."""
+    """Return the user that the image of a build stage runs as. The default is the last stage."""
     users = {"": "root"}
     for line in (DEPLOY / "container" / "Containerfile").read_text().splitlines():
         match line.split():
@@ -62,33 +62,33 @@ def image_user(target: str = "") -> str:
 
 
 def pod() -> dict[str, Any]:
-    """Return the static pod."""
+    """Return the parsed manifest of the static pod."""
     found: dict[str, Any] = yaml.safe_load((DEPLOY / "kubernetes" / "etcd.yaml").read_text())
     return found
 
 
-def certs(folder: Path, *words: str) -> None:
-    """Run quorate-certs: `folder` gets one for each member, and one for the authorities."""
+def certs(folder: Path, *args: str) -> None:
+    """Run quorate-certs, which creates a directory in `folder` for each member and one for the CAs."""
     env = {**os.environ, "PYTHONPATH": str(ROOT / "src")}
-    command = [sys.executable, "-m", "quorate.cli.certs", f"--dir={folder}", *words]
+    command = [sys.executable, "-m", "quorate.cli.certs", f"--dir={folder}", *args]
     subprocess.run(command, check=True, env=env, timeout=60)
 
 
-class Addresses:
-    """Loopback addresses in the place of those in the files: a port each for every address and port."""
+class LoopbackPorts:
+    """Maps each host:port in the deployment files to a free loopback port."""
 
     def __init__(self) -> None:
         self._ports: dict[tuple[str, str], int] = {}
 
     def port(self, host: str, port: str) -> int:
-        """Return the port that stands for host:port."""
+        """Return the loopback port that replaces host:port."""
         return self._ports.setdefault((host, port), free_port())
 
-    def put_in(self, text: str, own: str) -> str:
-        """Replace all URLs of a text. `own` is the host that 0.0.0.0 and 127.0.0.1 stand for in this member's text."""
+    def rewrite_urls(self, text: str, member_host: str) -> str:
+        """Point all URLs in a member's setting at loopback. 0.0.0.0 and 127.0.0.1 count as `member_host`."""
 
         def replace(found: re.Match[str]) -> str:
-            host = own if found[2] in ("0.0.0.0", "127.0.0.1") else found[2]
+            host = member_host if found[2] in ("0.0.0.0", "127.0.0.1") else found[2]
             return f"{found[1]}127.0.0.1:{self.port(host, found[3])}"
 
         return re.sub(r"(https?://)([a-z0-9.]+):([0-9]+)", replace, text)

@@ -4,7 +4,7 @@ A machine sees the host's programs through an overlay and keeps its own writes i
 units, /etc and /var. Its /etc/hosts lists the other machines. /opt/quorate is the Python environment that runs the
 tests. The host is not affected.
 
-This needs root, Linux, systemd, util-linux and iproute2. `missing()` reports what is absent.
+This needs root, Linux, systemd, util-linux and iproute2. `unsupported_reason()` reports what is absent.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from tests.support.waiting import until
 
 SYSTEMD = "/lib/systemd/systemd"
 BOOT_S = 60
-OWN = ("/tmp", "/run", "/dev", "/var/lib")  # what a machine does not see of this one
+HIDDEN_DIRS = ("/tmp", "/run", "/dev", "/var/lib")  # host directories that a test machine cannot see
 
-# Systemd wants a control group that is all its own. $1: a folder to mount on, $2: the group's name, then what is run.
-_IN_GROUP = """
+# Runs a command in a new cgroup, which systemd needs. $1: a mount point, $2: the cgroup's name, then the command.
+_RUN_IN_CGROUP = """
 set -e
 mount -t cgroup2 cgroup "$1"
 mkdir -p "$1/$2"
@@ -33,10 +33,10 @@ echo $$ > "$1/$2/cgroup.procs"
 umount "$1"
 exec "${@:3}"
 """
-_END_GROUP = 'mount -t cgroup2 cgroup "$1"; find "$1/$2" -depth -type d -exec rmdir {} +'
+_REMOVE_CGROUP = 'mount -t cgroup2 cgroup "$1"; find "$1/$2" -depth -type d -exec rmdir {} +'
 
 # Runs in the machine's new namespaces, then becomes its first process. $1: its folder, $2: its name, $3: the Python
-# environment, $4: folders that lead there and are not everybody's, $5: all machines' home directories.
+# environment, $4: its parent directories that other users cannot enter, $5: all machines' home directories.
 _BOOT = f"""
 set -e
 mount --make-rprivate /
@@ -81,7 +81,7 @@ exec env -i container=test PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bi
   {SYSTEMD} --unit=multi-user.target --log-target=null --show-status=no
 """
 
-# What stands in for scp: the machines' home directories are in one place. scp [-r] FILE... root@MACHINE:
+# A fake scp that copies between the machines' shared home directories. Usage: scp [-r] FILE... root@MACHINE:
 _SCP = """#!/bin/bash
 machine=${@: -1}
 machine=${machine#root@}
@@ -89,22 +89,22 @@ cp -r "${@:1:$#-1}" "/home/all/${machine%:}/"
 """
 
 
-def missing() -> str:
-    """Return what machines would need and this one lacks, "" when they can be."""
+def unsupported_reason() -> str:
+    """Return why this host cannot run test machines, or "" if it can."""
     if not sys.platform.startswith("linux") or os.getuid() != 0:
-        return "machines in namespaces take root on Linux"
+        return "machines in namespaces need root on Linux"
     absent = [name for name in (SYSTEMD, "setpriv", "unshare", "nsenter", "ip") if shutil.which(name) is None]
     if absent:
-        return f"{', '.join(absent)} is not at hand"
-    own = [folder for folder in OWN if Path(sys.prefix).resolve().is_relative_to(folder)]
-    if own:
-        return f"the environment that would be installed is in {own[0]}, which machines have for themselves"
+        return f"{', '.join(absent)} is not installed"
+    hidden = [folder for folder in HIDDEN_DIRS if Path(sys.prefix).resolve().is_relative_to(folder)]
+    if hidden:
+        return f"the environment that would be installed is in {hidden[0]}, which test machines cannot see"
     tried = subprocess.run(["unshare", "-mnpuiC", "--fork", "true"], capture_output=True, text=True, check=False)
     return tried.stderr.strip()
 
 
 class Machine:
-    """One of them; commands are typed with `run`."""
+    """One test machine. `run` executes shell commands on it."""
 
     def __init__(self, name: str, address: str, folder: Path, hosts: Mapping[str, str]) -> None:
         self.name = name
@@ -116,44 +116,44 @@ class Machine:
         lines = [f"{each} {host}\n" for host, each in hosts.items()]
         Path(f"{self.folder}.hosts").write_text("".join(["127.0.0.1 localhost\n", *lines]))
         self._launcher = self._boot()
-        self.pid = self._first_process()
+        self.pid = self._wait_for_systemd()
 
     def _boot(self) -> subprocess.Popen[bytes]:
         prefix = Path(sys.prefix)
-        closed = [
+        private_parents = [
             str(path)
             for place in (prefix, Path(sys.executable).resolve())
             for path in reversed(place.parents)
             if not path.stat().st_mode & 1
         ]
-        words = ["bash", "-c", _BOOT, "boot", str(self.folder), self.name, str(prefix)]
-        words += [" ".join(dict.fromkeys(closed)), str(self.home.parent)]
-        command = ["unshare", "-mnpuiC", "--fork", "--kill-child", *words]
+        args = ["bash", "-c", _BOOT, "boot", str(self.folder), self.name, str(prefix)]
+        args += [" ".join(dict.fromkeys(private_parents)), str(self.home.parent)]
+        command = ["unshare", "-mnpuiC", "--fork", "--kill-child", *args]
         with open(f"{self.folder}.log", "wb") as log:
             return subprocess.Popen(
-                [*self._group(_IN_GROUP), *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                [*self._cgroup_command(_RUN_IN_CGROUP), *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
 
-    def _group(self, script: str) -> list[str]:
-        # Whoever ends the tests ends the machine.
-        words = ["setpriv", "--pdeathsig=KILL", "unshare", "-m", "bash", "-c", script]
-        return [*words, "group", str(self.folder), f"quorate-{os.getpid()}-{self.name}"]
+    def _cgroup_command(self, script: str) -> list[str]:
+        # --pdeathsig kills the machine if the test process dies.
+        args = ["setpriv", "--pdeathsig=KILL", "unshare", "-m", "bash", "-c", script]
+        return [*args, "group", str(self.folder), f"quorate-{os.getpid()}-{self.name}"]
 
-    def _first_process(self) -> int:
-        """Wait until systemd runs, and return its number out here."""
+    def _wait_for_systemd(self) -> int:
+        """Wait until systemd runs, and return its PID on the host."""
         children = Path(f"/proc/{self._launcher.pid}/task/{self._launcher.pid}/children")
         end_s = time.monotonic() + BOOT_S
         while time.monotonic() < end_s:
             assert self._launcher.poll() is None, Path(f"{self.folder}.log").read_text()
             for child in children.read_text().split():
-                with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a command of _IN_GROUP has exited
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a setup command has already exited
                     if Path(f"/proc/{child}/comm").read_text() == "systemd\n":
                         return int(child)
             time.sleep(0.05)
         raise AssertionError(Path(f"{self.folder}.log").read_text())
 
-    def command(self, words: list[str]) -> list[str]:
-        """Return the command that runs another one on the machine."""
+    def command(self, args: list[str]) -> list[str]:
+        """Wrap a command in nsenter, so that it runs on the machine."""
         return [
             "nsenter",
             f"--target={self.pid}",
@@ -164,11 +164,11 @@ class Machine:
             "-p",
             "-C",
             "--root",
-            *words,
+            *args,
         ]
 
     def run(self, script: str, timeout_s: float = 120) -> str:
-        """Type a script as root; it must succeed. Returns what it prints."""
+        """Run a script as root, assert that it succeeds, and return its stdout."""
         env = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": f"/home/all/{self.name}"}
         done = subprocess.run(
             self.command(["bash", "-ec", f"cd; {script}"]),
@@ -183,11 +183,11 @@ class Machine:
         return done.stdout
 
     def close(self) -> None:
-        """Pull the plug."""
+        """Kill all processes of the machine, and remove its cgroup."""
         self._launcher.kill()
         self._launcher.wait()
         until(lambda: not Path(f"/proc/{self.pid}").exists())
-        subprocess.run(self._group(_END_GROUP), check=True)
+        subprocess.run(self._cgroup_command(_REMOVE_CGROUP), check=True)
 
 
 class Site:
@@ -200,11 +200,13 @@ class Site:
         self._switch = subprocess.Popen(["setpriv", "--pdeathsig=KILL", "unshare", "-n", "sleep", "infinity"])
         try:
             self._wait_for_the_switch()
-            self._plug(["ip", "link", "add", "switch", "type", "bridge"], ["ip", "link", "set", "switch", "up"])
+            self._run_on_switch(
+                ["ip", "link", "add", "switch", "type", "bridge"], ["ip", "link", "set", "switch", "up"]
+            )
             for name, address in hosts.items():
                 self.machines[name] = machine = Machine(name, address, folder, hosts)
                 end = f"to-{name}"[:15]
-                self._plug(
+                self._run_on_switch(
                     ["ip", "link", "add", end, "type", "veth", "peer", "name", "eth0", "netns", str(machine.pid)],
                     ["ip", "link", "set", end, "master", "switch", "up"],
                 )
@@ -218,15 +220,15 @@ class Site:
             raise
 
     def _wait_for_the_switch(self) -> None:
-        own = os.readlink("/proc/self/ns/net")
-        until(lambda: os.readlink(f"/proc/{self._switch.pid}/ns/net") != own, 10)
+        host_namespace = os.readlink("/proc/self/ns/net")
+        until(lambda: os.readlink(f"/proc/{self._switch.pid}/ns/net") != host_namespace, 10)
 
-    def _plug(self, *commands: list[str]) -> None:
+    def _run_on_switch(self, *commands: list[str]) -> None:
         for command in commands:
             subprocess.run(["nsenter", f"--target={self._switch.pid}", "-n", *command], check=True)
 
     def close(self) -> None:
-        """Stop everything."""
+        """Stop all machines and remove their network."""
         for machine in self.machines.values():
             machine.close()
         self._switch.kill()

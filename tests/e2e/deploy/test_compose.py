@@ -14,18 +14,18 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.deploy.files import pod
-from tests.e2e.deploy.machines import Machine, Site, missing
+from tests.e2e.deploy.machines import Machine, Site, unsupported_reason
 from tests.e2e.deploy.page import commands, healthy
 from tests.support.oracle import ROOT
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
-SERVING = [f"https://etcd{number}:2379" for number in (1, 2, 3)]
+CLIENT_URLS = [f"https://etcd{number}:2379" for number in (1, 2, 3)]
 BASE = "docker.io/library/python:3.11-slim"
-TRUST = "etc/ssl/certs/ca-certificates.crt"
+CA_BUNDLE = "etc/ssl/certs/ca-certificates.crt"
 
-# Where root may not raise limits, nor make control groups, as in many sandboxes.
-SETTINGS = """
+# Podman settings that work even where root cannot raise ulimits or create cgroups.
+PODMAN_SETTINGS = """
 [containers]
 cgroups = "disabled"
 default_sysctls = []
@@ -41,18 +41,18 @@ def podman(*words: str, timeout_s: float = 1200) -> subprocess.CompletedProcess[
     return subprocess.run(["podman", *words], capture_output=True, text=True, timeout=timeout_s, check=False, cwd=ROOT)
 
 
-def make_base(folder: Path) -> None:
-    """Have an image like python:3.11-slim: pulled, or else made of Debian 12 and what this machine trusts."""
+def ensure_base_image(folder: Path) -> None:
+    """Pull python:3.11-slim, or else build a substitute from Debian 12 and the host's CA certificates."""
     if podman("image", "exists", BASE).returncode == 0 or podman("pull", BASE, timeout_s=300).returncode == 0:
         return
     if shutil.which("debootstrap") is None:
-        pytest.skip(f"{BASE} cannot be pulled, and debootstrap is not at hand")
+        pytest.skip(f"{BASE} cannot be pulled, and debootstrap is not installed")
     packages = "--include=python3,python3-venv,python3-dev,ca-certificates"
     mirror = "http://deb.debian.org/debian"
     subprocess.run(["debootstrap", "--variant=minbase", packages, "bookworm", str(folder), mirror], check=True)
     (folder / "usr/local/bin/python").symlink_to("/usr/bin/python3")
-    shutil.copy(f"/{TRUST}", folder / TRUST)
-    (folder / "etc/pip.conf").write_text(f"[global]\ncert = /{TRUST}\n")
+    shutil.copy(f"/{CA_BUNDLE}", folder / CA_BUNDLE)
+    (folder / "etc/pip.conf").write_text(f"[global]\ncert = /{CA_BUNDLE}\n")
     archive = folder.with_suffix(".tar")
     subprocess.run(["tar", "-C", str(folder), "--exclude=./dev", "-cf", str(archive), "."], check=True)
     shutil.rmtree(folder)
@@ -63,23 +63,23 @@ def make_base(folder: Path) -> None:
 
 @pytest.fixture
 def machine(tmp_path: Path) -> Iterator[Machine]:
-    """A machine with Podman and an empty store."""
+    """A machine with Podman and no images."""
     absent = [name for name in ("podman", "podman-compose") if shutil.which(name) is None]
-    if reason := missing() or ", ".join(absent):
-        pytest.skip(f"not at hand: {reason}")
+    if reason := unsupported_reason() or ", ".join(absent):
+        pytest.skip(f"missing prerequisite: {reason}")
     site = Site(tmp_path, {"box": "192.0.2.1"})
     made = site.machines["box"]
-    made.run(f"mkdir -p /etc/containers; cat > /etc/containers/containers.conf <<'END'\n{SETTINGS}END")
+    made.run(f"mkdir -p /etc/containers; cat > /etc/containers/containers.conf <<'END'\n{PODMAN_SETTINGS}END")
     yield made
     site.close()
 
 
-def test_from_nothing_to_a_rolling_restart(machine: Machine, tmp_path: Path) -> None:
+def test_images_build_and_compose_cluster_survives_a_rolling_restart(machine: Machine, tmp_path: Path) -> None:
     build, start, restart = commands("Containers")
-    make_base(tmp_path / "base")
+    ensure_base_image(tmp_path / "base")
     words = build.split()
     assert words[:2] == ["podman", "build"]
-    # Here, for only this machine reaches the packages; with chroot no rights are needed that a sandbox lacks.
+    # Build on the host, because test machines have no route to a package index. chroot needs the fewest privileges.
     done = podman("build", "--isolation=chroot", "--env=QUORATE_PURE=1", *words[2:])
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
     assert podman("save", "-o", str(machine.home / "image"), "quorate").returncode == 0
@@ -90,7 +90,7 @@ def test_from_nothing_to_a_rolling_restart(machine: Machine, tmp_path: Path) -> 
         assert "3.7" in machine.run(f"podman run --rm quorate /usr/local/bin/{command}")
     assert "doctor" in machine.run("podman run --rm quorate /usr/local/bin/quorate --help")
     machine.run("podman run --rm quorate python -c 'import starlette, uvicorn, opentelemetry.sdk'")
-    # The image of a control plane is another target of the same file.
+    # The image for Kubernetes static pods is another build target of the same Containerfile.
     image, _ = commands("Build the image")
     words = image.splitlines()[0].split()
     done = podman("build", "--isolation=chroot", "--env=QUORATE_PURE=1", *words[2:])
@@ -102,4 +102,4 @@ def test_from_nothing_to_a_rolling_restart(machine: Machine, tmp_path: Path) -> 
 
     shutil.copytree(ROOT / "deploy" / "compose", machine.home / "compose")
     machine.run(f"cd compose\n{start}", 300)
-    assert healthy(machine.run(f"cd compose\n{restart}\n{start.splitlines()[-1]}", 300)) == SERVING
+    assert healthy(machine.run(f"cd compose\n{restart}\n{start.splitlines()[-1]}", 300)) == CLIENT_URLS

@@ -27,30 +27,30 @@ from tests.e2e.deploy.files import DEPLOY, image_command, image_user, pod, servi
 from tests.support.oracle import ROOT
 
 
-def assert_in_force(names: set[str]) -> None:
-    """Every setting that a file makes is known and has its effect."""
+def assert_flags_are_supported(names: set[str]) -> None:
+    """Assert that the server knows each flag, and neither ignores nor refuses it."""
     for name in names:
         assert FLAGS[OLD_NAMES.get(name, name)].state not in (NONE, REFUSED), name
 
 
-def test_variables_are_known() -> None:
+def test_systemd_and_compose_files_set_only_supported_variables() -> None:
     known = {variable_of(name): name for name in (*FLAGS, *OLD_NAMES)}
     for settings in (unit_settings("etcd1"), *(service["environment"] for service in services().values())):
-        assert_in_force({known[name] for name in settings if not name.startswith("ETCDCTL_")})
+        assert_flags_are_supported({known[name] for name in settings if not name.startswith("ETCDCTL_")})
     commented = (DEPLOY / "systemd" / "etcd.conf").read_text().replace("#ETCD", "ETCD")
     assert {line.partition("=")[0] for line in commented.splitlines() if line.startswith("ETCD")} <= set(known)
 
 
-def test_flags_are_known() -> None:
+def test_static_pod_sets_only_supported_flags() -> None:
     command = pod()["spec"]["containers"][0]["command"]
     assert command[0] == "etcd"
     flags = FlagSet(definitions())
     flags.parse(command[1:])
     assert not flags.args
-    assert_in_force(set(flags.values))
+    assert_flags_are_supported(set(flags.values))
 
 
-def test_the_package_can_be_built_of_what_the_image_copies(tmp_path: Path) -> None:
+def test_wheel_builds_from_the_files_that_the_containerfile_copies(tmp_path: Path) -> None:
     for line in (DEPLOY / "container" / "Containerfile").read_text().splitlines():
         if line.startswith("COPY ") and "--from" not in line:
             *sources, target = line.split()[1:]
@@ -93,7 +93,7 @@ def test_the_image_has_all_extras_and_the_paths_of_the_official_image() -> None:
         (["m1.etcd"], {"ETCD_NAME": "m1"}, ""),
     ],
 )
-def test_the_data_directory_of_the_image(
+def test_image_start_script_chooses_the_configured_or_existing_data_directory(
     tmp_path: Path, existing: list[str], variables: dict[str, str], data_dir: str
 ) -> None:
     (tmp_path / "etcd").write_text('#!/bin/sh\nprintf %s "$ETCD_DATA_DIR"\n')
@@ -109,26 +109,26 @@ def test_the_data_directory_of_the_image(
 
 @pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
 @pytest.mark.parametrize("kind", ["ecdsa:256", "rsa:2048"])
-def test_certificates(tmp_path: Path, layout: str, kind: str) -> None:
-    words = ["--dir", str(tmp_path), "--layout", layout, "--key-type", kind, "m1=m1.example,192.0.2.7", "m2"]
-    make(parse([*words, "--client-cn", "root"]))
+def test_certs_command_writes_valid_certificates_with_safe_file_modes(tmp_path: Path, layout: str, kind: str) -> None:
+    args = ["--dir", str(tmp_path), "--layout", layout, "--key-type", kind, "m1=m1.example,192.0.2.7", "m2"]
+    make(parse([*args, "--client-cn", "root"]))
     client = "healthcheck-client" if layout == "kubeadm" else "client"
     cert_suffix, key_suffix = (".crt", ".key") if layout == "kubeadm" else (".pem", "-key.pem")
     signers = {"server": "ca", "peer": "peer-ca" if layout == "separate" else "ca", client: "ca"}
-    authorities = {name: (tmp_path / "ca" / (name + cert_suffix)).read_bytes() for name in set(signers.values())}
+    ca_certs = {name: (tmp_path / "ca" / (name + cert_suffix)).read_bytes() for name in set(signers.values())}
     assert {path.name for path in tmp_path.iterdir()} == {"ca", "m1", "m2"}
-    kept = {name + suffix for name in authorities for suffix in (cert_suffix, key_suffix)}
-    given = {name + suffix for name in signers for suffix in (cert_suffix, key_suffix)}
-    given |= {name + cert_suffix for name in authorities}
+    kept = {name + suffix for name in ca_certs for suffix in (cert_suffix, key_suffix)}
+    member_files = {name + suffix for name in signers for suffix in (cert_suffix, key_suffix)}
+    member_files |= {name + cert_suffix for name in ca_certs}
     assert {path.name for path in (tmp_path / "ca").iterdir()} == kept
-    for folder, names in (("ca", kept), ("m1", given), ("m2", given)):
+    for folder, names in (("ca", kept), ("m1", member_files), ("m2", member_files)):
         assert {path.name for path in (tmp_path / folder).iterdir()} == names
         for name in names:
             mode = stat.S_IMODE((tmp_path / folder / name).stat().st_mode)
             assert mode == (0o600 if name.endswith(key_suffix) else 0o644), name
     for purpose, signer in signers.items():
         cert = x509.load_pem_x509_certificate((tmp_path / "m1" / (purpose + cert_suffix)).read_bytes())
-        cert.verify_directly_issued_by(x509.load_pem_x509_certificate(authorities[signer]))
+        cert.verify_directly_issued_by(x509.load_pem_x509_certificate(ca_certs[signer]))
         usages = cert.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         assert ExtendedKeyUsageOID.CLIENT_AUTH in usages
         assert (ExtendedKeyUsageOID.SERVER_AUTH in usages) == (purpose in ("server", "peer"))
@@ -150,38 +150,38 @@ def test_certificates(tmp_path: Path, layout: str, kind: str) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_certificates_are_renewed_and_a_member_added(tmp_path: Path) -> None:
-    def said(*words: str) -> list[list[str]]:
-        wanted = parse(["--dir", str(tmp_path), *words])
-        table = as_text(wanted, make(wanted)).partition("\n\n")[0]
+def test_second_certs_run_keeps_the_cas_renews_members_and_adds_new_ones(tmp_path: Path) -> None:
+    def printed_rows(*args: str) -> list[list[str]]:
+        options = parse(["--dir", str(tmp_path), *args])
+        table = as_text(options, make(options)).partition("\n\n")[0]
         return [re.split("  +", line) for line in table.splitlines()]
 
-    def end(days: int) -> str:
+    def expiry_text(days: int) -> str:
         return f"until {datetime.now(UTC) + timedelta(days=days):%Y-%m-%d}"
 
-    first = said("--expiry=48h", "m1")
+    first = printed_rows("--expiry=48h", "m1")
     assert first == [
-        ["CA, new", f"{tmp_path}/ca/ca.pem", end(3650)],
-        ["peer CA, new", f"{tmp_path}/ca/peer-ca.pem", end(3650)],
-        ["m1, new", f"{tmp_path}/m1", end(2)],
+        ["CA, new", f"{tmp_path}/ca/ca.pem", expiry_text(3650)],
+        ["peer CA, new", f"{tmp_path}/ca/peer-ca.pem", expiry_text(3650)],
+        ["m1, new", f"{tmp_path}/m1", expiry_text(2)],
     ]
     before = {path: path.read_bytes() for path in tmp_path.rglob("*.pem")}
-    second = said("m1", "m2")
+    second = printed_rows("m1", "m2")
     assert [row[0] for row in second] == ["CA, kept", "peer CA, kept", "m1, renewed", "m2, new"]
-    assert {row[2] for row in second[2:]} == {end(43800 // 24)}
+    assert {row[2] for row in second[2:]} == {expiry_text(43800 // 24)}
     same = {path.relative_to(tmp_path).as_posix() for path, old in before.items() if path.read_bytes() == old}
     assert same == {
         "ca/ca.pem", "ca/ca-key.pem", "ca/peer-ca.pem", "ca/peer-ca-key.pem", "m1/ca.pem", "m1/peer-ca.pem"
     }  # fmt: skip
 
 
-def test_no_certificate_outlives_its_authority(tmp_path: Path) -> None:
+def test_no_certificate_outlives_its_ca(tmp_path: Path) -> None:
     made = make(parse(["--dir", str(tmp_path), "--expiry=999999h", "m1"]))
     assert made[-1].cert.not_valid_after_utc == min(each.cert.not_valid_after_utc for each in made[:2])
 
 
 def test_ports_require_tls_and_the_right_certificates() -> None:
-    """Nothing in these files opens a port to others without TLS, or the peer port to clients' certificates."""
+    """No deployment file exposes a port without TLS, or lets the peer port accept client certificates."""
     pod_words = pod()["spec"]["containers"][0]["command"][1:]
     members = [dict(word.removeprefix("--").split("=", 1) for word in pod_words)]
     for settings in (unit_settings("etcd1"), *(service["environment"] for service in services().values())):
@@ -194,7 +194,7 @@ def test_ports_require_tls_and_the_right_certificates() -> None:
     assert "0.0.0.0" not in (DEPLOY / "container" / "Containerfile").read_text()
 
 
-def test_half_an_authority_is_refused(tmp_path: Path) -> None:
+def test_certs_command_refuses_a_ca_without_its_key(tmp_path: Path) -> None:
     make(parse(["--dir", str(tmp_path), "m1"]))
     (tmp_path / "ca" / "ca-key.pem").unlink()
     with pytest.raises(CertsError, match=r"ca-key\.pem is missing"):
@@ -202,18 +202,18 @@ def test_half_an_authority_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "words", [["--expiry=5d", "m1"], ["--key-type=dsa:1024", "m1"], ["../m1"], ["=10.0.0.1"], ["ca"]]
+    "args", [["--expiry=5d", "m1"], ["--key-type=dsa:1024", "m1"], ["../m1"], ["=10.0.0.1"], ["ca"]]
 )
-def test_bad_wishes_end_with_a_message(tmp_path: Path, words: list[str]) -> None:
-    command = [sys.executable, "-m", "quorate.cli.certs", "--dir", str(tmp_path), *words]
+def test_certs_command_reports_invalid_arguments_without_a_traceback(tmp_path: Path, args: list[str]) -> None:
+    command = [sys.executable, "-m", "quorate.cli.certs", "--dir", str(tmp_path), *args]
     done = subprocess.run(command, capture_output=True, text=True, check=False, env={"PYTHONPATH": str(ROOT / "src")})
     assert done.returncode == 1
     assert done.stderr.startswith("Error: ")
-    assert words[0].partition("=")[2] in done.stderr
+    assert args[0].partition("=")[2] in done.stderr
     assert "Traceback" not in done.stderr
 
 
-def test_backups_are_turned_on_by_uncommenting() -> None:
+def test_commented_backup_settings_are_valid_when_uncommented() -> None:
     def uncommented(path: str) -> dict:
         return yaml.safe_load(re.sub(r"(?m)^( +)#(?=\w|  -)", r"\1", (DEPLOY / path).read_text()))
 

@@ -17,14 +17,14 @@ import pytest
 import yaml
 
 from tests.e2e.deploy.files import image_user
-from tests.e2e.deploy.machines import Machine, Site, missing
+from tests.e2e.deploy.machines import Machine, Site, unsupported_reason
 from tests.e2e.deploy.page import commands, healthy
 from tests.support.oracle import ROOT
 
 pytestmark = pytest.mark.process
 
 HOSTS = {f"master{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
-SERVING = [f"https://{address}:2379" for address in HOSTS.values()]
+CLIENT_URLS = [f"https://{address}:2379" for address in HOSTS.values()]
 MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
 READY_S = 60
 
@@ -33,7 +33,7 @@ class Kubelet:
     """Runs the one static pod of a machine."""
 
     def __init__(self, machine: Machine, images: dict[str, str]) -> None:
-        """`images`: as which user each runs."""
+        """`images` maps each image name to the user that it runs as."""
         self._machine = machine
         self._images = images
         self._manifest = ""
@@ -41,7 +41,7 @@ class Kubelet:
         self.container: dict[str, Any] = {}
 
     def sync(self) -> bool:
-        """Start the pod that the manifest describes; the one that runs is stopped when the manifest has changed."""
+        """Start or restart the pod if its manifest has changed, and return whether it has."""
         manifest = self._machine.run(f"cat {MANIFEST}")
         if manifest == self._manifest:
             return False
@@ -50,39 +50,41 @@ class Kubelet:
         spec = yaml.safe_load(manifest)["spec"]
         assert spec["hostNetwork"]
         (self.container,) = spec["containers"]
-        assert "runAsUser" not in self.container["securityContext"], "kubeadm's manifest has none"
+        assert "runAsUser" not in self.container["securityContext"], "kubeadm's manifest sets no runAsUser"
         assert self.container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
-        places = {volume["name"]: volume["hostPath"] for volume in spec["volumes"]}
+        host_paths = {volume["name"]: volume["hostPath"] for volume in spec["volumes"]}
         for mount in self.container["volumeMounts"]:
-            place = places[mount["name"]]
-            assert (place["path"], place["type"]) == (mount["mountPath"], "DirectoryOrCreate")
-            self._machine.run(f"mkdir -p {place['path']}")
+            host_path = host_paths[mount["name"]]
+            assert (host_path["path"], host_path["type"]) == (mount["mountPath"], "DirectoryOrCreate")
+            self._machine.run(f"mkdir -p {host_path['path']}")
         user = self._images[self.container["image"]]
-        held = f"setpriv --reuid={user} --regid={user} --clear-groups --inh-caps=-all --bounding-set=-all".split()
+        drop_privileges = (
+            f"setpriv --reuid={user} --regid={user} --clear-groups --inh-caps=-all --bounding-set=-all".split()
+        )
         path = ["env", "PATH=/opt/quorate/bin:/usr/bin:/bin"]
-        words = self._machine.command([*held, *path, *self.container["command"]])
+        words = self._machine.command([*drop_privileges, *path, *self.container["command"]])
         with open(self._machine.home / "pod.log", "ab") as log:
             self._process = subprocess.Popen(words, cwd="/", stdout=log, stderr=log)
         return True
 
     def stop(self) -> None:
-        """Send SIGTERM, as a container engine does; the pod must end in its 30 seconds of grace."""
+        """Send SIGTERM, as a container engine does; the pod must exit within its grace period of 30 s."""
         if self._process is not None:
             self._machine.run("pkill -TERM -f -- --name=$HOSTNAME")
             self._process.wait(30)
             self._process = None
 
     def wait(self, kind: str) -> None:
-        """Ask a probe until it succeeds."""
+        """Poll one of the pod's HTTP probes until it succeeds."""
         probe = self.container[kind]["httpGet"]
         url = f"{probe['scheme'].lower()}://{probe['host']}:{probe['port']}{probe['path']}"
-        ask = f"/opt/quorate/bin/python -c 'import urllib.request as u; u.urlopen(\"{url}\", timeout=15)'"
-        until = time.monotonic() + READY_S
-        words = self._machine.command(["sh", "-c", ask])
+        request = f"/opt/quorate/bin/python -c 'import urllib.request as u; u.urlopen(\"{url}\", timeout=15)'"
+        deadline = time.monotonic() + READY_S
+        words = self._machine.command(["sh", "-c", request])
         while subprocess.run(words, cwd="/", stderr=subprocess.DEVNULL, check=False).returncode != 0:
             assert self._process is not None
             assert self._process.poll() is None, self.log()
-            assert time.monotonic() < until, self.log()
+            assert time.monotonic() < deadline, self.log()
 
     def log(self) -> str:
         """Return the end of the pod's log."""
@@ -92,7 +94,7 @@ class Kubelet:
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
     """Three nodes; the first has a checkout."""
-    if reason := missing():
+    if reason := unsupported_reason():
         pytest.skip(reason)
     made = Site(tmp_path, HOSTS)
     made.machines["master1"].run(f"ln -s {ROOT}/deploy deploy")
@@ -100,9 +102,9 @@ def site(tmp_path: Path) -> Iterator[Site]:
     made.close()
 
 
-def test_from_nothing_to_a_new_image(site: Site) -> None:
+def test_static_pods_form_a_cluster_and_survive_a_rolling_image_update(site: Site) -> None:
     image, _ = commands("Build the image")
-    prepare, install, look, update = commands("Without kubeadm")
+    prepare, install, check_health, update = commands("Without kubeadm")
     target, name = re.findall(r"podman build --target=(\w+) -t (\S+)", image)[0]
     new = name.replace("3.7.4", "3.7.5")
     images = dict.fromkeys((name, new), image_user(target))
@@ -115,14 +117,14 @@ def test_from_nothing_to_a_new_image(site: Site) -> None:
     for kubelet in kubelets:
         for kind in ("startupProbe", "livenessProbe", "readinessProbe"):
             kubelet.wait(kind)
-    assert healthy(machines[1].run(look)) == SERVING
+    assert healthy(machines[1].run(check_health)) == CLIENT_URLS
 
     for machine, kubelet in zip(machines, kubelets, strict=True):
         machine.run(update)
         assert kubelet.sync()
         assert kubelet.container["image"] == new
         kubelet.wait("readinessProbe")
-    assert healthy(machines[2].run(look)) == SERVING
+    assert healthy(machines[2].run(check_health)) == CLIENT_URLS
 
     peer = (
         "openssl s_client -connect master2:2380 -cert {0}.crt -key {0}.key -quiet <<< $'GET /members HTTP/1.0\\r\\n\\r'"

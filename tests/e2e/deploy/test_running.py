@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient, EtcdError, TlsOptions
-from tests.e2e.deploy.files import Addresses, certs, image_command, services, unit_settings
+from tests.e2e.deploy.files import LoopbackPorts, certs, image_command, services, unit_settings
 from tests.support.oracle import environment, quorate_command, quorate_path, upstream_binary
 
 pytestmark = pytest.mark.process
@@ -27,11 +27,11 @@ pytestmark = pytest.mark.process
 _READY_S = 60
 
 
-class Started:
-    """One member as its file starts it: a command, an environment, and where its certificates are."""
+class DeployedMember:
+    """A member process with the arguments and the environment of a deployment file."""
 
-    def __init__(self, words: list[str], settings: dict[str, str], folder: Path, pki: Path) -> None:
-        self.words = words
+    def __init__(self, args: list[str], settings: dict[str, str], folder: Path, pki: Path) -> None:
+        self.args = args
         self.folder = folder
         self.settings = settings
         self.ca, self.cert, self.key = (str(pki / name) for name in ("ca.pem", "client.pem", "client-key.pem"))
@@ -39,9 +39,9 @@ class Started:
 
     def value(self, name: str) -> str:
         """Return a setting, from the command or the environment."""
-        for word in self.words:
-            if word.startswith(f"--{name}="):
-                return word.partition("=")[2]
+        for arg in self.args:
+            if arg.startswith(f"--{name}="):
+                return arg.partition("=")[2]
         return self.settings["ETCD_" + name.upper().replace("-", "_")]
 
     @property
@@ -54,13 +54,13 @@ class Started:
         if notify:
             env["NOTIFY_SOCKET"] = notify
         with open(self.folder / "log", "ab") as log:
-            self.process = subprocess.Popen([*quorate_command(), *self.words], env=env, cwd=self.folder, stderr=log)
+            self.process = subprocess.Popen([*quorate_command(), *self.args], env=env, cwd=self.folder, stderr=log)
 
     def probe(self, path: str) -> int:
-        """Return the status with which the metrics listener answers a probe; 0 when nobody answers."""
+        """Return the HTTP status of a probe on the metrics port, or 0 if the connection fails."""
         try:
-            with urllib.request.urlopen(self.value("listen-metrics-urls") + path, timeout=15) as answer:
-                return int(answer.status)
+            with urllib.request.urlopen(self.value("listen-metrics-urls") + path, timeout=15) as response:
+                return int(response.status)
         except urllib.error.HTTPError as error:
             return error.code
         except OSError:
@@ -75,8 +75,8 @@ class Started:
             assert time.monotonic() < deadline, self.log()
             time.sleep(0.05)
 
-    def lets_in(self, purpose: str) -> bool:
-        """Tell whether the peer port answers who has the client's certificate, or the peer's."""
+    def peer_port_accepts(self, purpose: str) -> bool:
+        """Return whether the peer port accepts the certificate that `purpose` names: "client" or "peer"."""
         url = self.value("listen-peer-urls").removeprefix("https://")
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
@@ -107,20 +107,20 @@ class Started:
             process.kill()
             process.wait()
 
-    def etcdctl(self, *words: str) -> str:
-        """Run the real etcdctl with the client's certificate."""
+    def etcdctl(self, *args: str) -> str:
+        """Run upstream etcdctl with the client's certificate."""
         flags = [f"--endpoints={self.endpoint}", f"--cacert={self.ca}", f"--cert={self.cert}", f"--key={self.key}"]
         done = subprocess.run(
-            [upstream_binary("etcdctl"), *flags, *words], capture_output=True, text=True, timeout=30, check=False
+            [upstream_binary("etcdctl"), *flags, *args], capture_output=True, text=True, timeout=30, check=False
         )
         assert done.returncode == 0, done.stderr
         return done.stdout
 
 
 @pytest.fixture
-def members(tmp_path: Path) -> Iterator[list[Started]]:
+def members(tmp_path: Path) -> Iterator[list[DeployedMember]]:
     """The members that a test starts; all are stopped at its end."""
-    found: list[Started] = []
+    found: list[DeployedMember] = []
     yield found
     for member in found:
         if member.process is not None:
@@ -129,34 +129,34 @@ def members(tmp_path: Path) -> Iterator[list[Started]]:
     shutil.rmtree(tmp_path, ignore_errors=True)
 
 
-def pki_of(tmp_path: Path, names: list[str]) -> dict[str, Path]:
-    """Make a directory of certificates for each member; the authorities' keys are in none of them."""
+def create_certificates(tmp_path: Path, names: list[str]) -> dict[str, Path]:
+    """Make a directory of certificates for each member; the CA keys are in none of them."""
     certs(tmp_path / "pki", *names)
     return {name: tmp_path / "pki" / name for name in names}
 
 
-def from_compose(tmp_path: Path) -> list[Started]:
+def from_compose(tmp_path: Path) -> list[DeployedMember]:
     """The three members of the compose file, with the image's own command."""
-    addresses = Addresses()
-    pki = pki_of(tmp_path, list(services()))
+    addresses = LoopbackPorts()
+    pki = create_certificates(tmp_path, list(services()))
     found = []
     for name, service in services().items():
         folder = tmp_path / name
         folder.mkdir()
         settings = {
-            key: addresses.put_in(value.replace("/etc/etcd/ssl", str(pki[name])), name)
+            key: addresses.rewrite_urls(value.replace("/etc/etcd/ssl", str(pki[name])), name)
             for key, value in service["environment"].items()
         }
-        words = [word.replace("/var/lib/etcd", str(folder / "data")) for word in image_command()[1:]]
-        found.append(Started(words, settings, folder, pki[name]))
+        args = [arg.replace("/var/lib/etcd", str(folder / "data")) for arg in image_command()[1:]]
+        found.append(DeployedMember(args, settings, folder, pki[name]))
     return found
 
 
-def from_unit(tmp_path: Path) -> list[Started]:
-    """Three members with what the unit and its file set on machines called etcd1, etcd2 and etcd3."""
-    addresses = Addresses()
+def from_unit(tmp_path: Path) -> list[DeployedMember]:
+    """Three members with the settings of the systemd unit and etcd.conf, on hosts named etcd1, etcd2 and etcd3."""
+    addresses = LoopbackPorts()
     names = ["etcd1", "etcd2", "etcd3"]
-    pki = pki_of(tmp_path, names)
+    pki = create_certificates(tmp_path, names)
     found = []
     for name in names:
         folder = tmp_path / name
@@ -164,12 +164,12 @@ def from_unit(tmp_path: Path) -> list[Started]:
         settings = unit_settings(name)
         for key, value in settings.items():
             text = value.replace("/var/lib/etcd", str(folder / "data")).replace("/etc/etcd/ssl", str(pki[name]))
-            settings[key] = addresses.put_in(text, name)
-        found.append(Started([], settings, folder, pki[name]))
+            settings[key] = addresses.rewrite_urls(text, name)
+        found.append(DeployedMember([], settings, folder, pki[name]))
     return found
 
 
-def test_compose(tmp_path: Path, members: list[Started]) -> None:
+def test_compose_settings_form_a_healthy_tls_cluster(tmp_path: Path, members: list[DeployedMember]) -> None:
     members += from_compose(tmp_path)
     for member in members:
         member.start()
@@ -181,23 +181,25 @@ def test_compose(tmp_path: Path, members: list[Started]) -> None:
     assert sorted(entry["name"] for entry in listed) == ["etcd1", "etcd2", "etcd3"]
     members[1].etcdctl("put", "a", "b")
     assert members[2].etcdctl("get", "a") == "a\nb\n"
-    assert [members[0].lets_in(purpose) for purpose in ("peer", "client")] == [True, False]
+    assert [members[0].peer_port_accepts(purpose) for purpose in ("peer", "client")] == [True, False]
     service = next(iter(services().values()))
     assert service["healthcheck"]["test"] == ["CMD", "etcdctl", "endpoint", "health"]
-    own = {name: value for name, value in members[0].settings.items() if name.startswith("ETCDCTL_")}
-    words = [upstream_binary("etcdctl"), "endpoint", "health"]
-    assert subprocess.run(words, env=own, timeout=30, check=False).returncode == 0
+    etcdctl_env = {name: value for name, value in members[0].settings.items() if name.startswith("ETCDCTL_")}
+    args = [upstream_binary("etcdctl"), "endpoint", "health"]
+    assert subprocess.run(args, env=etcdctl_env, timeout=30, check=False).returncode == 0
 
 
-def test_the_unit_s_settings_and_a_rolling_restart_under_load(tmp_path: Path, members: list[Started]) -> None:
+def test_members_with_systemd_settings_notify_readiness_and_lose_no_write_in_a_rolling_restart(
+    tmp_path: Path, members: list[DeployedMember]
+) -> None:
     members += from_unit(tmp_path)
     notify = str(tmp_path / "notify")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as told:
-        told.bind(notify)
-        told.settimeout(_READY_S)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify_socket:
+        notify_socket.bind(notify)
+        notify_socket.settimeout(_READY_S)
         for member in members:
             member.start(notify)
-        assert [told.recv(100) for _ in members] == [b"READY=1"] * 3
+        assert [notify_socket.recv(100) for _ in members] == [b"READY=1"] * 3
     for member in members:
         member.wait_ready()
 

@@ -1,4 +1,4 @@
-"""Extracts the Python blocks of a Markdown page, with the output that their comments promise."""
+"""Extracts the Python blocks of a Markdown page, with the output that their comments document."""
 
 from __future__ import annotations
 

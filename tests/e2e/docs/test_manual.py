@@ -65,18 +65,18 @@ def add_user(lab: Lab) -> None:
 
 
 def add_member(lab: Lab, member: str, step: str = REPLACE) -> str:
-    """Follow the procedure, and return the health of all members."""
+    """Add or replace a member as the manual says, and return the health of all members."""
     assert f"Promoted {member}." in lab.run(step.replace("member replace", "member replace --yes"), member)
     return lab.run("etcdctl endpoint health --cluster", member)
 
 
-def test_user_with_a_certificate(lab: Lab) -> None:
+def test_certificate_user_can_write_only_its_own_prefix(lab: Lab) -> None:
     assert "Authentication Status: true" in lab.run(AUTH_STATUS)
     add_user(lab)
     assert {path.name for path in (lab.directory / "pki/app").iterdir()} == {"ca.pem", "client.pem", "client-key.pem"}
 
 
-def test_nospace(lab: Lab) -> None:
+def test_nospace_procedure_makes_the_cluster_writable_again(lab: Lab) -> None:
     (fill,) = commands("Rehearse NOSPACE", "operations.md")
     assert "mvcc: database space exceeded" in lab.run(fill)
     doctor, maintain, delete = commands("Recover from NOSPACE", "operations.md")
@@ -87,11 +87,11 @@ def test_nospace(lab: Lab) -> None:
     assert "Disarmed NOSPACE" in output
     assert lab.run("etcdctl put filler ok; etcdctl alarm list") == "OK\n"
     revision = json.loads(lab.run("etcdctl del filler -w json"))["header"]["revision"]
-    lab.run(f"etcdctl compact --physical {revision}; etcdctl defrag --cluster")  # the other tests keep the small quota
+    lab.run(f"etcdctl compact --physical {revision}; etcdctl defrag --cluster")  # later tests have the same quota
 
 
 @pytest.mark.long
-def test_routine_procedures(lab: Lab) -> None:
+def test_maintenance_leader_transfer_and_data_comparison_commands_succeed(lab: Lab) -> None:
     lab.doctor(*commands("Routine checks", "operations.md"))
     assert "Nothing to compact" in lab.run(*commands("Maintain the database", "operations.md"))
     assert "defragment" in lab.run(*commands("Defragmentation", "operations.md")).lower()
@@ -106,7 +106,7 @@ def test_routine_procedures(lab: Lab) -> None:
 
 
 @pytest.mark.long
-def test_passwords_jwt_renewal_and_revocation(lab: Lab) -> None:
+def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: Lab) -> None:
     add_user(lab)
     (login,) = commands("Passwords", "security.md")
     assert lab.run(login + "echo $password > password").endswith("OK\n")
@@ -144,7 +144,7 @@ def test_replace_add_and_remove_members(lab: Lab) -> None:
 
 
 @pytest.mark.long
-def test_quorum_loss_with_a_surviving_disk(lab: Lab) -> None:
+def test_cluster_recovers_from_quorum_loss_with_one_surviving_member(lab: Lab) -> None:
     recover, report, choose, rejoin = commands("Recover from the survivors", "recovery.md")
     lab.destroy("etcd1")
     lab.run(report, "etcd2")

@@ -17,11 +17,11 @@ from tests.support.oracle import ROOT
 
 pytest_plugins = ["pytester"]
 
-DEFAULT = "127.0.0.1:2379"
-PAGES = [block for page in ("client.md", "embedding.md", "etcd3.md") for block in blocks(page)]
-SCRIPTS = [block for block in PAGES if "def test_" not in block.text and "TlsOptions" not in block.text]
-TESTS = [block for block in PAGES if "def test_" in block.text]
-TLS = [block for block in PAGES if "TlsOptions" in block.text]
+DOCUMENTED_ENDPOINT = "127.0.0.1:2379"
+EXAMPLES = [block for page in ("client.md", "embedding.md", "etcd3.md") for block in blocks(page)]
+SCRIPTS = [block for block in EXAMPLES if "def test_" not in block.text and "TlsOptions" not in block.text]
+TESTS = [block for block in EXAMPLES if "def test_" in block.text]
+TLS = [block for block in EXAMPLES if "TlsOptions" in block.text]
 
 
 def name(block: Block) -> str:
@@ -30,7 +30,7 @@ def name(block: Block) -> str:
 
 def execute(block: Block, endpoint: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(folder)
-    text = block.text.replace(DEFAULT, endpoint).replace("port=2379", f"port={endpoint.partition(':')[2]}")
+    text = block.text.replace(DOCUMENTED_ENDPOINT, endpoint).replace("port=2379", f"port={endpoint.partition(':')[2]}")
     code = compile(text, f"docs/{block.page}", "exec")
     exec(code, {"__name__": "page"})
 
@@ -47,13 +47,13 @@ def test_the_api_reference_covers_the_released_client_and_testing_api() -> None:
     assert [each for each in names if f"# {each}\n" not in page] == []
 
 
-def test_there_is_something_to_run() -> None:
+def test_examples_are_found_in_the_pages() -> None:
     assert len(SCRIPTS) > 12
     assert len(TESTS) == len(TLS) == 1
 
 
 @pytest.mark.parametrize("block", SCRIPTS, ids=name)
-def test_scripts(
+def test_example_prints_its_documented_output(
     block: Block, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with EmbeddedMember() as etcd:
@@ -62,7 +62,9 @@ def test_scripts(
 
 
 @pytest.mark.parametrize("block", TLS, ids=name)
-def test_tls(block: Block, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_tls_example_prints_its_documented_output(
+    block: Block, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     ca = trustme.CA()
     ca.cert_pem.write_to_path(tmp_path / "ca.pem")
     for issued, file in ((ca.issue_cert("127.0.0.1"), "server"), (ca.issue_cert("me@example.org"), "client")):
@@ -80,14 +82,14 @@ def test_tls(block: Block, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caps
 
 
 @pytest.mark.parametrize("block", TESTS, ids=name)
-def test_tests(block: Block, pytester: pytest.Pytester) -> None:
+def test_pytest_fixture_example_passes(block: Block, pytester: pytest.Pytester) -> None:
     pytester.makepyfile(block.text)
     done = pytester.runpytest_inprocess("-p", "quorate.testing.fixtures", "-p", "no:cacheprovider")
     done.assert_outcomes(passed=block.text.count("def test_"))
 
 
-def test_all_blocks_are_well_typed(tmp_path: Path) -> None:
-    for number, block in enumerate(PAGES):
+def test_all_examples_pass_strict_mypy(tmp_path: Path) -> None:
+    for number, block in enumerate(EXAMPLES):
         (tmp_path / f"block_{number}.py").write_text(block.text)
     # Report only errors in the blocks, as mypy does when the package is installed.
     config = tmp_path / "mypy.ini"

@@ -29,7 +29,7 @@ def tour() -> list[tuple[str, str]]:
     return [(command, output.rstrip("\n") + "\n" if output.strip() else "") for command, output in found]
 
 
-def test_python(capsys: pytest.CaptureFixture[str]) -> None:
+def test_python_example_prints_the_watched_value(capsys: pytest.CaptureFixture[str]) -> None:
     text = (ROOT / "README.md").read_text().split("## From Python\n")[1].split("\n## ")[0]
     code = "\n".join(line.removeprefix(INDENT) for line in text.splitlines() if line.startswith(INDENT))
     with EmbeddedMember() as etcd:
@@ -38,7 +38,7 @@ def test_python(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.process
-def test_tour(tmp_path: Path) -> None:
+def test_tour_commands_print_their_documented_output(tmp_path: Path) -> None:
     commands = tour()
     assert len(commands) > 5
     for name in ("etcdctl", "etcdutl", "quorate"):
@@ -50,12 +50,12 @@ def test_tour(tmp_path: Path) -> None:
         path = f"{tmp_path}/bin:{os.environ['PATH']}"
         env = environment({"PATH": path, "ETCDCTL_ENDPOINTS": etcd.endpoint})
         for command, output in commands:
-            words = command.replace("127.0.0.1:2379", etcd.endpoint)
-            if words.endswith("# Ctrl-C stops it"):
-                assert printed_by_watch(words, output, env, tmp_path) == output, command
+            script = command.replace("127.0.0.1:2379", etcd.endpoint)
+            if script.endswith("# Ctrl-C stops it"):
+                assert printed_by_watch(script, output, env, tmp_path) == output, command
                 continue
             done = subprocess.run(
-                ["bash", "-c", words], capture_output=True, text=True, check=False, env=env, cwd=tmp_path, timeout=60
+                ["bash", "-c", script], capture_output=True, text=True, check=False, env=env, cwd=tmp_path, timeout=60
             )
             assert done.returncode == 0, (command, done.stderr)
             if output:
@@ -65,13 +65,13 @@ def test_tour(tmp_path: Path) -> None:
     assert (tmp_path / "backup.db").exists()
 
 
-def printed_by_watch(words: str, wanted: str, env: dict[str, str], folder: Path) -> str:
-    """Run something that does not end by itself until it has printed as much as is wanted."""
+def printed_by_watch(script: str, expected: str, env: dict[str, str], folder: Path) -> str:
+    """Run a watch command until its output is as long as `expected`, then stop it and return the output."""
     with (folder / "printed").open("w") as file:
-        process = subprocess.Popen(["bash", "-c", f"exec {words}"], stdout=file, env=env, cwd=folder)
+        process = subprocess.Popen(["bash", "-c", f"exec {script}"], stdout=file, env=env, cwd=folder)
     try:
-        until = time.monotonic() + 20
-        while len((folder / "printed").read_text()) < len(wanted) and time.monotonic() < until:
+        deadline = time.monotonic() + 20
+        while len((folder / "printed").read_text()) < len(expected) and time.monotonic() < deadline:
             time.sleep(0.05)
     finally:
         process.terminate()

@@ -29,7 +29,7 @@ def doctor(*words: str) -> subprocess.CompletedProcess[str]:
     return run(*QUORATE_ETCDCTL, "--endpoints=127.0.0.1:1", "doctor", *words)
 
 
-def test_checks_and_runbooks_match() -> None:
+def test_every_doctor_check_has_exactly_one_runbook() -> None:
     assert sorted(RUNBOOKS) == sorted(map(check_id, CHECKS))
 
 
@@ -93,13 +93,13 @@ def test_unknown_check_suggests_the_nearest_and_lists_all() -> None:
 
 
 @pytest.mark.parametrize(("topic", "check"), TOPICS.items())
-def test_topic_suggests_its_check(topic: str, check: str) -> None:
+def test_explain_suggests_the_check_for_a_related_keyword(topic: str, check: str) -> None:
     assert check in RUNBOOKS
     with pytest.raises(ExitError, match=f'did you mean "{check}"'):
         explain(topic, wants_json=False)
 
 
-def test_runbooks_import_nothing_heavy() -> None:
+def test_runbooks_do_not_import_asyncio_protobuf_or_the_client() -> None:
     done = run(sys.executable, "-c", "import sys, quorate.ops.doctor.runbooks; print(*sys.modules)")
     loaded = set(done.stdout.split())
     assert "quorate.ops.doctor.runbooks" in loaded
