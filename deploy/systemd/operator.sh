@@ -43,6 +43,7 @@ wait_member() {
 
 # Reads the settings that `quorate member replace` prints, moves the member's old data aside, and starts it with them.
 # Changes nothing unless the settings are complete and are for this member.
+# deploy/local/operator.sh has the same function, because each script is installed as a single file.
 join_member() {
     local line settings=
     while read -r line; do

@@ -222,3 +222,12 @@ def test_commented_backup_settings_are_valid_when_uncommented() -> None:
     for names in (in_pod, *in_compose):
         assert {variable_of("backup-url"), variable_of("backup-recipient"), "AWS_SECRET_ACCESS_KEY"} <= set(names)
         assert {name for name in names if name.startswith("ETCD_")} <= set(map(variable_of, FLAGS))
+
+
+def test_both_operator_scripts_define_the_same_join_member_and_wait_member() -> None:
+    def functions(deployment: str) -> list[str]:
+        text = re.sub("read its log .*", "", (DEPLOY / deployment / "operator.sh").read_text())
+        return re.findall(r"^(?:join|wait)_member\(\).*?^}", text, re.MULTILINE | re.DOTALL)
+
+    assert len(functions("local")) == 2
+    assert functions("local") == functions("systemd")
