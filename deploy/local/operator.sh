@@ -58,7 +58,7 @@ wait_member() {
             echo "$NAME is not ready; read its log in $LAB/$NAME/log" >&2
             return 1
         fi
-        sleep 1
+        sleep 0.3
     done
     echo "$NAME is ready"
 }

@@ -36,7 +36,7 @@ wait_member() {
             echo "$NAME is not ready; read its log with: journalctl -u etcd" >&2
             return 1
         fi
-        sleep 1
+        sleep 0.3
     done
     echo "$NAME is ready"
 }

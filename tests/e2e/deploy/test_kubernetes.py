@@ -78,13 +78,13 @@ class Kubelet:
         """Poll one of the pod's HTTP probes until it succeeds."""
         probe = self.container[kind]["httpGet"]
         url = f"{probe['scheme'].lower()}://{probe['host']}:{probe['port']}{probe['path']}"
-        request = f"/opt/quorate/bin/python -c 'import urllib.request as u; u.urlopen(\"{url}\", timeout=15)'"
         deadline = time.monotonic() + READY_S
-        words = self._machine.command(["sh", "-c", request])
-        while subprocess.run(words, cwd="/", stderr=subprocess.DEVNULL, check=False).returncode != 0:
+        words = self._machine.command(["curl", "-fs", "--noproxy", "*", "--max-time", "15", url])
+        while subprocess.run(words, cwd="/", stdout=subprocess.DEVNULL, check=False).returncode != 0:
             assert self._process is not None
             assert self._process.poll() is None, self.log()
             assert time.monotonic() < deadline, self.log()
+            time.sleep(0.1)
 
     def log(self) -> str:
         """Return the end of the pod's log."""

@@ -3,51 +3,38 @@
 from __future__ import annotations
 
 import os
-import random
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.e2e.deploy.page import commands
-from tests.support.oracle import ROOT, environment
+from tests.support.oracle import ROOT, environment, free_port, quorate_command, quorate_path
 
 MEMBERS = ("etcd1", "etcd2", "etcd3")
 SETUP, CREATE, START, HEALTH, STOP = commands("Three members on one machine")
-
-
-def _free_port_prefix() -> int:
-    """Return four digits that give a free port when 1, 2, 3 or 4 is appended, below the ephemeral range."""
-    while True:
-        prefix = random.randrange(1100, 2000)
-        try:
-            for digit in range(1, 5):
-                with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", prefix * 10 + digit))
-        except OSError:
-            continue
-        return prefix
 
 
 class Lab:
     """A copy of deploy/local in a temporary home directory, with free ports in place of the documented ones."""
 
     def __init__(self, home: Path) -> None:
-        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-        self._env = environment({"PATH": path, "HOME": str(home)})
+        path = f"{Path(quorate_command()[0]).parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+        self._env = environment({"PATH": path, "HOME": str(home), "PYTHONPATH": quorate_path()})
         self.directory = home / "quorate-lab"
         subprocess.run(["bash", "-ec", SETUP], cwd=ROOT, env=self._env, check=True, timeout=60)
-        client = peer = _free_port_prefix()
-        while peer == client:
-            peer = _free_port_prefix()
         script = self.directory / "operator.sh"
-        script.write_text(script.read_text().replace(":2379", f":{client}").replace(":2380", f":{peer}"))
+        # Look up each documented port, such as 23791 or 2379${NAME#etcd}, in a bash array of free ports.
+        ports = " ".join(f"[{prefix}{number}]={free_port()}" for prefix in (2379, 2380) for number in range(1, 5))
+        text = re.sub(r":((?:2379|2380)(?:\d|\$\{NAME#etcd\}))", r":${PORTS[\1]}", script.read_text())
+        script.write_text(f"PORTS=({ports})\n{text}")
 
     def attempt(self, script: str, on: str = "etcd1") -> tuple[int, str]:
         """Run commands until one fails. Return the exit status, and stdout and stderr together."""
+        started = time.monotonic()
         done = subprocess.run(
             ["bash", "-ec", f". ./operator.sh; on {on}\n{script}"],
             cwd=self.directory,
@@ -59,7 +46,8 @@ class Lab:
             timeout=200,
             check=False,
         )
-        print(f"[{on}] $ {script}\n{done.stdout}")  # pytest shows this transcript if the test fails
+        # pytest shows this transcript if the test fails.
+        print(f"[{on}, {time.monotonic() - started:.1f} s] $ {script}\n{done.stdout}")
         return done.returncode, done.stdout
 
     def run(self, script: str, on: str = "etcd1") -> str:
@@ -71,11 +59,16 @@ class Lab:
                 return output
             assert "unhealthy cluster" in output, output
             assert time.monotonic() < deadline, output
-            time.sleep(2)
+            time.sleep(0.5)
 
     def run_on_each(self, script: str) -> list[str]:
         """Run commands on one member after another."""
         return [self.run(script, member) for member in MEMBERS]
+
+    def run_in_parallel(self, script: str) -> list[str]:
+        """Run commands on all members at the same time."""
+        with ThreadPoolExecutor() as pool:
+            return list(pool.map(lambda member: self.run(script, member), MEMBERS))
 
     def doctor(self, script: str) -> None:
         """Run commands that end with `quorate doctor`, which may warn about a busy test machine."""
@@ -86,8 +79,13 @@ class Lab:
         self.run("stop_member", member)
         shutil.rmtree(self.directory / member / "data" / "member")
 
+    def kill_all(self) -> None:
+        """Kill all members and their agents. On SIGTERM, the last one would try for seconds to transfer leadership."""
+        kill = 'if member_is_running; then kill -KILL -- "-$(cat $NAME/pid)"; fi'
+        self.attempt(f"set +e; for member in etcd1 etcd2 etcd3 etcd4; do on $member; {kill}; stop_member; done")
+
     def close(self) -> None:
-        """Stop all members."""
+        """Stop all members as the manual says."""
         self.run(f"on etcd4; stop_member\n{STOP}")
 
 

@@ -15,7 +15,7 @@ from tests.e2e.docs.lab import CREATE, HEALTH, MEMBERS, START, Lab, healthy_coun
 from tests.support.oracle import upstream_release
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.long]
 
 ENABLE_AUTH, AUTH_STATUS = commands("Enable authentication")
 CHECK_OTHERS, REPLACE = commands("Replace a member", "operations.md")
@@ -51,7 +51,7 @@ def unstarted(tmp_path: Path) -> Iterator[Lab]:
         made.run(CREATE)
         yield made
     finally:
-        made.close()
+        made.kill_all()
 
 
 def add_user(lab: Lab) -> None:
@@ -90,7 +90,6 @@ def test_nospace_procedure_makes_the_cluster_writable_again(lab: Lab) -> None:
     lab.run(f"etcdctl compact --physical {revision}; etcdctl defrag --cluster")  # later tests have the same quota
 
 
-@pytest.mark.long
 def test_maintenance_leader_transfer_and_data_comparison_commands_succeed(lab: Lab) -> None:
     lab.doctor(*commands("Routine checks", "operations.md"))
     assert "Nothing to compact" in lab.run(*commands("Maintain the database", "operations.md"))
@@ -105,7 +104,6 @@ def test_maintenance_leader_transfer_and_data_comparison_commands_succeed(lab: L
     lab.doctor(check)
 
 
-@pytest.mark.long
 def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: Lab) -> None:
     add_user(lab)
     (login,) = commands("Passwords", "security.md")
@@ -128,7 +126,6 @@ def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: La
     assert lab.run(READ) == "yes\n"
 
 
-@pytest.mark.long
 def test_replace_add_and_remove_members(lab: Lab) -> None:
     lab.destroy("etcd3")
     assert "--explain members-down" in lab.attempt(CHECK_OTHERS)[1]
@@ -143,7 +140,6 @@ def test_replace_add_and_remove_members(lab: Lab) -> None:
     assert len(lab.run("etcdctl member list").splitlines()) == 3
 
 
-@pytest.mark.long
 def test_cluster_recovers_from_quorum_loss_with_one_surviving_member(lab: Lab) -> None:
     recover, report, choose, rejoin = commands("Recover from the survivors", "recovery.md")
     lab.destroy("etcd1")
@@ -158,7 +154,6 @@ def test_cluster_recovers_from_quorum_loss_with_one_surviving_member(lab: Lab) -
     assert lab.run(READ) == "yes\n"
 
 
-@pytest.mark.long
 def test_peer_network_procedure_reaches_every_member(lab: Lab) -> None:
     members, connect, update = commands("Test the peer network", "operations.md")
     assert lab.run(members).count(" started ") == 3
@@ -166,7 +161,6 @@ def test_peer_network_procedure_reaches_every_member(lab: Lab) -> None:
     assert "updated in cluster" in lab.run(update)
 
 
-@pytest.mark.long
 def test_peer_tls_is_enabled_on_a_running_cluster(unstarted: Lab) -> None:
     lab = unstarted
     lab.run_on_each(
@@ -210,7 +204,7 @@ def restore_continuous_backup(lab: Lab) -> None:
     stop, restore, start_again, health = commands("Restore a cluster", "backup.md")
     lab.run("etcdctl del archived")
     lab.run_on_each(stop)
-    outputs = lab.run_on_each(f"ARCHIVE=archive\n{restore}")
+    outputs = lab.run_in_parallel(f"ARCHIVE=archive\n{restore}")
     assert len({re.findall(r"for cluster \w+", output)[0] for output in outputs}) == 1
     lab.run_on_each(start_again)
     lab.run_on_each("wait_member")
@@ -222,12 +216,13 @@ def restore_snapshot_after_losing_all_disks(lab: Lab) -> None:
     for step in commands("Take a snapshot", "snapshots.md"):
         lab.run(step)
     lab.run("etcdctl put late yes")
+    lab.kill_all()
     for member in MEMBERS:
         lab.destroy(member)
     verify, stop, restore, check = commands("Restore a snapshot", "snapshots.md")
     lab.run(verify)
     lab.run_on_each(stop)
-    assert all("restored snapshot" in output for output in lab.run_on_each(restore))
+    assert all("restored snapshot" in output for output in lab.run_in_parallel(restore))
     lab.run_on_each("wait_member")
     output = lab.run(check)
     assert healthy_count(output) == 3
@@ -235,7 +230,6 @@ def restore_snapshot_after_losing_all_disks(lab: Lab) -> None:
     assert "late" not in output.split()
 
 
-@pytest.mark.long
 def test_both_restore_procedures_bring_back_the_keys_and_end_with_backups_running(unstarted: Lab) -> None:
     lab = unstarted
     start(lab)

@@ -88,6 +88,7 @@ def test_pytest_fixture_example_passes(block: Block, pytester: pytest.Pytester) 
     done.assert_outcomes(passed=block.text.count("def test_"))
 
 
+@pytest.mark.long
 def test_all_examples_pass_strict_mypy(tmp_path: Path) -> None:
     for number, block in enumerate(EXAMPLES):
         (tmp_path / f"block_{number}.py").write_text(block.text)
