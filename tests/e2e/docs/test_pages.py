@@ -35,6 +35,7 @@ def execute(block: Block, endpoint: str, folder: Path, monkeypatch: pytest.Monke
     exec(code, {"__name__": "page"})
 
 
+@pytest.mark.long
 def test_the_api_reference_is_current() -> None:
     subprocess.run([sys.executable, "tools/gen_client_doc.py", "--check"], cwd=ROOT, check=True)
 
