@@ -11,5 +11,5 @@ from tests.support.oracle import Member, running
 
 @pytest.fixture(scope="session", params=["upstream", "quorate"])
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
-    with running(request.param) as member:
+    with running(request.param, flags=["--unsafe-no-fsync", "--bcrypt-cost=4"]) as member:
         yield member

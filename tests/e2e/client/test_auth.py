@@ -7,9 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from quorate.client import BlockingClient, Client, DeadlineError, PermissionDeniedError
+from quorate.client import BlockingClient, Client, DeadlineError, Lease, PermissionDeniedError
+from quorate.client.policy import clock_s
 from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import Member, running
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -17,7 +19,9 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 @pytest.fixture(scope="module", params=["upstream", "quorate"])
 def auth_member(request: pytest.FixtureRequest) -> Iterator[Member]:
     """A member with authentication enabled and the users root and alice. Alice can read and write the prefix a/."""
-    with running(request.param, flags=["--bcrypt-cost=4"]) as member:
+    with running(
+        request.param, flags=["--bcrypt-cost=4", "--heartbeat-interval=10", "--election-timeout=100"]
+    ) as member:
         with BlockingClient(member.endpoint) as client:
             client.user_add("root", "toor")
             client.user_grant_role("root", "root")
@@ -33,6 +37,14 @@ def invalidate_tokens(member: Member) -> None:
     """Invalidate all of alice's tokens by setting her password again."""
     with BlockingClient(member.endpoint, user="root", password="toor") as root:
         root.user_change_password("alice", "secret")
+
+
+async def wait_for_renewal(lease: Lease) -> None:
+    """Wait until the member acknowledges a keepalive that is sent after this call."""
+    renewed_until_s = clock_s() + lease.ttl_s
+    while clock_s() + lease.left_s <= renewed_until_s:
+        await asyncio.sleep(0.02)
+    assert not lease.lost
 
 
 def test_calls_and_watches_fail_without_valid_credentials_or_permission(auth_member: Member) -> None:
@@ -101,7 +113,7 @@ def test_lease_keepalive_reauthenticates_without_other_calls(auth_member: Member
             client.lock("a/job", ttl_s=3) as lock,
         ):
             await asyncio.to_thread(invalidate_tokens, auth_member)
-            await asyncio.sleep(5)
+            await wait_for_renewal(lock._entry.lease)
             assert lock.held
 
     asyncio.run(run())
@@ -119,12 +131,11 @@ def test_watches_leases_and_snapshots_reauthenticate(
                     for number in range(3):
                         await asyncio.to_thread(invalidate_tokens, auth_member)
                         proxy.cut()
-                        await asyncio.sleep(1)
+                        await wait_for_renewal(lease)
                         await client.put(f"a/w/{number}", "x", lease=lease.id)
                         batch = await watcher.next(10)
                         assert batch is not None
                         assert [event.kv.key for event in batch.events] == [f"a/w/{number}".encode()]
-                await asyncio.sleep(1.5)
                 assert not lease.lost
                 await lease.revoke()
             path = tmp_path_factory.mktemp("auth") / "snap.db"
@@ -204,8 +215,7 @@ def test_login_continues_after_triggering_call_times_out(auth_member: Member) ->
                     await client.get("a/old", timeout_s=0.2)
                 assert client.channel._token is None
                 proxy.hold_responses(False)
-                await asyncio.sleep(1)
-                assert client.channel._token
+                await asyncio.to_thread(until, lambda: client.channel._token)
         finally:
             await proxy.close()
 

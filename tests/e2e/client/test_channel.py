@@ -177,6 +177,7 @@ def test_watch_does_not_request_fragmentation() -> None:
     assert (received[0].create_request.key, received[0].create_request.fragment) == (b"k", False)
 
 
+@pytest.mark.long
 def test_client_fails_over_from_member_that_serves_only_serializable_reads() -> None:
     hanging = HangingHandler()
 

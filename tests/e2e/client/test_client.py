@@ -122,7 +122,9 @@ def test_write_is_not_retried_when_response_is_lost(member: Member) -> None:
         await client.put("k", "v")
         proxy.hold_responses(True)
         write = asyncio.create_task(client.put("k", "w"))
-        await asyncio.sleep(0.2)
+        async with Client(member.endpoint) as direct:
+            while (await direct.get("k")).value != b"w":
+                await asyncio.sleep(0.01)
         proxy.cut()
         proxy.hold_responses(False)
         with pytest.raises(EtcdError) as caught:

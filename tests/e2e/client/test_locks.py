@@ -237,7 +237,7 @@ def test_holder_does_not_resume_after_pause_longer_than_ttl(member: Member) -> N
                 started_s = time.monotonic()
                 # Block the event loop while this task sleeps. A task that is already runnable would run before the
                 # expiry timer.
-                asyncio.get_running_loop().call_soon(time.sleep, 3)
+                asyncio.get_running_loop().call_soon(time.sleep, 2.2)
                 while not late:
                     await asyncio.sleep(1)
                     late.extend([time.monotonic() - started_s] if time.monotonic() - started_s > 2 else [])

@@ -29,13 +29,13 @@ WORKERS = 3
 TTL_S = 2
 FAULTS = ["stop", "partition", "disconnect"]
 BOUNDS_S = {  # the overlap that docs/client.md allows, plus a margin for a busy machine
-    "pauses and partitions": 0.05,
-    "revoked leases": TTL_S + 0.5,
+    "pauses-and-partitions": 0.05,
+    "revoked-leases": TTL_S + 0.5,
 }
 
 
 async def inject_fault(
-    fault: str, rng: random.Random, client: Client, proxy: Proxy, process: subprocess.Popen[bytes]
+    fault: str, prefix: str, rng: random.Random, client: Client, proxy: Proxy, process: subprocess.Popen[bytes]
 ) -> None:
     """Inject one fault into a worker, and then end the fault."""
     pause_s = rng.choice([0.2, TTL_S, 2 * TTL_S])
@@ -54,7 +54,7 @@ async def inject_fault(
             await asyncio.sleep(pause_s / 2)
             proxy.refusing = False
         case "revoke":
-            found = await client.range("job/", prefix=True)
+            found = await client.range(prefix, prefix=True)
             if found.kvs:
                 with contextlib.suppress(LeaseLostError):
                     await client.lease_revoke(rng.choice(found.kvs).lease)
@@ -84,7 +84,7 @@ async def run_workers(member: Member, path: Path, faults: list[str]) -> None:
     async def inject_faults(proxy: Proxy, process: subprocess.Popen[bytes]) -> None:
         while True:
             await asyncio.sleep(rng.random() * TTL_S)
-            await inject_fault(rng.choice(faults), rng, client, proxy, process)
+            await inject_fault(rng.choice(faults), f"{path.name}/", rng, client, proxy, process)
 
     try:
         async with Client(member.endpoint) as client:
@@ -101,11 +101,22 @@ async def run_workers(member: Member, path: Path, faults: list[str]) -> None:
             await proxy.close()
 
 
-@pytest.mark.parametrize("kind", BOUNDS_S)
-def test_lock_holders_overlap_no_longer_than_documented(member: Member, tmp_path: Path, kind: str) -> None:
-    path = tmp_path / "work"
-    path.touch()
-    asyncio.run(run_workers(member, path, FAULTS + ["revoke"] * (kind == "revoked leases")))
+def test_lock_holders_overlap_no_longer_than_documented(member: Member, tmp_path: Path) -> None:
+    """The scenarios run concurrently, each with its own workers and locks."""
+
+    async def run() -> None:
+        async with asyncio.TaskGroup() as group:
+            for kind in BOUNDS_S:
+                (tmp_path / kind).touch()
+                faults = [*FAULTS, "revoke"] if kind == "revoked-leases" else FAULTS
+                group.create_task(run_workers(member, tmp_path / kind, faults))
+
+    asyncio.run(run())
+    for kind in BOUNDS_S:
+        check_overlap(kind, tmp_path / kind)
+
+
+def check_overlap(kind: str, path: Path) -> None:
     times: dict[str, dict[int, list[float]]] = defaultdict(lambda: defaultdict(list))
     for line in path.read_text().splitlines():
         name, revision, at_s = line.split()
@@ -114,7 +125,7 @@ def test_lock_holders_overlap_no_longer_than_documented(member: Member, tmp_path
     assert holders > SECONDS / 2, "too few lock acquisitions for a meaningful test"
     worst_s = max(map(overlap_s, times.values()))
     print(f"{kind}: {holders} holders, seed {SEED}: at most {worst_s * 1000:.0f} ms of overlap")
-    assert worst_s <= BOUNDS_S[kind], f"seed {SEED}: {worst_s} s"
+    assert worst_s <= BOUNDS_S[kind], f"{kind}, seed {SEED}: {worst_s} s"
 
 
 def overlap_s(times: dict[int, list[float]]) -> float:

@@ -6,9 +6,8 @@ import asyncio
 import hashlib
 import os
 import resource
-import time
+import threading
 from collections.abc import Awaitable, Callable, Iterator
-from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -24,13 +23,14 @@ READ_VIEWS = "etcd_mvcc_db_open_read_transactions"
 VALUE = b"x" * 1_000_000
 VALUES = 40
 READERS = 8
-SYNC_S = 3.0
 
 
 @pytest.fixture(scope="module", params=["upstream", "quorate"])
 def large_member(request: pytest.FixtureRequest) -> Iterator[Member]:
     """A member with 40 MB of values."""
-    with running(request.param) as member:
+    with running(
+        request.param, flags=["--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100"]
+    ) as member:
         with BlockingClient(member.endpoint, timeout_s=30) as client:
             for number in range(VALUES):
                 client.put(f"big/{number}", VALUE)
@@ -103,27 +103,27 @@ def test_stalled_and_aborted_downloads_release_member_resources(
 
 
 def test_snapshot_fsync_does_not_block_event_loop(
-    large_member: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    member: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An fsync of several gigabytes is slow, and the client must keep renewing leases during it."""
-    steps: list[float] = []
-
-    async def ticker() -> None:
-        while True:
-            steps.append(time.monotonic())
-            await asyncio.sleep(0.01)
+    loop_ran: list[bool] = []
+    fsync = os.fsync
 
     async def run() -> None:
-        async with Client(large_member.endpoint) as client:
-            busy = asyncio.create_task(ticker())
-            await client.snapshot(tmp_path / "db", timeout_s=60)
-            steps.append(time.monotonic())
-            busy.cancel()
+        loop = asyncio.get_running_loop()
 
-    fsync = os.fsync
-    monkeypatch.setattr(os, "fsync", lambda file: time.sleep(SYNC_S) or fsync(file))
+        def fsync_that_waits_for_loop(descriptor: int) -> None:
+            ran = threading.Event()
+            loop.call_soon_threadsafe(ran.set)
+            loop_ran.append(ran.wait(20))
+            fsync(descriptor)
+
+        monkeypatch.setattr(os, "fsync", fsync_that_waits_for_loop)
+        async with Client(member.endpoint) as client:
+            await client.snapshot(tmp_path / "db", timeout_s=60)
+
     asyncio.run(run())
-    assert max(after - before for before, after in pairwise(steps)) < SYNC_S
+    assert set(loop_ran) == {True}
 
 
 def test_concurrent_snapshot_to_same_path_is_refused(large_member: Member, tmp_path: Path) -> None:

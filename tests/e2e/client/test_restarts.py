@@ -24,7 +24,7 @@ TTL_S = 7
 
 @pytest.fixture(scope="module", params=["upstream", "quorate"])
 def three(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    with cluster([request.param] * 3) as three:
+    with cluster([request.param] * 3, ["--heartbeat-interval=50", "--election-timeout=500"]) as three:
         three.leader()
         yield three
 
@@ -84,7 +84,8 @@ async def rolling_restart(three: Cluster, how: signal.Signals, client: Client) -
 
 def check_exact(seen: Seen, expected: Seen) -> None:
     """Check that no event is lost, duplicated or reordered, without printing the long lists on failure."""
-    lost = [event for event in expected if event not in set(seen)]
+    received = set(seen)
+    lost = [event for event in expected if event not in received]
     assert lost == []
     assert len(seen) == len(expected)
     assert all(actual == wanted for actual, wanted in zip(seen, expected, strict=True))

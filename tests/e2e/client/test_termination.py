@@ -11,6 +11,7 @@ import pytest
 
 from quorate.client import BlockingClient
 from tests.support.oracle import ROOT, Member
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -54,8 +55,7 @@ def test_sigterm_removes_key_of_lock_holder_or_waiting_candidate(member: Member,
         )
         assert process.stdout is not None
         assert process.stdout.readline() == b"ready\n"
-        while client.range("end/", prefix=True).count != 1 + waits:
-            pass
+        until(lambda: client.range("end/", prefix=True).count == 1 + waits)
         process.send_signal(signal.SIGTERM)
         assert process.wait(30) == -signal.SIGTERM
         process.stdout.close()

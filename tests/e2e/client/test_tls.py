@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -14,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from quorate.cli.benchmark.main import run as benchmark
 from quorate.client import BlockingClient, Client, EtcdError, PermissionDeniedError, TlsOptions
-from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running, upstream_binary
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, Member, run, running, upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -35,6 +36,8 @@ class TlsMember(Member):
             f"--trusted-ca-file={self.ca}",
             "--client-cert-auth",
             "--bcrypt-cost=4",
+            "--heartbeat-interval=10",
+            "--election-timeout=100",
         ]
 
     def issue(self) -> None:
@@ -105,7 +108,7 @@ def test_error_states_why_client_certificate_was_rejected(member: TlsMember, fil
 
 def test_etcdctl_tls_flags_behave_like_upstream(member: TlsMember) -> None:
     files = [f"--cacert={member.ca}", f"--cert={member.cert}", f"--key={member.key}"]
-    limit = "--command-timeout=3s"
+    succeeding = (0, 1, 3)  # indexes into `forms`
     forms = (
         [*files, f"--endpoints={member.endpoint}"],
         [*files, f"--endpoints=https://{member.endpoint}"],
@@ -115,10 +118,15 @@ def test_etcdctl_tls_flags_behave_like_upstream(member: TlsMember) -> None:
         [*files, f"--endpoints=http://{member.endpoint}"],
         [f"--endpoints={member.endpoint}"],
     )
-    # The last three cases time out regardless of the server, so they run only against upstream etcd.
-    for flags in forms if member.kind == "upstream" else forms[:4]:
-        args = ["put", "tls", "v", limit, *flags]
-        upstream, quorate = (run(*tool, *args) for tool in ([upstream_binary("etcdctl")], QUORATE_ETCDCTL))
+    tools = ([upstream_binary("etcdctl")], QUORATE_ETCDCTL)
+    started = []
+    with ThreadPoolExecutor(2 * len(forms)) as pool:
+        # The last three cases time out regardless of the server, so they run only against upstream etcd.
+        for number, flags in enumerate(forms if member.kind == "upstream" else forms[:4]):
+            limits = LONG_TIMEOUT_FLAGS if number in succeeding else ["--command-timeout=3s"]
+            started.append((flags, [pool.submit(run, *tool, "put", "tls", "v", *limits, *flags) for tool in tools]))
+    for flags, futures in started:
+        upstream, quorate = (future.result() for future in futures)
         assert (quorate.stdout, quorate.returncode) == (upstream.stdout, upstream.returncode), (
             flags,
             quorate.stderr,
@@ -166,7 +174,7 @@ def test_watch_and_lease_survive_ca_and_certificate_rotation(member: TlsMember) 
             await client.put("leased", "x", lease=lease.id)
             async with client.watch("hot/", prefix=True) as watcher:
                 for number in range(2):
-                    await asyncio.to_thread(member.stop)
+                    await asyncio.to_thread(member.kill)  # on SIGTERM, upstream etcd waits seconds for the watch
                     member.issue()
                     await asyncio.to_thread(member.start, False)
                     await asyncio.to_thread(member.ready)
@@ -202,7 +210,7 @@ def test_client_renews_expired_jwt_tokens(kind: str, tmp_path: Path) -> None:
     (tmp_path / "key.pem").write_bytes(private.private_bytes(pem, pkcs8, serialization.NoEncryption()))
     (tmp_path / "pub.pem").write_bytes(private.public_key().public_bytes(pem, public.SubjectPublicKeyInfo))
     token = f"--auth-token=jwt,pub-key={tmp_path}/pub.pem,priv-key={tmp_path}/key.pem,sign-method=RS256,ttl=1s"
-    with running(kind, flags=[token, "--bcrypt-cost=4"]) as member:
+    with running(kind, flags=[token, "--bcrypt-cost=4", "--heartbeat-interval=10", "--election-timeout=100"]) as member:
         with BlockingClient(member.endpoint) as client:
             client.user_add("root", "toor")
             client.user_grant_role("root", "root")

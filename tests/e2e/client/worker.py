@@ -1,7 +1,7 @@
 """A process that competes for several locks, and records timestamps while it holds them.
 
 Arguments: endpoint, output file, seed, TTL in seconds. Each output line has the lock's name, its revision, and the
-system-wide monotonic time.
+system-wide monotonic time. Locks are named after the output file, so only workers that share it compete.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ async def main(endpoint: str, path: str, seed: int, ttl_s: int) -> None:
                 await work(client, name, rng, file, ttl_s)
 
     async with Client(endpoint, timeout_s=2) as client:
-        await asyncio.gather(*[compete(f"job/{number}") for number in range(LOCKS)])
+        await asyncio.gather(*[compete(f"{os.path.basename(path)}/{number}") for number in range(LOCKS)])
 
 
 if __name__ == "__main__":
