@@ -10,6 +10,7 @@ and reads of the well-behaved client must have succeeded, including several afte
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import socket
 import threading
@@ -186,10 +187,15 @@ def rpc_fields(path: bytes, *more: tuple[bytes, bytes]) -> list[tuple[bytes, byt
     return [*fields, (b"content-type", b"application/grpc"), (b"te", b"trailers"), *more]
 
 
+@functools.lru_cache
+def _header_block(path: bytes, *more: tuple[bytes, bytes]) -> bytes:
+    return encode_fields(rpc_fields(path, *more))
+
+
 def headers(stream: int, path: bytes, *more: tuple[bytes, bytes], end: bool = False) -> bytes:
     """The HEADERS frame of a gRPC call."""
     flags = frames.FLAG_END_HEADERS | (frames.FLAG_END_STREAM if end else 0)
-    return frames.frame(frames.HEADERS, flags, stream, encode_fields(rpc_fields(path, *more)))
+    return frames.frame(frames.HEADERS, flags, stream, _header_block(path, *more))
 
 
 def data(stream: int, message: bytes, end: bool = True) -> bytes:

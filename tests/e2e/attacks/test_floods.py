@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import zlib
 
 import grpc
 import pytest
@@ -87,18 +88,17 @@ def test_flood_of_useless_frames_gets_goaway(member, name):
 
 def test_member_survives_http2_rapid_reset(member):
     """Each call is reset immediately. When the server closes the connection, the client opens a new one."""
+    request = RangeRequest(key=b"a").SerializeToString()
+    calls = [
+        call(stream, KV + b"Range", request) + frames.rst_stream(stream, frames.CANCEL)
+        for stream in range(1, 100_000, 2)
+    ]
+    parts = [b"".join(calls[start : start + 100]) for start in range(0, len(calls), 100)]
     with HealthMonitor(member, 60) as monitor:
         for _ in range(10):
             client = RawConnection(member.client_port)
             client.discard_responses()
-            for start in range(0, 50_000, 100):
-                part = b"".join(
-                    [
-                        call(2 * number + 1, KV + b"Range", RangeRequest(key=b"a").SerializeToString())
-                        + frames.rst_stream(2 * number + 1, frames.CANCEL)
-                        for number in range(start, start + 100)
-                    ]
-                )
+            for part in parts:
                 if not client.send(part):
                     break
             client.close()
@@ -145,9 +145,8 @@ def test_incomplete_messages_on_many_streams_use_bounded_memory(member):
 
 
 def test_member_survives_gzip_bombs_and_invalid_gzip(member):
-    import gzip
-
-    bomb = gzip.compress(bytes(200 * MB), 9, mtime=0)
+    compressor = zlib.compressobj(wbits=16 + zlib.MAX_WBITS, strategy=zlib.Z_RLE)  # gzip format
+    bomb = b"".join([compressor.compress(bytes(MB)) for _ in range(200)]) + compressor.flush()
     assert len(bomb) < MB
     with HealthMonitor(member, 80) as monitor:
         client = RawConnection(member.client_port)

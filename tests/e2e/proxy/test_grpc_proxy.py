@@ -24,7 +24,7 @@ class ProxiedMember(Member):
     """An upstream member behind a proxy. `endpoint` is the proxy's address."""
 
     def __init__(self, proxy_kind: str, *args: str) -> None:
-        super().__init__("upstream")
+        super().__init__("upstream", flags=["--bcrypt-cost=4", "--heartbeat-interval=10", "--election-timeout=100"])
         self.proxy_kind = proxy_kind
         self.args = args
         self.proxy: Proxy | None = None

@@ -72,6 +72,8 @@ def test_endpoint_without_port_is_refused() -> None:
 
 @pytest.mark.parametrize("flag", ["--experimental-leasing-prefix=x", "--experimental-enable-grpc-logging"])
 def test_unsupported_experimental_flags_are_refused(flag: str) -> None:
-    answer = run_etcd("quorate", "grpc-proxy", "start", flag)
+    answer = run_etcd(
+        "quorate", "grpc-proxy", "start", f"--endpoints=127.0.0.1:{free_port()}", "--listen-addr=127.0.0.1:0", flag
+    )
     assert answer.returncode == 1
     assert "is not supported" in answer.stderr

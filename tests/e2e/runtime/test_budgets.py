@@ -2,12 +2,13 @@
 
 import json
 import re
+from contextlib import closing
 
 import grpc
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
-from tests.support.oracle import quorate_command, run, running
+from tests.support.oracle import Member, quorate_command, run
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -33,10 +34,10 @@ def watch_long_keys(channel, count):
     return call, [next(call).cancel_reason for _ in range(count)]
 
 
+@pytest.mark.long
 def test_memory_rejection_names_budget_and_does_not_affect_other_unix_socket_clients():
     flags = [f"--max-client-memory-bytes={TOTAL}"]
-    with running("quorate", flags=flags) as member:
-        member.stop()
+    with closing(Member("quorate", flags=flags)) as member:
         member.flags.append(f"--listen-client-urls={member.url},unix://socket:0")
         member.start()
         assert sum(by_budget(member, "limit_bytes").values()) == TOTAL

@@ -213,7 +213,7 @@ def test_server_enforces_grpc_timeout_header(echo):
         before = time.monotonic()
         receive_until(plain, b"context deadline exceeded")
         assert 0.04 < time.monotonic() - before < 1
-    assert len(echo.service.ended) == 1
+    echo.until(lambda: len(echo.service.ended) == 1)
 
 
 def test_distant_deadline_causes_no_early_timer_wakeups(echo, channel):
@@ -359,6 +359,7 @@ def send_quietly(plain, data):
         plain.sendall(data)
 
 
+@pytest.mark.long
 def test_client_that_does_not_read_is_paused_with_bounded_buffers():
     limits = Limits()
     limits.max_queued_bytes = 4 << 20
@@ -626,7 +627,7 @@ def test_disconnected_clients_leak_no_objects(secure, tmp_path):
     hello = frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 1 << 30)])
     hello += frames.window_update(0, 1 << 30)
     web = encode_fields([(b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/flood"), (b":authority", b"x")])
-    gc.collect()
+    gc.freeze()  # hides existing objects from gc.get_objects, which makes counting fast
     gc.disable()
     try:
         before = count_instances(*kinds)
@@ -645,6 +646,7 @@ def test_disconnected_clients_leak_no_objects(secure, tmp_path):
         assert count_instances(*kinds) == before
         assert echo.do(lambda: echo.listener.group.stats.unsent.used) == 0
     finally:
+        gc.unfreeze()
         gc.enable()
         echo.close()
 

@@ -55,7 +55,8 @@ def nghttp(*args: str) -> str:
 )
 def test_grpc_calls_succeed_with_unusual_nghttp_options(echo, tmp_path, options):
     body = tmp_path / "body"
-    body.write_bytes(grpc_message(b"hello" * 5000))
+    repeats = 100 if "--window-bits=1" in options else 5000  # a one-byte window costs a round trip for each byte
+    body.write_bytes(grpc_message(b"hello" * repeats))
     before = echo.router.methods[b"/test.Echo/Unary"].handled[0]
     # The header field with which nghttp fills a CONTINUATION frame is as large as a frame.
     log = nghttp("-d", str(body), *GRPC, *options, f"http://{echo.target}/test.Echo/Unary")
@@ -64,7 +65,7 @@ def test_grpc_calls_succeed_with_unusual_nghttp_options(echo, tmp_path, options)
     assert log.count("grpc-status: 0") == count
     assert echo.router.methods[b"/test.Echo/Unary"].handled[0] - before == count
     received = sum(map(int, re.findall(r"recv DATA frame <length=(\d+)", log)))
-    assert received == count * (5 * 5000 + 5)
+    assert received == count * (5 * repeats + 5)
     assert "RST_STREAM" not in log
     assert not re.search(r"recv GOAWAY frame(?s:.*?)error_code=(?!NO_ERROR)", log)
 

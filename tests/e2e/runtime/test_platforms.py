@@ -76,6 +76,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
 
 
 @pytest.mark.process
+@pytest.mark.long
 def test_cluster_proxies_and_commands_work_on_simulated_macos(machine: Machine, tmp_path: Path) -> None:
     assert machine.run(sys.executable, "-c", "import os; print(hasattr(os, 'fdatasync'))") == "False\n"
     first, second = machine.member(), machine.member()

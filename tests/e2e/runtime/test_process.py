@@ -29,6 +29,7 @@ from quorate.runtime.process import notify_ready
 from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
 from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, quorate_command, quorate_path, run, upstream_binary
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -88,7 +89,7 @@ def test_open_watch_does_not_delay_shutdown(member: Member) -> None:
     command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", "watch", "a"]
     watch = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        time.sleep(0.5)
+        until(member.watchers)
         start = time.monotonic()
         assert member.stop() == -signal.SIGTERM
         assert time.monotonic() - start < 4.5  # the member must not wait for its 5 s drain timeout
@@ -187,6 +188,7 @@ def start_and_fail(member: Member) -> str:
     return str(last["error"])
 
 
+@pytest.mark.long
 def test_invalid_configuration_fails_startup_with_etcd_error(member: Member, tmp_path: Path) -> None:
     peer = f"http://127.0.0.1:{member.peer_port}"
     member.flags = ["--initial-cluster=other=http://127.0.0.1:1"]
@@ -207,6 +209,7 @@ def test_invalid_configuration_fails_startup_with_etcd_error(member: Member, tmp
     assert start_and_fail(member).startswith("cannot access data directory: ")
 
 
+@pytest.mark.long
 def test_restart_ignores_initial_cluster_and_zero_max_streams_means_unlimited(
     member: Member,
 ) -> None:
@@ -219,6 +222,7 @@ def test_restart_ignores_initial_cluster_and_zero_max_streams_means_unlimited(
         assert json.load(answer)["count"] == "1"
 
 
+@pytest.mark.long
 def test_joining_unreachable_cluster_fails(member: Member) -> None:
     peer = f"http://127.0.0.1:{member.peer_port}"
     reason = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"

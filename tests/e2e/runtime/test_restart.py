@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.client import BlockingClient
 from quorate.interfaces import NullLog
 from quorate.membership.member import compute_cluster_id, compute_member_id
 from quorate.proto.etcdserver_pb2 import Metadata
@@ -45,6 +46,13 @@ def fill(member: Member, prefix: str, count: int) -> None:
         lines = operations.splitlines()[start : start + 100]
         done = member.etcdctl("txn", stdin="\n" + "\n".join(lines) + "\n\n\n")
         assert done.returncode == 0, done.stderr
+
+
+def put_keys(member: Member, prefix: str, count: int, value: str) -> None:
+    """Put numbered keys, each in a revision of its own."""
+    with BlockingClient(member.endpoint, timeout_s=30) as client:
+        for number in range(count):
+            client.put(f"{prefix}{number}", value)
 
 
 def durable_state(member: Member) -> dict[str, object]:
@@ -85,8 +93,7 @@ def test_keys_leases_and_membership_survive_restart(member: Member, sig: int) ->
 def test_member_writes_raft_snapshots_and_restarts_from_them(member: Member, tmp_path: Path) -> None:
     member.flags = ["--snapshot-count=10", "--snapshot-catchup-entries=3"]
     member.start()
-    for number in range(40):
-        ctl(member, "put", f"k{number}", "x")
+    put_keys(member, "k", 40, "x")
     before = durable_state(member)
     until(lambda: list((tmp_path / "data/member/snap").glob("*.snap")))
     member.kill()
@@ -224,8 +231,7 @@ def test_a_write_that_fails_stops_the_member_and_loses_nothing_acknowledged(memb
 
 def test_a_file_with_much_free_space_is_defragmented_at_the_start(member: Member) -> None:
     member.start()
-    for number in range(40):
-        assert member.etcdctl("put", f"big{number}", "x" * 100_000).returncode == 0
+    put_keys(member, "big", 40, "x" * 100_000)
     ctl(member, "del", "big", "--prefix")
     ctl(member, "compaction", "42")
     deadline = time.monotonic() + 20

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent import futures
+from contextlib import closing
 from typing import Any
 
 import grpc
@@ -92,7 +93,10 @@ def test_rpc_spans_match_upstream(collector: tuple[Collector, str]) -> None:
             "--distributed-tracing-service-name=store",
             "--distributed-tracing-instance-id=one",
         ]
-        with running(kind, flags=flags) as member:
+        with closing(Member(kind, flags=flags)) as member:
+            if kind == "upstream":
+                member.env["OTEL_BSP_SCHEDULE_DELAY"] = "50"  # export spans every 50 ms instead of every 5 s
+            member.start()
             make_traced_calls(member)
             if kind == "quorate":
                 member.stop(signal.SIGTERM)  # shutdown flushes the buffered spans
@@ -131,6 +135,8 @@ def test_tracing_without_opentelemetry_fails_with_install_hint(tmp_path: Any) ->
             "--enable-distributed-tracing",
             f"--data-dir={tmp_path}/data",
             "--listen-peer-urls=http://127.0.0.1:0",
+            "--listen-client-urls=http://127.0.0.1:0",
+            "--advertise-client-urls=http://127.0.0.1:0",
         ],
         capture_output=True,
         text=True,

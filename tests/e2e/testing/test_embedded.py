@@ -59,6 +59,7 @@ def test_start_fails_if_port_is_in_use(tmp_path: Path) -> None:
         assert not second.running
 
 
+@pytest.mark.long
 def test_start_fails_if_data_directory_is_locked(tmp_path: Path) -> None:
     with EmbeddedMember(tmp_path / "new" / "data"):
         second = EmbeddedMember(tmp_path / "new" / "data")
@@ -75,6 +76,7 @@ def test_failed_start_unlocks_data_directory(tmp_path: Path) -> None:
     EmbeddedMember(tmp_path / "d").start().stop()
 
 
+@pytest.mark.long
 def test_start_timeout_stops_member_and_its_threads() -> None:
     cluster = EmbeddedCluster()
     threads = set(threading.enumerate())
@@ -107,6 +109,7 @@ def test_cluster_picks_new_ports_if_chosen_ones_are_taken() -> None:
         each.close()
 
 
+@pytest.mark.long
 def test_cluster_restarts_from_explicit_data_directory(tmp_path: Path) -> None:
     for number in range(2):
         with EmbeddedCluster(data_dir=tmp_path / "c") as cluster, cluster.client(timeout_s=20) as client:
@@ -134,6 +137,7 @@ def test_cluster_start_error_names_port_in_use() -> None:
         cluster.close()
 
 
+@pytest.mark.long
 def test_embedded_members_support_auto_tls_and_mutual_tls(tmp_path: Path) -> None:
     with EmbeddedCluster(auto_tls=True, peer_auto_tls=True) as cluster, cluster.client(timeout_s=20) as client:
         client.put("k", "v")
@@ -155,6 +159,7 @@ def put_megabytes(client: BlockingClient, count: int) -> None:
         client.put(str(number), b"x" * 1_000_000)
 
 
+@pytest.mark.long
 def test_clear_recovers_from_exceeded_quota() -> None:
     makers: list[type[EmbeddedMember] | type[EmbeddedCluster]] = [EmbeddedMember, EmbeddedCluster]
     for maker in makers:

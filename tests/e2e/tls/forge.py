@@ -37,6 +37,7 @@ def integer(value: int, tag: int = 0x02) -> bytes:
     return tlv(tag, value.to_bytes(value.bit_length() // 8 + 1, signed=True))
 
 
+@functools.cache
 def oid(text: str) -> bytes:
     first, second, *arcs = map(int, text.split("."))
     content = b""

@@ -70,24 +70,27 @@ class Pki:
         self.direct = False  # the root signs the leaf
 
     def sign(self) -> dict[str, bytes]:
-        """Sign all certificates, and return them by the labels that `trusted` and `sent` use."""
+        """Sign the certificates that `trusted` and `sent` name, and return them by label."""
         root, middle = self.root, self.middle
         no_identifier = {**root.extensions, "ski": None}
         foreign = replace(root, subject=name(f"foreign {self.number}"), key_label="foreign", serial=root.serial + 3)
-        return {
-            "root": root.signed_by(root),
-            "middle": middle.signed_by(root),
-            "leaf": self.leaf.signed_by(root if self.direct else middle),
-            "self-signed": self.leaf.signed_by(self.leaf),
-            "root-namesake": (twin := replace(root, key_label="twin", extensions=no_identifier)).signed_by(twin),
-            "middle-namesake": replace(middle, key_label="twin").signed_by(root),
-            "root-expired": replace(root, days=(-9, -1)).signed_by(root),
-            "middle-expired": replace(middle, days=(-9, -1)).signed_by(root),
-            "foreign": foreign.signed_by(foreign),
-            "root-by-foreign": root.signed_by(foreign),
-            "root-by-middle": root.signed_by(middle),
-            "middle-by-foreign": middle.signed_by(foreign),
+        twin = replace(root, key_label="twin", extensions=no_identifier)
+        subjects_and_signers = {
+            "root": (root, root),
+            "middle": (middle, root),
+            "leaf": (self.leaf, root if self.direct else middle),
+            "self-signed": (self.leaf, self.leaf),
+            "root-namesake": (twin, twin),
+            "middle-namesake": (replace(middle, key_label="twin"), root),
+            "root-expired": (replace(root, days=(-9, -1)), root),
+            "middle-expired": (replace(middle, days=(-9, -1)), root),
+            "foreign": (foreign, foreign),
+            "root-by-foreign": (root, foreign),
+            "root-by-middle": (root, middle),
+            "middle-by-foreign": (middle, foreign),
         }
+        used = {*self.sent.split(), *self.trusted.split()}
+        return {label: Template.signed_by(*subjects_and_signers[label]) for label in used}
 
 
 Change = Callable[[Pki], object]

@@ -122,7 +122,7 @@ def etcdctl_in_terminal(member: TlsMember, args: list[str], answers: list[str]) 
     shown, asked, end = "", 0, time.monotonic() + 30
     try:
         while time.monotonic() < end:
-            if select.select([main], [], [], 0.1)[0]:
+            if select.select([main], [], [], 0.01)[0]:
                 try:
                     data = os.read(main, 4096)
                 except OSError:
@@ -130,8 +130,6 @@ def etcdctl_in_terminal(member: TlsMember, args: list[str], answers: list[str]) 
                 if not data:
                     break
                 shown += data.decode()
-            elif process.poll() is not None:
-                break
             hidden = not termios.tcgetattr(main)[3] & termios.ECHO
             if hidden and shown.count(": ") > asked and asked < len(answers) and shown.endswith(": "):
                 os.write(main, answers[asked].encode() + b"\n")

@@ -35,7 +35,9 @@ def client(authority: Authority) -> Pair:
 def test_mixed_cluster_replicates_and_adds_member_over_mutual_tls(
     kinds: list[str], authority: Authority, server: Pair, client: Pair
 ) -> None:
-    with tls_cluster(kinds, authority, server, client, ["--snapshot-count=50"]) as cluster:
+    # With the strict check, `member add` is refused until all members have been connected for 5 s.
+    flags = ["--snapshot-count=50", "--strict-reconfig-check=false"]
+    with tls_cluster(kinds, authority, server, client, flags) as cluster:
         cluster.leader()
         for number, member in enumerate(cluster.members):
             cluster.retry(member, "put", f"k{number}", member.name)

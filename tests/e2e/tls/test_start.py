@@ -87,7 +87,7 @@ def run(kind: str, flags: list[str], pki: Path, folder: Path) -> tuple[int | Non
         flags = ["--listen-client-urls=http://CLIENT", "--advertise-client-urls=http://CLIENT", *flags]
     if "listen-peer-urls" not in given:
         flags = [*[flag.replace("https", "http") for flag in PEERS], *flags]
-    args = [f"--data-dir={folder}/data", *flags]
+    args = [f"--data-dir={folder}/data", "--heartbeat-interval=10", "--election-timeout=100", *flags]
     for name, address in ports.items():
         args = [word.replace(name, address) for word in args]
     command = [upstream_binary("etcd")] if kind == "upstream" else quorate_command()

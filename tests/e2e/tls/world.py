@@ -199,6 +199,7 @@ class Embedded:
             listen_peer_urls=parse_urls([f"{'https' if peer_tls else 'http'}://127.0.0.1:0"]),
             client_tls=client_tls or TlsInfo(),
             peer_tls=peer_tls or TlsInfo(),
+            unsafe_no_fsync=True,
         )
         self.thread = MemberThread(settings, ZapLog([FileOutput(str(self.log_path))], "debug"))
         self.thread.begin(30)
