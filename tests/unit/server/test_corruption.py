@@ -22,7 +22,7 @@ from quorate.server.shared.entry import ALARM, COMPACTION
 from quorate.server.shared.peer_hash import COMPACTED_TEXT, FUTURE_REV_TEXT, OTHER_CLUSTER, read_hash
 from quorate.storage.schema import KEY
 from tests.unit.peer.test_network import World as PeerCluster
-from tests.unit.server.cluster import SECOND, Answer
+from tests.unit.server.world import SECOND, Answer
 from tests.unit.storage.loop import Lines
 
 CHECK_NS = 3 * SECOND
